@@ -49,18 +49,19 @@ class LockedProcess:
         return self._process is not None
 
     def run_under(self, lock: DistributedLock) -> int:
-        """Acquire `lock`, run the command with the fencing token, and return its exit code.
+        """Run the child process while holding `lock`, and return its exit code.
 
-        `end` must be the `on_lost` callback of `lock`.  Raises the errors of `lock` and of `run`.
+        The child gets the lock's fencing token in an environment variable.  `lock` must have been
+        created with `on_lost=self.end`.  Exceptions from `lock` and from `run` propagate.
         """
         with lock as held:
             return self.run({TOKEN: str(held.token)})
 
     def run(self, environment: dict[str, str]) -> int:
-        """Run the command with more `environment`, and forward signals to it until it exits.
+        """Run the command, forward signals to it until it exits, and return its exit code.
 
-        Return its exit code, or 128 plus the signal that ended it.  Raises FileNotFoundError,
-        PermissionError.
+        The variables in `environment` are added to its environment.  If a signal ended the command,
+        the result is 128 plus the signal number.  Raises FileNotFoundError or PermissionError.
         """
         _check(self._command[0])
         with _watchdog() as begin:
@@ -145,7 +146,10 @@ def _with_descendants(processes: Sequence[int]) -> list[int]:
 
 
 def _send(processes: Sequence[int], number: int) -> bool:
-    """Signal `processes` (groups if negative); return whether any of them existed."""
+    """Send the signal `number` to `processes`; return whether any of them received it.
+
+    A negative ID stands for a process group.
+    """
     reached = False
     for process in processes:
         with suppress(ProcessLookupError, PermissionError):
@@ -183,10 +187,10 @@ _COMMAND = 'read _ <"$0" && exec "$@"'
 
 @contextmanager
 def _watchdog() -> Iterator[_Begin]:
-    """Start a watchdog, and yield a function that starts a command under its supervision.
+    """Start a watchdog process, and yield a function that starts a supervised command.
 
-    If this process dies within the block, the watchdog kills the command, and its process group if
-    it has its own.
+    If the current process dies inside the `with` block, the watchdog kills the command.  If the
+    command has its own process group, the watchdog kills the whole group.
     """
     with subprocess.Popen(
         ["/bin/sh", "-c", _WATCH],

@@ -36,7 +36,7 @@ CLEANUP_TIMEOUT_S = 1.0
 
 
 class LockOptions(NamedTuple):
-    """The arguments of a lock, an election, a semaphore or a group membership."""
+    """The options that a lock, election, semaphore or group membership was created with."""
 
     kind: PlaceKind
     name: str
@@ -75,7 +75,10 @@ class HeldLock:
     """
 
     def __init__(self, lock: DistributedLock, claim: Claim, task: object) -> None:
-        """The holder is the asyncio task `task`, or the current thread if `task` is None."""
+        """Create the handle of a lock that has been requested but not yet granted.
+
+        The lock will be held by the asyncio `task`, or by the current thread if `task` is None.
+        """
         self._lock, self._claim = lock, claim
         self._holder = threading.get_ident(), task
         self._process = os.getpid()
@@ -90,7 +93,10 @@ class HeldLock:
 
     @property
     def forked(self) -> bool:
-        """Whether this process is a forked child of the holder, which does not inherit the lock."""
+        """Whether this process was forked from the process that acquired the lock.
+
+        A forked child does not hold its parent's locks.
+        """
         return self._process != os.getpid()
 
     @property
@@ -345,7 +351,10 @@ class DistributedLock:
     def _entered(
         self, held: HeldLock, callback: Callable[[], object], cancels: bool = False
     ) -> HeldLock:
-        """Register `held` as acquired and return it; `callback` will run if the lock is lost."""
+        """Record that the lock `held` has been acquired, and return `held`.
+
+        `callback` will run if the lock is lost.
+        """
         held._granted(held._claim)
         self._runtime.held[held] = held._holder[0]
         urgent = cancels or self._options.on_lost is not None
@@ -375,7 +384,11 @@ class DistributedLock:
         return ([each for each in here if each._holder == who] or here)[-1]
 
     def _mark_released(self, held: HeldLock) -> Lost | None:
-        """Mark `held` as released, and return the exception to raise if it had been lost."""
+        """Mark the lock `held` as released.
+
+        Return a `Lost` exception for the caller to raise if the lock had been lost, and otherwise
+        None.
+        """
         lost = None
         if held._active and not self._options.rejoins:
             try:
@@ -387,7 +400,7 @@ class DistributedLock:
         return lost
 
     def _abandon(self, held: HeldLock) -> None:
-        """Release `held` in the background, whatever its state."""
+        """Release the lock `held` in the background, even if it was lost or never granted."""
         held._active = False
         self._runtime.held.pop(held, None)
         with contextlib.suppress(RuntimeError):  # a closed session holds nothing
@@ -396,9 +409,10 @@ class DistributedLock:
     # -- in the session's loop --
 
     async def _hold(self, claim: Claim, wait_s: float | None) -> None:
-        """Acquire the lock that `claim` requests, waiting for up to `wait_s` seconds.
+        """Acquire the lock that is described by the request `claim`.
 
-        None means no limit.  Raises NotAcquired, Lost or Unreachable.
+        Wait for up to `wait_s` seconds, or without limit if `wait_s` is None.  Raises NotAcquired,
+        Lost or Unreachable.
         """
         until_s = None if not wait_s else elapsed_s() + wait_s
         while True:
@@ -461,7 +475,11 @@ class DistributedLock:
                 claim.lease = None
 
     def _handle_loss(self, held: HeldLock) -> None:
-        """React to the loss of `held` as `on_lost` says.  This method must not block."""
+        """Handle the loss of the lock `held`, without blocking.
+
+        Depending on the option `on_lost`, exit the process or run the callback in a new thread.
+        Without that option, a lost group membership is reacquired.
+        """
         on_lost = self._options.on_lost
         if on_lost == "exit":
             if self._runtime.ending:
@@ -525,7 +543,11 @@ class LockRunner:
             time.sleep(RETRY_S)
 
     async def aio(self, work: Callable[[HeldLock], Awaitable[R]]) -> R:
-        """The form for asyncio: `work` is a coroutine function, and a lost lock cancels it."""
+        """Acquire the lock, await `work(held)`, and return its result.
+
+        If the lock is lost, `work` is cancelled.  The lock is then reacquired and `work` is called
+        again.
+        """
         begun = False
         while True:
             try:

@@ -42,7 +42,10 @@ class DialerLoop(asyncio.SelectorEventLoop):
         ssl: SSLContext | None = None,
         **rest: Any,
     ) -> tuple[asyncio.Transport, Any]:
-        """Open a connection; `asyncio.open_connection`, among others, calls this."""
+        """Open a connection like asyncio's own method, but try all IP addresses of `host`.
+
+        Functions such as `asyncio.open_connection` call this method.
+        """
         if host is None or port is None or rest:
             rest |= {"host": host, "port": port}
             return await super().create_connection(protocol_factory, ssl=ssl, **rest)

@@ -1,4 +1,7 @@
-"""The session that `comitia.connect` returns, with its counters and watches."""
+"""`LockSession`, the client of a lock service that `comitia.connect` returns.
+
+This module also defines the session's shared counters and its watches on group membership.
+"""
 
 from __future__ import annotations
 
@@ -206,14 +209,20 @@ class SharedCounter:
 
     @dual_method
     async def next(self, by: int = 1) -> int:
-        """Add `by` to the counter and return its new value.  Retries may leave gaps."""
+        """Add `by` to the counter and return its new value.
+
+        A request that is retried may add `by` more than once, so values can be skipped.
+        """
         if by < 1:
             raise ValueError(f"a counter only grows: by 1 or more, not {by}")
         return await self._session._runtime.backend.increment(self._name, by)
 
 
 class GroupWatch:
-    """Iterates over the members of a group as they change: see `LockSession.watch`."""
+    """An iterator that yields a group's list of members, and a new list after each change.
+
+    `LockSession.watch` returns it.
+    """
 
     def __init__(self, session: LockSession, group: str) -> None:
         self._session, self._place = session, f"member:{group}"

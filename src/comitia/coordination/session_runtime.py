@@ -26,7 +26,10 @@ _inherited: list[object] = []  # kept alive: closing a parent's sockets would di
 
 
 class SessionRuntime:
-    """Owns a session's backend and loop thread, and tracks the locks that the session holds."""
+    """The resources of a lock session: its client of the lock service and its event-loop thread.
+
+    It also tracks the locks that the session holds.
+    """
 
     def __init__(self, make: Callable[[], LockBackend]) -> None:
         """Store the factory `make`, which creates the lock backend when it is first needed."""
@@ -67,7 +70,7 @@ class SessionRuntime:
 
     @property
     def loop_thread(self) -> LoopThread:
-        """The session's loop thread in this process, which is started on first use."""
+        """The thread that runs the session's event loop; it is started on first use."""
         return self._start()[0]
 
     @property

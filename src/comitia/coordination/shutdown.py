@@ -51,8 +51,8 @@ class LockOwner(Protocol):
     def exit_cleanup(self) -> Callable[[], object] | None:
         """Return a picklable function that releases this owner's locks, or None.
 
-        On a fatal signal, the process may stop all its threads with `exec`.  The new program then
-        calls that function.
+        On a fatal signal, the process may replace itself with a small cleanup program (by `exec`),
+        in order to stop all its threads.  The cleanup program then calls the returned function.
         """
 
 
@@ -90,7 +90,10 @@ def install_signal_handlers() -> None:
 
 
 def _is_caught(number: int) -> bool:
-    """Return whether code unknown to Python handles this signal, as in uWSGI."""
+    """Return whether the kernel reports a handler for the signal `number` (Linux only).
+
+    This also finds handlers that C code such as uWSGI has installed without Python's knowledge.
+    """
     with suppress(OSError):  # only Linux shows this
         for line in Path("/proc/self/status").read_text().splitlines():
             if line.startswith("SigCgt:"):
@@ -138,8 +141,8 @@ def _exec_cleanup(cleanups: list[Callable[[], object]], number: int) -> None:
 def run_cleanups(pipe: int, number: int) -> None:
     """Run the pickled cleanup functions from `pipe`, then terminate with the signal `number`.
 
-    This is the main function of the program that a dying process starts with `exec`, to release its
-    locks.
+    A process that gets a fatal signal may replace itself (by `exec`) with a small program that
+    releases its locks.  This is the main function of that program.
     """
     with os.fdopen(pipe, "rb") as file:
         cleanups = pickle.load(file)  # noqa: S301 - from this very process
@@ -153,7 +156,7 @@ def run_cleanups(pipe: int, number: int) -> None:
 
 
 def _after_fork() -> None:
-    """In a forked child, which holds no locks, restore the default signal handlers."""
+    """In a forked child, restore the default signal handlers and forget the parent's locks."""
     _owners.clear()
     for number in SIGNALS:
         if signal.getsignal(number) is _on_signal:

@@ -17,7 +17,10 @@ _ASYNC = 0x80 | 0x200
 
 
 class BoundDualMethod(Generic[P, R]):
-    """A method that threads call directly, and coroutines as `await method.aio(...)`."""
+    """A bound method with a blocking and an async form.
+
+    Threads call `method(...)`, and coroutines write `await method.aio(...)`.
+    """
 
     aio: Callable[P, Coroutine[Any, Any, R]]
     """The same method for asyncio."""
@@ -63,7 +66,7 @@ class DualMethod(Generic[S, P, R]):
 
 
 class LoopOwner(Protocol):
-    """An object with a background event loop, in which its `dual_method`s run."""
+    """An object that has a background event loop, for running its `@dual_method` methods."""
 
     def _run(self, coroutine: Coroutine[Any, Any, R]) -> Future[R]: ...
 

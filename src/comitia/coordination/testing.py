@@ -18,7 +18,7 @@ class Replicas(testing.Replicas):
         self._sessions: list[tuple[object, LockSession]] = []
 
     def connect(self, one: object, ttl: float = TTL_S) -> LockSession:
-        """Return a lock session on the replica `one`, as `comitia.connect(one)` does."""
+        """Return a lock session that uses the in-memory replica `one` as its lock service."""
         session = connect(one, ttl=ttl)
         self._sessions.append((one, session))
         return session

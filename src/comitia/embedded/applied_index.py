@@ -26,7 +26,7 @@ _RECORD = struct.Struct("<QQ")
 
 
 class AppliedIndex:
-    """The memory-mapped file with the slot and term of the last applied entry."""
+    """A memory-mapped file that stores the slot and term of the last applied log entry."""
 
     def __init__(self, directory: Path) -> None:
         """Open or create the file in `directory`.  Raises OSError."""
@@ -35,7 +35,7 @@ class AppliedIndex:
             self._map = mmap.mmap(file.fileno(), _RECORD.size)
 
     def record(self, node: Raft, slot: Slot) -> None:
-        """Store `slot` and its term in the file, just before that log entry is applied."""
+        """Store the index `slot` of a log entry and its term, just before the entry is applied."""
         log = node.log
         if log.first < slot <= log.last:
             _RECORD.pack_into(self._map, 0, slot, log[slot].term)

@@ -23,7 +23,10 @@ GRACE_S = 1.0
 
 
 class CallTimeout(TimeoutError):
-    """A call's deadline and a grace period have passed without any answer from the member."""
+    """Raised when the cluster member has not answered a call in time.
+
+    The caller waits until the call's deadline, plus a grace period.
+    """
 
     def __init__(self, call: PendingCall) -> None:
         super().__init__()
@@ -113,7 +116,7 @@ class PendingCall:
 
     @property
     def retryable(self) -> bool:
-        """Whether a retry is safe: the call only reads, or has not been submitted."""
+        """Whether a retry is safe, because the call is read-only or has not been submitted."""
         return self.kind != "command" or not self.submitted
 
 
@@ -141,7 +144,10 @@ def _time_out(waiting: asyncio.Future[Reply], call: PendingCall) -> None:
 
 
 class ReplyInbox:
-    """Passes replies to an event loop in batches, because waking the loop is the main cost."""
+    """Passes replies from other threads to an event loop.
+
+    It passes them in batches, because waking the loop costs more than handling a reply.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
@@ -149,7 +155,10 @@ class ReplyInbox:
         self._waking = False
 
     def put(self, waiting: asyncio.Future[Reply], call: PendingCall) -> None:
-        """Resolve the future `waiting` with the outcome of `call`; any thread may call this."""
+        """Complete the asyncio future `waiting` with the reply or the error of `call`.
+
+        Any thread may call this.
+        """
         if asyncio._get_running_loop() is self.loop:
             _settle(waiting, call)
             return

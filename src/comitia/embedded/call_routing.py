@@ -35,7 +35,7 @@ _all: WeakSet[MemberAccess] = WeakSet()
 
 @dataclass(frozen=True)
 class OpenOptions:
-    """The arguments with which a program opened an object."""
+    """The class and the settings that a program passed to `comitia.open`."""
 
     kind: type
     machine: Callable[[], ObjectMachine] = field(compare=False)
@@ -58,10 +58,16 @@ def open_access(options: OpenOptions) -> MemberAccess:
 
 
 class MemberAccess:
-    """Passes calls to the member of one data directory, in this process or in another."""
+    """Routes a replicated object's method calls to the cluster member of its data directory.
+
+    That member runs either in this process or in another process on this host.
+    """
 
     def __init__(self, options: OpenOptions) -> None:
-        """Connect to the member, or start it here.  Raises like `EmbeddedMember`."""
+        """Connect to the process that runs the cluster member, or else start the member here.
+
+        Raises the same errors as `EmbeddedMember`, for example if a port is in use.
+        """
         self._target: EmbeddedMember | IPCClient | None
         self._fork_mutexes: dict[int, threading.RLock] = {}
         self._reset()
@@ -78,7 +84,10 @@ class MemberAccess:
             raise failure
 
     def reopen(self, options: OpenOptions) -> None:
-        """Reconnect or restart with new `options`, such as a new version of the class."""
+        """Reopen the replicated object with new `options`, such as a new version of its class.
+
+        This restarts the cluster member, or reconnects to it if it runs in another process.
+        """
         self._detect_fork()
         with self._mutex:
             self._connecting = True  # new calls wait meanwhile
@@ -134,7 +143,7 @@ class MemberAccess:
 
     @property
     def member(self) -> EmbeddedMember | None:
-        """The member, if it runs in this process."""
+        """The cluster member if it runs in this process, and otherwise None."""
         self._detect_fork()
         return self._target if isinstance(self._target, EmbeddedMember) else None
 
@@ -149,7 +158,11 @@ class MemberAccess:
         return self._target is not None and self._target.in_member_thread
 
     def close(self, user: object) -> None:
-        """Unregister `user`; after the last user, disconnect or shut down the local member."""
+        """Record that the proxy `user` is closed.
+
+        When no proxy is left, shut down the cluster member if it runs in this process, and
+        otherwise disconnect from it.
+        """
         self.users.discard(user)
         if not self.users:
             self.end()
@@ -253,7 +266,10 @@ class MemberAccess:
             call.complete(NotExecuted("the process that runs the member does not answer"))
 
     def _detect_fork(self) -> None:
-        """Detect a fork by the process ID, because uWSGI by default runs no fork hooks."""
+        """Reset this object if the process ID has changed, which means that a fork happened.
+
+        Python's fork hooks are not enough, because uWSGI does not run them by default.
+        """
         if self._process != os.getpid():
             with self._fork_mutexes.setdefault(os.getpid(), threading.RLock()):
                 if self._process != os.getpid():

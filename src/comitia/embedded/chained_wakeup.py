@@ -1,12 +1,12 @@
 """Avoids a thundering herd when replies for many calling threads arrive together.
 
-Threads that wake together only queue for the GIL, and the kernel has to wake each of them a second
-time.  That costs more than the messages between the processes.  So threads that make calls in a
-tight loop are woken in a chain: each wakes the next when it has made its next call and is about to
-sleep.
+If all these threads were woken at once, they would only queue for the GIL, and the kernel would
+have to wake each of them a second time.  That costs more than sending the calls to the process that
+runs the cluster member.  So threads that make calls in a tight loop are woken in a chain: each
+thread makes its next call, wakes the next thread, and then sleeps.
 
-A thread that is not in such a loop may not call again soon.  It is woken immediately, and no other
-thread waits for it.
+Any other thread might not call again soon, and would stall the chain.  Such a thread is therefore
+woken immediately, outside the chain.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class ReplyChain:
         self._pace.last_reply_s = monotonic()
 
     def wake_next(self) -> None:
-        """Deliver the oldest queued reply, if any, which wakes the thread that waits for it."""
+        """Wake one waiting thread by delivering the oldest queued reply, if there is one."""
         if self.held:
             try:
                 call, reply = self.held.popleft()

@@ -16,7 +16,7 @@ S = TypeVar("S")
 
 
 class BoundMethod(Generic[P, R_co]):
-    """A decorated method that is bound to an object."""
+    """A `@command` or `@query` method that is bound to an object."""
 
     def __init__(self, method: Callable[P, R_co]) -> None:
         self._method = self.__wrapped__ = method
@@ -30,7 +30,7 @@ class BoundMethod(Generic[P, R_co]):
 
 
 class BoundQuery(BoundMethod[P, R_co]):
-    """A query that is bound to an object."""
+    """A `@query` (read-only) method that is bound to an object."""
 
     def local(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
         """Run the query on the local replica without asking the cluster.
@@ -44,7 +44,10 @@ OlderVersions = Mapping[int, Callable[..., Any]]
 
 
 class ReplicatedMethod(Generic[P, R_co]):
-    """A method decorated with `command` or `query`, with its implementation for each version."""
+    """A method decorated with `@command` or `@query`.
+
+    It keeps the method's implementation for each version of the class.
+    """
 
     def __init__(
         self,
@@ -100,7 +103,7 @@ class CommandMethod(ReplicatedMethod[P, R_co]):
 
 
 class QueryMethod(ReplicatedMethod[P, R_co]):
-    """A method that only reads the object."""
+    """A method decorated with `@query`: it reads the replicated object and must not change it."""
 
     @overload
     def __get__(self, instance: None, owner: type) -> QueryMethod[P, R_co]: ...

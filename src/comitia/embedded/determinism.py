@@ -36,7 +36,10 @@ def in_replicated_method() -> bool:
 
 
 def now() -> float:
-    """Return the time as `time.time()` does, but equal on all members within a command."""
+    """Return the current time in seconds, as a deterministic replacement for `time.time()`.
+
+    Inside a replicated command, all cluster members get the same value.
+    """
     context = _context.get()
     return time.time() if context is None else context.time_ms / 1000
 

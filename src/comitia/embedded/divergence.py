@@ -61,10 +61,11 @@ class Checkpoint:
     """
 
     def __init__(self, number: int, pieces: Iterator[bytes]) -> None:
-        """Start the checkpoint for the COMPARE command with the sequence number `number`.
+        """Start a checkpoint: a serialized copy of the replicated object, to compare with others.
 
-        `pieces` yields the serialized object in chunks; an empty chunk means that the next is not
-        ready yet.
+        `number` is the sequence number of the COMPARE log command that asked for the checkpoint.
+        `pieces` yields the serialized object in chunks; an empty chunk means that the next one is
+        not ready yet.
         """
         self.number, self._pieces = number, pieces
         self._digest = blake2b(digest_size=16)
@@ -100,9 +101,10 @@ class Checkpoint:
     def record(
         self, method: CommandMethod[..., Any], command: Command, time_ms: int, number: int
     ) -> Checkpoint | None:
-        """Record a command that was applied after the checkpoint, so that a repair can replay it.
+        """Record a command that was applied after this checkpoint was taken.
 
-        Returns this checkpoint, or None once the recorded commands exceed the limits for a replay.
+        If diverged replicas are later reset to the checkpoint, they replay the recorded commands.
+        Return `self`, or None if the recorded commands have become too many or too large to keep.
         """
         self.since.append((method, command, time_ms, number))
         self._size += sum(map(len, command))
@@ -126,9 +128,9 @@ class DivergenceCheck:
         self._ask_s, self._tries = 0.0, 0
 
     def tick(self, host: HostAPI) -> None:
-        """Do the next step of comparing the members' objects, if one is due.
+        """Advance the periodic check that all members hold the same replicated object.
 
-        The member calls this about twice a second.
+        The member calls this about twice a second.  It does nothing if no work is due.
         """
         machine, checkpoint, now_s = self._machine, self._machine.checkpoint, time.monotonic()
         queries = machine.mutation_check

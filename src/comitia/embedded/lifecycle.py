@@ -97,10 +97,10 @@ def close(handle: object) -> None:
 
 
 def version_of(handle: object) -> int:
-    """Return the version of the class that all members run.
+    """Return the version of the replicated class that is enabled on all cluster members.
 
-    Methods marked with `since` up to that version are available.  `handle` is the object that
-    `open` returned.  Raises NotExecuted.
+    A method decorated with `since=N` is available if N is at most this version.  `handle` is the
+    object that `open` returned.  Raises NotExecuted.
     """
     call = access_to(handle).submit("local", VERSION, left_s())
     try:

@@ -91,7 +91,7 @@ _decode_head = msgspec.msgpack.Decoder(_Head).decode
 
 
 class ObjectMachine:
-    """The state machine that holds the user's object and a table of locks."""
+    """The replicated state machine that holds the user's Python object and distributed locks."""
 
     def __init__(self, instance: Any) -> None:
         self.kind = type(instance)
@@ -258,7 +258,10 @@ class ObjectMachine:
         return [*command, b"%d" % until_ms, code_signature(method, level)]
 
     def unreadable_reason(self, command: Command, usage: SchemaUsage) -> str:
-        """Return why this member could not execute a call; empty if it could."""
+        """Return why this member's code cannot execute the method call `command`, or "" if it can.
+
+        For example, the method may be missing, or its arguments may fail to deserialize.
+        """
         method = self._functions.get(command[0])
         if not isinstance(method, CommandMethod):
             return f"it has no {self.kind.__qualname__}{command[0].decode()}"
@@ -277,10 +280,10 @@ class ObjectMachine:
         return refusal
 
     def without_fields(self, command: Command, lacking: Collection[Field]) -> Command:
-        """Return `command` without the fields in `lacking`, which older members do not know.
+        """Return the method call `command` with some fields removed from its argument objects.
 
-        These are fields of the objects passed as arguments.  Raises NotExecuted if such a field
-        does not have its default value.
+        `lacking` names the fields to remove, which members with older code do not know.  Raises
+        NotExecuted if such a field does not have its default value.
         """
         try:
             args, kwargs = self.arguments(command)
@@ -294,9 +297,10 @@ class ObjectMachine:
         return [command[0], *packed, *command[3:]]
 
     def _check_signature(self, method: ReplicatedMethod[..., Any], command: Command) -> None:
-        """Log an error, once, if this member's code for `method` differs from the calling member's.
+        """Log an error, once, if two members have different code for `method`.
 
-        The calling member has put a fingerprint of its code into `command`.
+        `command` carries a fingerprint of the code at the member that proposed it.  This is
+        compared with the fingerprint of the local code.
         """
         name, own = method.function.__qualname__, code_signature(method, self.level)
         self._signatures[command[0]] = command[4]
@@ -393,7 +397,11 @@ class ObjectMachine:
     def read(
         self, commands: Sequence[Command], now_ms: int = 0, told: OnReplies | None = None
     ) -> list[Reply]:
-        """Execute read-only `commands`: queries, lock queries and `VERSION`."""
+        """Execute the read-only `commands`, and return their replies.
+
+        Each is a query method of the object, a query of the lock table, or a request for the
+        version of the class.
+        """
         now_ms = max(now_ms, self.time_ms)
         replies: list[Reply] = [
             max(1, self.level)

@@ -78,7 +78,7 @@ log = Logger("comitia.embedded")
 
 
 class ObjectService(ReplicatedService):
-    """The `ReplicatedService` for a user's object.
+    """The `ReplicatedService` that replicates a user's Python object.
 
     It also records the last applied log slot in a file, so that a restart can replay up to it.
     """
@@ -113,7 +113,7 @@ class ObjectService(ReplicatedService):
     def usable(self) -> int:
         """The highest version of the replicated class that all members are known to support.
 
-        It is 1 until they have reported their versions.
+        The result is 1 until the members have reported their versions.
         """
         return max(1, super().usable)
 
@@ -130,10 +130,11 @@ class EmbeddedMember:
     """Runs the cluster member of a replicated object in a thread, until it is closed."""
 
     def __init__(self, machine: ObjectMachine, config: Config, operated: bool) -> None:
-        """Start the thread and wait until the object is restored, but not for other members.
+        """Start the cluster member in a new thread, and wait until it has restored the object.
 
-        With `operated`, operators' commands such as `comitia status` can reach the member.  Raises
-        if the data directory is locked or damaged, or if a port is in use.
+        This does not wait for the other members.  If `operated` is true, tools such as `comitia
+        status` can reach the member.  Raises an exception if the data directory is locked or
+        damaged, or if a port is in use.
         """
         Logger.to_logging = True
         self.machine = machine
@@ -167,9 +168,10 @@ class EmbeddedMember:
     # -- the callers' side, in any thread --
 
     def submit(self, call: PendingCall) -> None:
-        """Queue `call` for the member's thread; any thread may call this.
+        """Queue `call` for the cluster member's thread; any thread may call this.
 
-        A query wakes that thread at once, and a command only when a batch is ready to be proposed.
+        A query wakes the member's thread at once.  A command (a write) wakes it only when the next
+        batch of commands is due to be proposed.
         """
         if call.kind == "command":
             self._commands.append(call)
@@ -240,7 +242,10 @@ class EmbeddedMember:
         return failure.exception() if failure is not None and failure.done() else None
 
     def _on_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Log an unhandled exception of the event loop, unless `Host` has already reported it."""
+        """Log an unhandled exception of the event loop.
+
+        Skip the error that stopped the member, if that error has been reported already.
+        """
         error = context.get("exception")
         if error is not self._failure or not isinstance(error, Error):
             loop.default_exception_handler(context)
@@ -268,7 +273,7 @@ class EmbeddedMember:
             await self._serve(member, listen)
 
     async def _serve(self, member: ClusterMember, listen: socket.socket | None) -> None:
-        """Start `member` and serve until it fails or is closed."""
+        """Start the cluster `member`, and keep running until it fails or is closed."""
         host = member.host
         restored = asyncio.Event()
 
@@ -329,10 +334,11 @@ class EmbeddedMember:
         self._submit_queued()
 
     async def _maintain(self, host: Host) -> None:
-        """Do the periodic work, until cancelled.
+        """Run the member's periodic maintenance, until this task is cancelled.
 
-        It takes a snapshot after a command has run out of memory, enables a new version of the
-        class once all members run it, and compares the object with those of the others.
+        There are three jobs.  Take a snapshot if a command has run out of memory.  Enable a new
+        version of the replicated class once all members run it.  Check that all members hold the
+        same object.
         """
         while True:
             await asyncio.sleep(MAINTENANCE_S)
@@ -395,7 +401,7 @@ class EmbeddedMember:
         self._ready.set_result(None)
 
     def _submit_remote(self, calls: Sequence[PendingCall]) -> None:
-        """Accept the calls of another process."""
+        """Queue `calls` that another process has sent over the Unix socket, for execution."""
         for call in calls:
             (self._commands if call.kind == "command" else self._queries).append(call)
         if self._ended is not None:
@@ -406,9 +412,9 @@ class EmbeddedMember:
             self._submit_queued()
 
     def _submit_queued(self) -> None:
-        """Submit the queued queries, and the queued commands if it is time for the next batch.
+        """Submit the queued queries, and also the queued commands if their next batch is due.
 
-        Calls stay queued while the service applies backpressure.
+        While the replicated service applies backpressure, the calls stay in their queues.
         """
         self._waking = False  # first, so that later callers wake the loop again
         if self._queries:
@@ -420,7 +426,10 @@ class EmbeddedMember:
                 self._loop.call_soon(self._submit_queued)  # later callers may not have woken it
 
     def _submit_calls(self, calls: deque[PendingCall]) -> int:
-        """Move queued `calls` to the replicated service; return the number of commands proposed."""
+        """Take `calls` from their queue and submit them for execution.
+
+        Return how many commands were proposed for the replicated log.
+        """
         service, machine, schema = self._service, self.machine, self._schema
         level, now_s, now_ms, count = service.usable, self._loop.time(), 0, 0
         waiting: list[PendingCall] = []
@@ -471,7 +480,7 @@ class EmbeddedMember:
         return count
 
     def _resubmit(self, call: PendingCall) -> None:
-        """Queue `call` again after its schema check."""
+        """Queue `call` again, after asking whether the other members can deserialize it."""
         self._commands.append(call)
         self._submit_queued()
 
@@ -542,7 +551,10 @@ def _fileno(file: Any) -> int:
 
 
 def caller_outcome(replies: Sequence[Reply] | outcome.FailedOutcomes) -> Reply | Exception:
-    """Convert the service's reply to one command into the caller's result or exception."""
+    """Convert the replicated service's reply to one command into the outcome for the caller.
+
+    Return the reply itself, or a NotExecuted or OutcomeUnknown exception for the caller to raise.
+    """
     reply = replies[0]
     if isinstance(reply, outcome.NotExecuted):
         return NotExecuted(reply.text)

@@ -1,4 +1,6 @@
-"""Detects queries that change the object: they run on one member only, so members diverge.
+"""Detects `@query` methods that wrongly modify the replicated object.
+
+A query runs on only one member, so a modification would make the members diverge.
 
 The first calls of each query are checked, and later calls are sampled so that checks take about 1%
 of the time.  If a query has changed the object, the change is undone, and every later call of that
@@ -40,7 +42,10 @@ log = Logger("comitia.embedded")
 
 
 class MutationCheck:
-    """Compares the serialized object before and after queries, to find those that change it."""
+    """Finds query methods that wrongly modify the replicated object.
+
+    It serializes the object before and after a query, and compares the results.
+    """
 
     def __init__(self, machine: ObjectMachine) -> None:
         self._machine = machine

@@ -27,7 +27,10 @@ ReopenCall = tuple[Callable[..., Any], tuple[Any, ...]]
 
 
 class MethodProxy(BoundQuery[Any, Any]):
-    """A command or query of the proxy: it serializes the arguments and waits for the result."""
+    """A callable that stands in for one method of a replicated object.
+
+    It serializes the arguments, sends the call to the cluster member, and waits for the result.
+    """
 
     def __init__(
         self,
@@ -120,9 +123,10 @@ def _method(reopen: ReopenCall, name: str) -> Any:
 
 
 def _require_reopen(reopen: ReopenCall | None) -> ReopenCall:
-    """Return `reopen`, the call that recreates a pickled proxy; raise TypeError if it is None.
+    """Return `reopen` unchanged, or raise TypeError if it is None.
 
-    It is None for the in-memory replicas of tests, which cannot be pickled.
+    `reopen` says how to recreate a proxy when it is unpickled.  Proxies of in-memory test replicas
+    have no `reopen`, and cannot be pickled.
     """
     if reopen is None:
         raise TypeError("a replica of a test cannot be passed to another process")
@@ -133,7 +137,10 @@ class ObjectProxy:
     """Stands in for the replicated object, and exposes only its commands and queries."""
 
     def __init__(self, access: MemberAccess, kind: type, reopen: ReopenCall | None = None) -> None:
-        """`reopen` recreates the proxy in a process that unpickles it."""
+        """Create a proxy for an object of the class `kind`, which sends its calls through `access`.
+
+        If the proxy is pickled, the receiving process calls `reopen` to recreate it.
+        """
         own, serializer = self.__dict__, Serializer(kind)
         own["_comitia"] = access, kind, reopen
         access.users.add(self)

@@ -22,7 +22,10 @@ Default = Callable[[Any], Any]
 
 @cache
 def fields(kind: Any) -> Mapping[str, Default | None]:
-    """Return the declared fields of `kind`, if any, each with its default or None."""
+    """Return a dict of the fields that the class `kind` declares, by name.
+
+    Each value is a function that produces the field's default, or None if there is no default.
+    """
     for name in ("__pydantic_fields__", "model_fields"):  # the latter before version 2.10
         found = getattr(kind, name, None) if hasattr(kind, "__pydantic_validator__") else None
         if isinstance(found, dict):
@@ -110,7 +113,7 @@ def _hints(kind: type) -> dict[str, Any]:
 
 
 def _fits(value: Any, hint: Any) -> bool:
-    """Return whether `value` matches the type `hint`; true if that cannot be decided."""
+    """Return whether `value` matches the type `hint`; when in doubt, return True."""
     if value is None:
         return True
     origin = typing.get_origin(hint) or hint

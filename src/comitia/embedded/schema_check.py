@@ -63,7 +63,10 @@ class SchemaCheck:
         service.peer_queries.answer = self._answer
 
     def covers(self, usage: SchemaUsage) -> bool:
-        """Return whether the other members are known to understand everything in `usage`."""
+        """Return whether the other members are known to be able to deserialize a call.
+
+        `usage` lists the method, classes and fields that the call uses.
+        """
         host = self._host
         if self._connections_made != host.connections_made:  # a member may have new code
             self._connections_made = host.connections_made
@@ -103,10 +106,11 @@ class SchemaCheck:
         return _encode((self._host.id, refusal, usage.unknown_fields))
 
     def _on_answers(self, names: SchemaNames, own: set[Field], answers: list[bytes]) -> None:
-        """Handle the other members' `answers` on whether they can deserialize the waiting calls.
+        """Process the other members' `answers` to the question "can you deserialize these calls?"
 
-        Fail these calls if any member cannot.  Otherwise resubmit them.  Empty answers come from
-        members with an older version of Comitia, and count as no objection.
+        If any member cannot, fail the calls that were waiting for the answers.  Otherwise resubmit
+        them.  Empty answers come from members with an older version of Comitia, and count as no
+        objection.
         """
         replies = [_decode_answer(answer) for answer in answers if answer]
         waiting = self._waiting.pop(names)

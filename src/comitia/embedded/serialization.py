@@ -74,7 +74,7 @@ class Serializer:
     """Serializes and deserializes the state, arguments and results of one replicated class."""
 
     def __init__(self, root: type) -> None:
-        """Create the serializer for the replicated class `root`.
+        """Create a serializer for the state, arguments and results of the replicated class `root`.
 
         The serialized data contains neither the name of `root` nor the name of its module.  So the
         class can be renamed, and one process may know the module as `__main__`.
@@ -162,7 +162,10 @@ class Serializer:
 
 
 class _Encoder:
-    """Converts one value to MessagePack's types, and tracks the objects that occur twice."""
+    """Converts one Python value to types that MessagePack supports.
+
+    An object that occurs more than once is encoded once and then referred to by number.
+    """
 
     def __init__(
         self,
@@ -172,10 +175,10 @@ class _Encoder:
         by_value: bool,
         careful: bool = False,
     ) -> None:
-        """Prepare to encode one value, with the options of `Serializer.pack`.
+        """Prepare to encode one value; most arguments are the options of `Serializer.pack`.
 
-        MessagePack cannot represent huge integers or invalid Unicode.  With `careful`, such values
-        get a special encoding, at the cost of speed.
+        MessagePack cannot represent huge integers or invalid Unicode.  If `careful` is true, the
+        encoder looks for such values and gives them a special encoding, which is slower.
         """
         self._serializer, self._left, self._without = serializer, entries, without
         self._by_value = by_value
@@ -186,7 +189,7 @@ class _Encoder:
         self._as_is = frozenset({float, bool, bytes, type(None)}) if careful else _PLAIN
 
     def plain(self, value: Any) -> Any:
-        """Return `value` in terms of MessagePack's types."""
+        """Convert `value` to types that MessagePack supports, and return the result."""
         kind: Any = type(value)
         if kind in self._as_is:
             return value
@@ -258,7 +261,7 @@ class _Encoder:
         return found
 
     def _sorted(self, values: Iterable[Any]) -> Any:
-        """Sort the elements of a set, whose order differs between processes."""
+        """Encode a set's elements in sorted order, so that all processes get the same result."""
         values = list(values)
         self._count(len(values))
         kinds = set(map(type, values))
@@ -328,21 +331,21 @@ class _Encoder:
         return parts
 
     def _row(self, value: Any, row: Sequence[Any]) -> tuple[tuple[str, ...], list[Any]]:
-        """Return the field names and the field values to serialize for `value`.
+        """Return the names and the values of those fields of `value` that are to be serialized.
 
-        `row` has the values of all fields of `value`, in the order of declaration.  The result
-        leaves out the fields named in the argument `without` of `Serializer.pack`.
+        `row` holds the values of all fields, in the order of declaration.  The argument `without`
+        of `Serializer.pack` names the fields to omit.
         """
         kind: Any = type(value)
         kept = self._kept(value, dict(zip(fields(kind), row, strict=True)))
         return tuple(kept), list(kept.values())
 
     def _encode_names(self, names: tuple[str, ...]) -> Any:
-        """Encode the field `names` of a class that stores fields by position, like NamedTuple.
+        """Encode the field `names` of a class that stores its fields by position, like NamedTuple.
 
-        The names take the place in the encoding where older versions of Comitia expect the object's
-        list items.  To stay compatible, they are encoded as `deque(names, maxlen=0)`, which those
-        versions decode as an empty sequence.
+        The names are stored in the position where older versions of Comitia expect an object's list
+        items.  They are encoded as `deque(names, maxlen=0)`, so that those versions decode an empty
+        sequence and ignore them.
         """
         if (place := self._notes.get(names)) is not None:
             return [_REF, place]
@@ -351,9 +354,10 @@ class _Encoder:
         return [_MADE, _CALL, "collections:deque", [_LIST, [[_LIST, list(names)], 0]]]
 
     def _kept(self, value: Any, given: dict[str, Any]) -> dict[str, Any]:
-        """Return the `given` fields of `value`, minus those that `Serializer.pack` is to omit.
+        """Return the dict `given` of the fields of `value`, without the fields to be omitted.
 
-        Raises SerializationError if an omitted field does not have its default value.
+        The argument `without` of `Serializer.pack` names the fields to omit.  Raises
+        SerializationError if such a field does not have its default value.
         """
         if not self._without:
             return given
@@ -390,7 +394,7 @@ _NOTE_PLACES = 3
 
 @cache
 def _is_row(kind: Any) -> bool:
-    """Return whether `kind` is a named tuple or msgspec struct, built from positional fields."""
+    """Return whether `kind` is a named tuple class or a msgspec struct class."""
     if issubclass(kind, tuple):
         return getattr(getattr(kind, "__getnewargs__", None), "__module__", "") == "collections"
     return issubclass(kind, msgspec.Struct)
@@ -411,7 +415,7 @@ def _lists_fields(kind: Any) -> bool:
 
 @cache
 def _is_simple(kind: Any) -> bool:
-    """Return whether the attributes of an object of `kind` are its whole state."""
+    """Return whether an instance of `kind` can be rebuilt from its `__dict__` alone."""
     ways = ("__reduce_ex__", "__reduce__", "__getstate__", "__new__")
     others = ("__setstate__", "__getnewargs__", "__getnewargs_ex__")
     if (
@@ -631,9 +635,9 @@ class _Decoder:
             self._refs += [names] * _NOTE_PLACES
 
     def _adapted_state(self, name: str, kind: Any, state: Any) -> Any:
-        """Return the pickle `state`, with its fields migrated to the current definition of `kind`.
+        """Migrate an object's stored pickle `state` to the current fields of its class `kind`.
 
-        This handles the state of attrs and pydantic classes, and of classes with slots.
+        Return the migrated state.  This handles attrs and pydantic classes, and classes with slots.
         """
         if self._usage is not None:
             self._usage.names.add((name, *_names_in(state)))
@@ -648,7 +652,10 @@ class _Decoder:
 
 
 def _tuple_of(kind: Any, given: dict[str, Any]) -> Any:
-    """Return a `NamedTuple` with the `given` fields, and the defaults of the others."""
+    """Build an instance of the `NamedTuple` class `kind` from the field values in `given`.
+
+    A field that is missing from `given` gets its default.
+    """
     row = []
     for name, default in fields(kind).items():
         if name not in given and default is None:

@@ -25,10 +25,13 @@ log = Logger("comitia.embedded")
 
 
 class StallDetector:
-    """Sets a periodic timer, and logs a warning with the likely cause when it fires late."""
+    """Detects stalls of the event loop, by means of a periodic timer.
+
+    When the timer fires late, it logs a warning with the likely cause of the stall.
+    """
 
     def __init__(self, machine: ObjectMachine) -> None:
-        """Start the timer in the running event loop."""
+        """Start watching the running event loop for stalls."""
         self._machine = machine
         self._loop = asyncio.get_running_loop()
         self._checks = 0

@@ -52,7 +52,10 @@ class DivergenceError(AssertionError):
 
 
 class InMemoryCluster:
-    """All replicas of one object in a test; a stand-in for `MemberAccess`."""
+    """A fake cluster for tests, which keeps all replicas of one object in memory.
+
+    Proxies send their calls to it instead of to a `MemberAccess`.
+    """
 
     in_member_thread = False
 
@@ -192,7 +195,10 @@ class Replicas:
 
 
 class ReplayLog(msgspec.Struct, array_like=True):
-    """A class and its commands, sent to a subprocess that replays them to check determinism."""
+    """The name of a replicated class, and the log of commands that a test executed on it.
+
+    A subprocess replays this log to check that the commands are deterministic.
+    """
 
     module: str
     kind: str
@@ -229,9 +235,10 @@ def _stdin(other: subprocess.Popen[bytes]) -> IO[bytes]:
 
 
 def replay_difference(cluster: InMemoryCluster) -> str | None:
-    """Replay the log under another hash seed, and describe the first difference, if any.
+    """Replay the commands of `cluster` in a process with another PYTHONHASHSEED.
 
-    Classes that another process cannot import, such as those defined in functions, are skipped.
+    Return a message about the first command that behaves differently there, or None.  The check is
+    skipped for a class that another process cannot import, such as one defined in a function.
     """
     kind = cluster.kind
     if "<locals>" in kind.__qualname__:

@@ -1,4 +1,4 @@
-"""How long calls wait for an answer."""
+"""The timeout for method calls on replicated objects, and `within`, which sets it."""
 
 from __future__ import annotations
 

@@ -50,7 +50,7 @@ class MemberView(msgspec.Struct, kw_only=True):
 
 
 class ClusterChange(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """A change in the cluster between two polls."""
+    """An event seen between two polls of a cluster, such as a new leader or a node that left."""
 
     at_ms: int
     kind: str
@@ -61,7 +61,7 @@ class ClusterChange(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class ClusterView(msgspec.Struct, kw_only=True):
-    """The state of a cluster at one moment, with the changes that led to it."""
+    """What the dashboard shows of a cluster: its current state and its recent changes."""
 
     at_ms: int
     cluster: str = ""
@@ -111,11 +111,14 @@ class ClusterMonitor:
         self._wanted.set()
 
     def count_own_commands(self, commands: int) -> None:
-        """Note that the dashboard sends this many commands, which must not count as client load."""
+        """Record that the dashboard itself sends `commands` commands to the cluster.
+
+        They are later subtracted from the client load that the dashboard shows.
+        """
         self._asked.append(commands)
 
     def _client_commands(self, answered: int) -> int:
-        """Return how many of the `answered` commands came from real clients, not the dashboard."""
+        """Subtract the dashboard's own commands from the count `answered`, and return the rest."""
         new = 0
         while self._asked:
             new += self._asked.popleft()
@@ -228,7 +231,10 @@ def _changes(now_ms: int, was: ClusterHealth, now: ClusterHealth) -> list[Cluste
 
 
 def _kind_of(note: str) -> str:
-    """Return `note` without its numbers, which change from poll to poll."""
+    """Strip the numbers from the status message `note`.
+
+    The result stays the same from poll to poll, even if the amounts in the message change.
+    """
     return _amounts.sub("", note)
 
 
@@ -272,7 +278,7 @@ def _members(polled: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
 
 
 def _broken_links(found: dict[int, NodeStatus]) -> list[str]:
-    """Return the links between running nodes that do not reach each other."""
+    """Return the broken network links between running nodes, as strings such as "1>2"."""
     return [
         f"{id}>{peer.node}"
         for id, status in sorted(found.items())

@@ -42,7 +42,7 @@ class ContentsRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class FaultRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The page's request to apply the fault or repair named `what` to a node."""
+    """The browser's request to inject a fault into a node, or to undo one; `what` says which."""
 
     node: int
     what: str
@@ -115,7 +115,7 @@ class Dashboard:
             monitor.watchers -= 1
 
     async def contents(self, request: Request) -> Response:
-        """Return some of the keys, and the locks."""
+        """Answer the browser's request for a sample of the cluster's keys and its held locks."""
         asked = await body(request, ContentsRequest)
         if isinstance(asked, Response):
             return asked

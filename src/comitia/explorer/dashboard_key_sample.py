@@ -40,7 +40,10 @@ SIZE_COMMANDS: Final = {
 
 
 class ClusterContents(Excerpt, kw_only=True):
-    """The keys and locks found in Redis, with the excerpts of the other services."""
+    """A sample of a cluster's data for the dashboard.
+
+    It holds keys and locks read through Redis, and samples from other services such as etcd.
+    """
 
     services: dict[str, Excerpt] = msgspec.field(default_factory=dict)
     """The excerpts of the other services, by name."""
@@ -84,7 +87,10 @@ async def contents(
 
 
 def excerpts(nodes: Iterable[str], services: Iterable[str], prefix: str) -> dict[str, Excerpt]:
-    """Return a sample of each service's data, from the first of `nodes` that answers over HTTP."""
+    """Fetch a sample of the keys with `prefix` from each of `services`, such as etcd.
+
+    Return the samples by service name.  They come from the first of `nodes` that answers over HTTP.
+    """
     error = "no node answers"
     for at in nodes:
         try:

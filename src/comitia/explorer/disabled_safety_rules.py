@@ -1,4 +1,4 @@
-"""Safety rules of protocols that a lesson can switch off, to show why they are needed."""
+"""Variants of protocols with one safety rule disabled, for lessons on why the rule is needed."""
 
 from __future__ import annotations
 

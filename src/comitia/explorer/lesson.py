@@ -1,4 +1,7 @@
-"""Lessons of the explorer: tasks whose goals are detected in the events of a simulated run."""
+"""Defines a lesson of the explorer: a sequence of exercises on a simulated cluster.
+
+Each exercise has a goal.  The simulation's trace events show when the user has reached it.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,7 @@ class Task:
 
 @dataclass(frozen=True)
 class Lesson:
-    """A sequence of tasks on one simulated cluster."""
+    """An interactive tutorial: a sequence of exercises on one simulated cluster."""
 
     name: str
     title: Text
@@ -69,14 +72,14 @@ class Lesson:
         return {"name": self.name, "title": self.title, "scenario": self.scenario, "tasks": tasks}
 
     def reached(self, events: Iterable[TraceEvent]) -> list[int]:
-        """Return, for each task completed so far, the number of the event that completed it."""
+        """Return the numbers of the trace `events` at which the lesson's tasks were completed."""
         progress = LessonProgress(self)
         for event in events:
             progress.take(event)
         return progress.reached
 
     def start(self) -> tuple[list[Action], int]:
-        """Return the actions that prepare the lesson, and the moment at which it begins."""
+        """Return the user actions that set up the lesson, and the step number where it begins."""
         actions, moments = self._follow(0)
         return actions, moments[0]
 
@@ -116,7 +119,7 @@ class Lesson:
 
 
 class LessonProgress:
-    """Tracks which goals of a lesson a run has reached."""
+    """Tracks which tasks of a lesson the user has completed in a simulation."""
 
     def __init__(self, lesson: Lesson) -> None:
         self.lesson, self.state = lesson, ClusterState()

@@ -43,7 +43,10 @@ class ImpossibleAction(ValueError):
 
 
 class CopyableRng(Rng):
-    """A counter-based random generator, so that a copy of a run draws the same numbers."""
+    """A random generator whose only changing state is a counter, which makes it easy to copy.
+
+    A copy of a simulation therefore draws the same numbers as the original.
+    """
 
     __slots__ = ("drawn", "text")
 
@@ -52,14 +55,14 @@ class CopyableRng(Rng):
         self.bits = self.draw
 
     def draw(self) -> int:
-        """Return the next 32 bits."""
+        """Return a pseudo-random 32-bit integer."""
         self.drawn += 1
         return int.from_bytes(shake_128(f"{self.text}{self.drawn}".encode()).digest(4), "little")
 
 
 @dataclass(frozen=True)
 class EnabledEvent:
-    """An event that the user may choose to happen next."""
+    """A pending simulation event, such as a message delivery, that the user may run next."""
 
     kind: str
     """deliver, fire, sync or client."""
@@ -130,7 +133,7 @@ class ManualSimulation(TracingCluster, Simulation):
             self.record("note", id, what="liar", text="lies")
 
     def advance(self) -> bool:
-        """Let the next event happen; return False if there will be none."""
+        """Advance the simulation by one step; return False if no further event can happen."""
         while self.broken is None and (event := self._next()) is not None:
             before = len(self.told)
             self._execute(event)
@@ -140,7 +143,10 @@ class ManualSimulation(TracingCluster, Simulation):
         return False
 
     def _next(self) -> tuple[Any, ...] | None:
-        """Return the next scheduled event, skipping those of paused nodes and stalled disks."""
+        """Return the earliest scheduled event that can run, or None.
+
+        The events of paused nodes and of stalled disks cannot run.
+        """
         free = [event for event in self.heap if not self._is_blocked(event)]
         return min(free, key=lambda event: event[:2]) if free else None
 
@@ -390,7 +396,7 @@ class ManualSimulation(TracingCluster, Simulation):
             self.begin_sync(host)
 
     def make_byzantine(self, host: Host, lies: ByzantineFaults) -> None:
-        """Restart `host` as a Byzantine node, with the same disk."""
+        """Restart `host` as a Byzantine (malicious) node, keeping the contents of its disk."""
         if host.id in self.liars:
             raise ImpossibleAction(f"n{host.id} lies already")
         if host.node is not None:

@@ -31,7 +31,10 @@ PAGES = {"redlock": "locks"}
 
 
 def page(about: dict[str, Any], start: str = "app") -> str:
-    """Return the HTML page, with `about` as its data and the module `start` as its entry point."""
+    """Build and return the explorer's HTML page, with the data `about` embedded as JSON.
+
+    `start` names the JavaScript module that runs when the page loads.
+    """
     modules = {path.stem: path.read_bytes() for path in sorted(WEB_DIRECTORY.glob("*.js"))}
     imports = {
         name: f"data:text/javascript;base64,{b64encode(text).decode()}"
@@ -63,7 +66,7 @@ def _script_json(value: Any) -> str:
 
 
 def describe_protocol(protocol: Protocol) -> dict[str, Any]:
-    """Return the page's data about `protocol`."""
+    """Return a description of `protocol` for the explorer's web page, as JSON data."""
     look = protocol.look
     voters = tuple(range(1, look.nodes + 1))
     node = protocol.make(voters[0], voters)
@@ -106,7 +109,7 @@ def protocols_data(own: Protocol | None = None) -> dict[str, Any]:
 
 
 def trace_data(header: Header, events: Sequence[TraceEvent]) -> dict[str, Any]:
-    """Return the page's data about a finished trace."""
+    """Return the JSON data that the explorer's web page needs to display a recorded trace."""
     names = [header.protocol] if header.protocol in protocols.names() else []
     return {
         "version": __version__,
@@ -117,9 +120,10 @@ def trace_data(header: Header, events: Sequence[TraceEvent]) -> dict[str, Any]:
 
 
 def moments(events: Sequence[TraceEvent]) -> list[int]:
-    """Return the event number at which each step of the explorer begins; step 0 starts all nodes.
+    """Divide a trace into steps, and return the number of each step's first event.
 
-    A step, or *moment*, is one event with its immediate consequences.
+    A step, also called a *moment*, is one event with its immediate consequences.  Step 0 is the
+    start of all nodes.
     """
     starting = ("start", "choose", "send")
     first = next((event.i for event in events if event.kind not in starting), len(events))

@@ -46,7 +46,7 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class LessonRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The page's request to open a lesson."""
+    """The browser's request to open a lesson, or to show the solution of one of its tasks."""
 
     lesson: str
     task: int | None = None
@@ -54,7 +54,10 @@ class LessonRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class FollowRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The browser's request to turn a recorded trace into a live simulation at step `moment`."""
+    """The browser's request to continue a recorded trace as a live simulation.
+
+    The simulation starts from the state at the trace's step number `moment`.
+    """
 
     moment: int
 
@@ -64,7 +67,7 @@ RunReporter = Callable[[ManualSimulation, RunRequest], dict[str, Any]]
 
 
 class Explorer:
-    """The explorer's HTTP application, with a cache of the sessions that pages have opened."""
+    """The explorer's HTTP application; it caches the simulations that browsers have requested."""
 
     def __init__(self, about: dict[str, Any], own: Protocol | None = None) -> None:
         """Create the application; `about` is the data that is embedded in its HTML page.
@@ -149,7 +152,10 @@ class Explorer:
 async def handle_json(
     request: Request, kind: type[T], handler: Callable[[T], dict[str, Any]]
 ) -> Response:
-    """Decode a request as `kind`, run its handler in a thread, and answer with JSON or 400."""
+    """Decode the JSON body of `request` as `kind`, and pass it to `handler` in a thread.
+
+    Respond with the handler's result as JSON, or with status 400 if it raises ValueError.
+    """
     query = await body(request, kind)
     if isinstance(query, Response):
         return query
@@ -184,7 +190,11 @@ def _events(simulation: ManualSimulation, query: RunRequest) -> dict[str, Any]:
 
 @cache
 def _solution_moments(lesson: str) -> list[int]:
-    """Return the step numbers at which a lesson's solution begins and completes each task."""
+    """Solve `lesson` automatically, and return a list of simulation step numbers.
+
+    The first is the step at which the lesson begins.  The others are the steps at which its tasks
+    are completed.
+    """
     return lessons.named(lesson).solution()[1]
 
 

@@ -27,7 +27,7 @@ MAX_MOMENTS: Final = 20_000
 
 
 class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The protocol, cluster size, seed and network of a run."""
+    """The parameters of a simulation: protocol, cluster size, random seed and network behaviour."""
 
     protocol: str
     seed: int = 1
@@ -214,9 +214,10 @@ def _integer(text: str) -> int:
 
 
 def _links(run: ManualSimulation, sides: tuple[str, ...]) -> list[tuple[NodeId, NodeId]]:
-    """Return the directed links that `sides` names: ("1,2", "3") means from nodes 1 and 2 to 3.
+    """Parse `sides` into a list of directed links, as (sender, receiver) pairs.
 
-    `sides` may have several such pairs of senders and receivers.
+    The strings in `sides` alternate between senders and receivers.  For example, ("1,2", "3") gives
+    the links from node 1 to node 3 and from node 2 to node 3.
     """
     if len(sides) % 2:
         raise ImpossibleAction("name two sides, as in 1,2 3")

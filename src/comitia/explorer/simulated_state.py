@@ -82,7 +82,7 @@ class ClusterState:
         return max(own, key=lambda id: self.began[id].get("epoch", 0)) if own else None
 
     def committed(self, id: NodeId) -> int:
-        """Return the last slot that `id` knows to be decided."""
+        """Return the commit index of node `id`: the last log slot that it knows to be decided."""
         found: int = self.views.get(id, {}).get("committed", 0)
         return found
 

@@ -50,7 +50,7 @@ class WalkRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class SpecificationPage:
-    """The HTTP application that serves the page of one specification."""
+    """The HTTP application for stepping through the states of one TLA+ specification."""
 
     def __init__(self, recording: step_navigation.SavedBehaviour, spec: Spec) -> None:
         """Create the web page for stepping through the TLA+ specification `spec`.
@@ -82,7 +82,11 @@ class SpecificationPage:
         return HTMLResponse(await run_in_threadpool(page, about, "specification"))
 
     async def walk(self, request: Request) -> Response:
-        """Return the states of a run, and the steps that are possible at one of them."""
+        """Answer the browser's request to replay a sequence of steps in the TLA+ specification.
+
+        The response lists the states reached, and the steps enabled in the state that the user has
+        selected.
+        """
         return await handle_json(request, WalkRequest, self.describe_run)
 
     def _spec(self, constants: Mapping[str, str]) -> Spec:
@@ -134,9 +138,11 @@ class SpecificationPage:
     def _next(
         self, spec: Spec, state: Any, judges: Mapping[str, Callable[[Any], Any]]
     ) -> dict[str, Any]:
-        """Return, for the browser, the steps enabled in `state`, or the initial states for None.
+        """Return the steps that are enabled in `state`, as JSON data for the browser.
 
-        Each comes with the variables that it changes and the invariants in `judges` that it breaks.
+        If `state` is None, return the initial states instead.  Each entry lists the variables that
+        it changes and the invariants that it violates.  `judges` maps the invariants' names to
+        their checks.
         """
         try:
             found = (

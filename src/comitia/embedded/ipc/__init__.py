@@ -1,1 +1,4 @@
-"""Calls from other processes of a program to the process that runs its member."""
+"""Inter-process calls of a replicated object, over a Unix socket.
+
+One process of a program runs the cluster member, and the other processes send it their calls.
+"""

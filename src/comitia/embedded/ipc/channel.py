@@ -41,10 +41,16 @@ _decode = msgspec.msgpack.Decoder(ReplyFrame).decode
 
 
 class Channel:
-    """A connection to the member's process that one thread or event loop uses at a time."""
+    """A Unix-socket connection to the process that runs the cluster member.
+
+    Only one thread or event loop uses it at a time.
+    """
 
     def __init__(self, directory: Path) -> None:
-        """Connect to the socket in `directory`.  Raises OSError if it is closed or too busy."""
+        """Connect to the cluster member's Unix socket in `directory`.
+
+        Raises OSError if no process listens there, or if the listen backlog is full.
+        """
         self._socket = socket.socket(socket.AF_UNIX)
         self._socket.setblocking(False)
         try:
@@ -72,7 +78,7 @@ class Channel:
 
 
 class ThreadChannel(Channel):
-    """A blocking channel that a thread borrows for one call."""
+    """A blocking Unix-socket connection to the cluster member, used for one call at a time."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
@@ -82,7 +88,7 @@ class ThreadChannel(Channel):
         """Whether a reply is outstanding; this stays true if the caller was interrupted."""
 
     def send(self, call: PendingCall, data: bytes) -> bool:
-        """Send the encoded `call`, and return whether that succeeded without blocking."""
+        """Send `data`, the encoded `call`, without blocking; return whether it was sent."""
         self.busy = call.submitted = True
         try:
             self._socket.send(data, SEND_FLAGS)
@@ -134,7 +140,10 @@ class ThreadChannel(Channel):
 
 
 class LoopChannel(Channel):
-    """The channel of an event loop, on which many calls can be in flight."""
+    """An event loop's own Unix-socket connection to the cluster member.
+
+    Many calls can be in flight on it at once.
+    """
 
     def __init__(
         self,

@@ -152,7 +152,10 @@ class IPCClient:
             self._send([request], at_once=False)
 
     def _thread_channel(self) -> ThreadChannel | None:
-        """Return an idle or new channel for this thread; None if none can be opened."""
+        """Return a connection to the cluster member for the calling thread's exclusive use.
+
+        An idle connection is reused if there is one.  Return None if a new one cannot be opened.
+        """
         try:
             return self._free.pop()
         except IndexError:
@@ -166,7 +169,10 @@ class IPCClient:
         return channel
 
     def _resubmit(self, calls: list[PendingCall]) -> None:
-        """Resend the retryable `calls` of a failed channel; fail the others with OutcomeUnknown."""
+        """Handle `calls` that got no reply because their connection failed.
+
+        Resend those that are safe to retry, and fail the others with OutcomeUnknown.
+        """
         again = []
         for call in calls:
             if call.retryable:
@@ -205,7 +211,7 @@ class IPCClient:
         return channel
 
     def _send(self, requests: list[EncodedCall], at_once: bool) -> None:
-        """Send `requests` on the shared connection, without blocking.
+        """Send `requests` on the connection that all threads share, without blocking.
 
         With `at_once`, try to write them from this thread.  Otherwise, or if that is not possible,
         queue them for the writer thread.
@@ -290,7 +296,10 @@ class IPCClient:
             self._chain.wake_next()
 
     def _flush(self) -> None:
-        """Send the batched requests without waiting for more, and deliver all queued replies."""
+        """Send the requests collected so far, without waiting for the batch to grow.
+
+        Also wake all threads whose replies have arrived but were not yet delivered.
+        """
         self._expected = 0  # first: later callers send by themselves
         self._send_batch()
         self._chain.wake_all()
@@ -341,7 +350,10 @@ class IPCClient:
         return False
 
     def close(self) -> None:
-        """Close all connections; pending calls are passed to `lost` if they are retryable."""
+        """Close all connections to the cluster member.
+
+        Pending calls that are safe to retry are passed to the constructor's callback `lost`.
+        """
         self._closing = True
         self._shutdown(socket.SHUT_RDWR)
         for channel in list(self._channels):

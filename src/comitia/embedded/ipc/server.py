@@ -71,7 +71,10 @@ def socket_path(directory: Path) -> Iterator[str]:
 
 
 def open_listener(directory: Path) -> socket.socket:
-    """Listen on the socket in `directory`, which the caller must have locked.  Raises OSError."""
+    """Create the cluster member's Unix socket in `directory`, and return it listening.
+
+    The caller must hold the lock on `directory`.  Raises OSError.
+    """
     (directory / datadir.SOCKET).unlink(missing_ok=True)  # the socket of a process that was killed
     sock = socket.socket(socket.AF_UNIX)
     try:
@@ -96,7 +99,7 @@ def encode_outcome(reply: Reply | Exception) -> tuple[CallStatus, bytes]:
 
 
 def decode_error(status: CallStatus, data: bytes) -> Exception:
-    """Decode an error from the member's process."""
+    """Convert an error reply from the cluster member into OutcomeUnknown or NotExecuted."""
     return (OutcomeUnknown if status == "unknown" else NotExecuted)(data.decode())
 
 
@@ -141,12 +144,15 @@ class FrameBuffer:
 
 
 class IPCConnection(asyncio.BufferedProtocol):
-    """The member's side of a connection from another process."""
+    """The server side of a Unix-socket connection, on which another process sends calls."""
 
     def __init__(
         self, submit: Callable[[list[PendingCall]], None], connections: set[IPCConnection]
     ) -> None:
-        """`submit` receives the calls; `connections` contains this one while it is open."""
+        """Create the handler of one connection, which passes incoming calls to `submit`.
+
+        The handler is a member of the set `connections` while the connection is open.
+        """
         self._submit, self._connections = submit, connections
         self._loop = asyncio.get_running_loop()
         self._frames = FrameBuffer()

@@ -51,7 +51,10 @@ def alike(state: ClusterState) -> bool:
 
 
 def n1_leads_again(state: ClusterState) -> bool:
-    """Return whether node n1 is the newest leader, in a term after term 2, which n2 led."""
+    """Return whether node n1 is the leader with the highest term, and that term is above 2.
+
+    In this lesson, node n2 was the leader of term 2.
+    """
     return state.leaders()[:1] == [1] and state.views[1]["epoch"] > 2
 
 

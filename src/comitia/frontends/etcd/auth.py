@@ -1,4 +1,7 @@
-"""The methods of etcd's Auth service that hash passwords, issue tokens or need extra checks."""
+"""The etcd Auth RPCs that need work outside the replicated state machine.
+
+They hash passwords, issue tokens, or make extra checks.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,10 @@ def _hashed(password: bytes, salt: bytes) -> bytes:
 
 
 class AuthService:
-    """Serves the Auth methods that the state machine cannot serve alone, such as Authenticate."""
+    """Serves the etcd Auth RPCs that need work outside the state machine.
+
+    For example, Authenticate has to hash a password.
+    """
 
     def __init__(self, etcd: MachineClient, checker: CredentialChecker) -> None:
         self._etcd, self._checker = etcd, checker
@@ -97,7 +103,7 @@ class AuthService:
         return self._etcd.machine.store.revision, delimited(2, token)
 
     async def _token(self, name: str, password: bytes) -> bytes | None:
-        """Return the token of a user, or None if the password is wrong."""
+        """Check the `password` of the user `name`; return an auth token, or None if it is wrong."""
         await self._etcd.sync()
         users = self._etcd.machine.users
         if not (users.secret or self._etcd.backend.guard.protected):

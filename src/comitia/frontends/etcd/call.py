@@ -96,7 +96,10 @@ class RpcCall:
         raise NotImplementedError
 
     def _framed(self, parts: Iterable[bytes], size: int) -> Iterator[bytes]:
-        """Yield the wire bytes of one response, which consists of `parts` and has `size` bytes."""
+        """Add the protocol's framing to one response, and yield the bytes to send.
+
+        The response is the concatenation of `parts`, and is `size` bytes long.
+        """
         raise NotImplementedError
 
     def _write(self, data: bytes) -> None:
@@ -114,7 +117,10 @@ class RpcCall:
     # -- requests --
 
     def identify(self, token: bytes) -> None:
-        """Set `credentials` from the call's auth `token`, which may be empty."""
+        """Set `self.credentials`, the client's identity, from the request's auth `token`.
+
+        `token` is empty if the client sent none.
+        """
         client = self.client
         checker = client.checker
         self.credentials = checker.credentials(client, token)
@@ -122,7 +128,7 @@ class RpcCall:
             client.authenticated = checker.refusal(self.credentials) is None
 
     def _add_input(self, data: bytes, last: bool) -> None:
-        """Append `data` to the input, and handle the requests that it completes."""
+        """Add the received `data` to the input buffer, and handle each request that is complete."""
         if self._partial is None:
             self._partial = bytearray()
         self._partial += data
@@ -200,7 +206,7 @@ class RpcCall:
             self.end()
 
     async def send_list(self, first: bytes, pages: list[list[Record]], last: bytes) -> None:
-        """Send a long Range response piece by piece, and end the call.
+        """Send a long Range response incrementally, and end the RPC.
 
         `pages` has the key-value records, split into short lists.  `first` and `last` are the
         encoded protobuf fields that precede and follow the records.
@@ -212,15 +218,15 @@ class RpcCall:
         await self.send_parts(chain([first], map(partial(repeated_field, 2), pages), [last]), size)
 
     async def yield_turn(self) -> None:
-        """Yield to the event loop while a long response is being produced.
+        """Let other tasks run, in the middle of producing a long response.
 
-        A semaphore lets only a few long responses continue in each iteration of the loop.
+        A semaphore limits how many long responses may continue in each iteration of the event loop.
         """
         async with self.client.writer.turns:
             await asyncio.sleep(0)
 
     async def drain(self) -> None:
-        """Yield to the event loop, and wait until the call is no longer `congested`."""
+        """Yield to the event loop, then wait while the client has too much unread output."""
         await self.yield_turn()
         if self.congested:
             freed = asyncio.Event()

@@ -41,7 +41,12 @@ class CallStats:
         """The number of calls, by the path of the method and by the code."""
 
     def totals(self) -> dict[str, int]:
-        """Return the numbers of requests, errors and failures, for `Summary.totals`."""
+        """Return the numbers of finished "requests", of "errors" and of "failures".
+
+        A request counts as a failure if its gRPC status code is in `FAILURES`, and as an error if
+        it has another error code.  Cancelled calls count as neither, and nor do timeouts of calls
+        that are meant to block.
+        """
         totals = {"requests": 0, "errors": 0, "failures": 0}
         for method in METHODS.values():
             for code, count in self.ended[method.path].items():

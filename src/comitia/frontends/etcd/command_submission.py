@@ -54,9 +54,9 @@ class MachineClient:
         self.backend, self.machine = backend, machine
 
     async def execute(self, word: bytes, credentials: bytes, request: Values, writes: bool) -> Any:
-        """Execute the command named `word`, and return the state machine's reply.
+        """Send a command to the etcd state machine, and return its reply.
 
-        Raises EtcdError.
+        `word` is the command's name, such as b"TXN".  Raises EtcdError if the command fails.
         """
         command = [word, credentials, encode(request)]
         answers: asyncio.Queue[Sequence[Any]] = asyncio.Queue()

@@ -54,7 +54,7 @@ log = Logger("comitia")
 
 
 class Transport(Protocol):
-    """The HTTP/1.1 or HTTP/2 layer of a connection: parses calls, and writes their responses."""
+    """The HTTP/1.1 or HTTP/2 layer of an etcd connection; it parses RPCs and writes responses."""
 
     @property
     def multiplexed(self) -> bool:
@@ -62,11 +62,11 @@ class Transport(Protocol):
 
     @property
     def unfinished(self) -> int:
-        """Return the number of input bytes that are buffered, but belong to no call yet."""
+        """Return how many received bytes are buffered and not yet passed to any RPC."""
 
     @property
     def unread(self) -> int:
-        """Return the bytes of output that have not been written to the socket yet."""
+        """Return how many bytes of output are still waiting to be written to the socket."""
 
     @property
     def backlog(self) -> int:
@@ -101,10 +101,10 @@ class RequestHandler(Protocol):
         """Notify the handler that a new client has connected."""
 
     def handle(self, call: RpcCall, request: Values, size: int) -> None:
-        """Begin to serve a request of `size` bytes."""
+        """Start serving the decoded `request` of the RPC `call`; `size` is its length in bytes."""
 
     def completed(self, call: RpcCall) -> None:
-        """Note that the client has sent the last request of a stream."""
+        """Handle the end of the client's request stream: it will send no more on the RPC `call`."""
 
     def respond(self, call: RpcCall, reply: Any) -> None:
         """Turn a reply of the state machine into the response to `call`, and send it."""
@@ -164,7 +164,11 @@ class EtcdConnection(ClientConnection):
         writer: ResponseWriter,
         stats: CallStats,
     ) -> None:
-        """`transport_for` chooses the version of HTTP from the client's first bytes."""
+        """Create the connection for a new etcd client.
+
+        The callback `transport_for` gets the client's first bytes, and returns an HTTP/1.1 or
+        HTTP/2 transport.
+        """
         super().__init__(listener)
         self.handler, self._transport_for = handler, transport_for
         self.backend, self.machine = backend, machine
@@ -321,7 +325,7 @@ class EtcdConnection(ClientConnection):
             self.submit_batches()
 
     def submit_batches(self) -> None:
-        """Pass all collected batches to the backend."""
+        """Submit the reads, writes and lease renewals collected so far, one batch for each kind."""
         backend = self.backend
         while self._batches:
             writes, (commands, calls) = self._batches.popitem()
@@ -374,7 +378,7 @@ class EtcdConnection(ClientConnection):
         return self._kept > 0
 
     def check_at(self, time_s: float) -> None:
-        """Schedule a check of all deadlines for `time_s`, unless one comes earlier."""
+        """Schedule the connection's timeout check for `time_s`, unless one is due earlier."""
         if time_s < self._check_s:
             if self._timer is not None:
                 self._timer.cancel()

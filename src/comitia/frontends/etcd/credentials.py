@@ -30,7 +30,7 @@ MAX_LOGINS = 64
 
 
 class Peer(Protocol):
-    """The part of a connection that identifies its client."""
+    """The interface of a client connection, as far as authentication needs it."""
 
     address: str
     common_name: bytes
@@ -40,7 +40,7 @@ class Peer(Protocol):
 
 
 def host_of(client: Peer) -> str:
-    """Return the client's host, by which failed logins are throttled."""
+    """Return the host part of the client's address.  Failed logins are throttled per host."""
     return client.address.rpartition(":")[0].strip("[]")
 
 
@@ -107,7 +107,10 @@ class CredentialChecker:
         return user
 
     def _review(self) -> None:
-        """Disconnect the clients whose users' rights have changed; this ends their watches."""
+        """Disconnect each client that is logged in as a user whose permissions have changed.
+
+        Disconnecting also ends the client's watches.
+        """
         guard = self._backend.guard
         changed = {user for user, was in self._rights.items() if guard.right(SERVICE, user) != was}
         for client, logins in [*self._logins.items()]:

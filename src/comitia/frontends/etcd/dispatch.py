@@ -76,9 +76,10 @@ class Dispatcher:
         machine: Etcd,
         reclaim_space: Callable[[], Awaitable[None]],
     ) -> None:
-        """Create the etcd services.
+        """Create the handlers for etcd's services.
 
-        Defragment awaits `reclaim_space`, which frees the memory of compacted records.
+        `reclaim_space` is an async callback that frees the memory of compacted records.  The
+        Defragment RPC calls it.
         """
         self._listener, self._backend, self._machine = listener, backend, machine
         self._limits = RequestLimits(backend)
@@ -120,7 +121,10 @@ class Dispatcher:
     # -- requests --
 
     def handle(self, call: RpcCall, request: Values, size: int) -> None:
-        """Begin to serve a request of `size` bytes."""
+        """Route the decoded `request` of the RPC `call` to the state machine or to its handler.
+
+        `size` is the length of the request in bytes.
+        """
         name = call.method.name
         judged = call.credentials or (self._machine.users.secret and name in _LOGGED)
         if judged and name not in _UNAUTHENTICATED and self._checker.refusal(call.credentials):
@@ -156,9 +160,9 @@ class Dispatcher:
             call.client.submit_batches()
 
     def completed(self, call: RpcCall) -> None:
-        """Note that the client has sent the last request of a streaming call.
+        """Handle the end of the client's request stream: it will send no more on the RPC `call`.
 
-        The call ends now, unless replies are outstanding or it is a Watch stream.
+        End the RPC now, unless some replies are outstanding or it is a Watch stream.
         """
         call.complete = True
         if not call.pending and call.on_request is None:
@@ -188,7 +192,10 @@ class Dispatcher:
     # -- work that takes several turns --
 
     def _start(self, call: RpcCall, work: Callable[[], Coroutine[Any, Any, Any]]) -> None:
-        """Serve `call` in a task, which is cancelled if the call ends first."""
+        """Run the coroutine function `work` in a new task, to serve the RPC `call`.
+
+        The task is cancelled if the RPC ends first.
+        """
         task = self.spawn(self._serve(call, work))
         call.keep_open(task.cancel)
 
@@ -233,7 +240,7 @@ class Dispatcher:
     # -- regular checks, while there are clients --
 
     def welcome(self) -> None:
-        """Start the periodic checks, if this is the first client."""
+        """Handle a new client connection: start the periodic timer if it is not running yet."""
         if not self._checking:
             self._checking, self._leader_seen_s = True, time.monotonic()
             self._timer.start()
@@ -267,5 +274,8 @@ class Dispatcher:
 
 
 def _transport_for(client: EtcdConnection, first_bytes: bytes) -> Transport:
-    """Return the HTTP/2 transport if the client began with its preface, and otherwise HTTP/1.1."""
+    """Return the transport for a new connection, chosen by the client's `first_bytes`.
+
+    That is HTTP/2 if they begin the HTTP/2 connection preface, and otherwise HTTP/1.1.
+    """
     return Http2Transport(client) if first_bytes[:4] == PREFACE[:4] else Http1Transport(client)

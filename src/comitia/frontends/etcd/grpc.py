@@ -84,7 +84,10 @@ def accept(
 
 
 class RejectedStream(Http2Stream):
-    """A gRPC call that fails because of its headers alone, such as an unknown method."""
+    """A gRPC stream that only gets an error, because its request headers are invalid.
+
+    For example, the headers may name an unknown method.
+    """
 
     def __init__(self, session: Http2Connection, status: GrpcStatus) -> None:
         self._session, self._status = session, status

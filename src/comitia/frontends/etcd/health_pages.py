@@ -35,7 +35,10 @@ class HealthPages:
         self._etcd, self._cluster, self._spawn = etcd, cluster, spawn
 
     def serve(self, path: str, query: str, answer: SendPage) -> None:
-        """Answer an HTTP request for `path` by calling `answer`, at once or later."""
+        """Serve an HTTP request for a health, version or metrics endpoint.
+
+        The response is passed to the callback `answer`, either immediately or later.
+        """
         options = parse_qs(query, keep_blank_values=True)
         if path == "/version":
             answer(200, _json({"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION}), JSON)
@@ -75,7 +78,7 @@ class HealthPages:
             answer(200, f"{lines if 'verbose' in options else ''}ok\n".encode(), TEXT)
 
     async def _failure(self, check: str) -> str | None:
-        """Return why a check fails; None if it passes."""
+        """Run the health check named `check`; return the reason for its failure, or None."""
         if check == "linearizable_read":
             return await self._read_failure()
         if check == "data_corruption":

@@ -126,7 +126,10 @@ class Http1Transport(HttpExchange):
         return inf if self.call is None else self.call.check(now_s)
 
     def leave(self) -> None:
-        """Do nothing: a closing HTTP/1.1 connection reads no further request anyway."""
+        """Do nothing when told to stop accepting requests.
+
+        An HTTP/1.1 connection that is closing does not read another request anyway.
+        """
 
     def close(self) -> None:
         if self.call is not None:

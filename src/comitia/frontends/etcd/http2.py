@@ -151,9 +151,10 @@ class Http2Transport:
         return False
 
     def _lone_call(self) -> GrpcCall:
-        """Return a `GrpcCall` for the request in flight on the fast path, which began without one.
+        """Return a `GrpcCall` object for the request that is in flight on the fast path.
 
-        The object is created on first use, so that the general code can take the request over.
+        The fast path normally works without such an object.  It is created here on first use, when
+        the regular code has to take over the request.
         """
         if (call := self._call) is None:
             call = self._call = GrpcCall()
@@ -225,7 +226,7 @@ class Http2Transport:
 
 
 class HttpStream(Http2Stream, HttpExchange):
-    """An HTTP/2 stream that is not gRPC: a JSON call, or a request for a health page."""
+    """An HTTP/2 stream that is not gRPC: a request to etcd's JSON API or to a health endpoint."""
 
     def __init__(
         self, client: EtcdConnection, session: Http2Connection, headers: dict[bytes, bytes]
@@ -246,7 +247,7 @@ class HttpStream(Http2Stream, HttpExchange):
             self.call.received(data, last)
 
     def check(self, now_s: float) -> float:
-        """End the JSON call if it has timed out; return the time of the next check."""
+        """End this stream's JSON request if it has timed out; return when to check again."""
         self._route()
         return inf if self.call is None else self.call.check(now_s)
 

@@ -59,11 +59,14 @@ class HttpExchange:
     _bodiless = False  # the request is a HEAD
 
     def head(self, code: int, kind: str, size: int | None = None) -> None:
-        """Send the status and headers; `size` is the length of the body, if known."""
+        """Send the HTTP status `code` and the response headers.
+
+        `kind` is the content type, and `size` is the length of the body, if it is known.
+        """
         raise NotImplementedError
 
     def body(self, data: bytes, last: bool = False) -> None:
-        """Send a part of the body."""
+        """Send `data` as the next part of the response body; `last` marks the final part."""
         raise NotImplementedError
 
     def cut_off(self) -> None:
@@ -92,18 +95,18 @@ class HttpExchange:
             self.call.open(headers)
 
     def answer(self, code: int, body: bytes, kind: str = JSON) -> None:
-        """Send a whole response."""
+        """Send a complete HTTP response with the status `code` and the content type `kind`."""
         self.head(code, kind, len(body))
         self.body(b"" if self._bodiless else body, last=True)
 
     def refuse(self, status: GrpcStatus, code: int = 0) -> None:
-        """Send an error as the whole response."""
+        """Send the gRPC error `status` as a complete HTTP response with a JSON body."""
         error = {"error": status.text, "message": status.text, "code": int(status.code)}
         self.answer(code or _HTTP_STATUS[status.code], _encode(error))
 
 
 class JsonCall(RpcCall):
-    """A call whose requests and responses are JSON."""
+    """An etcd RPC made through the JSON gateway: its requests and responses are JSON over HTTP."""
 
     def __init__(self, exchange: HttpExchange, method: RpcMethod) -> None:
         self._exchange, self.client, self.method = exchange, exchange.client, method

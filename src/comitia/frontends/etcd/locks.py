@@ -38,7 +38,7 @@ NO_LEADER_KEY = GrpcStatus(GrpcCode.UNKNOWN, '"leader" field must be provided')
 
 
 class LockService:
-    """Serves the methods of the Lock and Election services."""
+    """Serves the RPCs of etcd's Lock and Election services."""
 
     def __init__(
         self,
@@ -94,9 +94,10 @@ class LockService:
             raise
 
     async def _enqueue(self, call: RpcCall, prefix: bytes, put: Values) -> tuple[int, int]:
-        """Put a contender's key; return its mod_revision and its create_revision.
+        """Join the queue of a lock or election by writing this client's key under `prefix`.
 
-        If the key exists, Lock keeps its value, whereas Campaign replaces it.
+        Return the key's mod_revision and create_revision.  If the key exists already, the Lock RPC
+        keeps the old value, whereas the Campaign RPC overwrites it.
         """
         again = put | {"prev_kv": True, "ignore_value": call.method.name == "Lock"}
         # A client that may not read the queue must not join it.
@@ -114,7 +115,7 @@ class LockService:
     async def _withdraw(
         self, call: RpcCall, key: bytes, queueing: Awaitable[tuple[int, int]]
     ) -> None:
-        """Delete a contender's key after its Lock or Campaign call was cancelled or has failed.
+        """Remove a client's `key` from a lock's queue, after its RPC was cancelled or has failed.
 
         The key is deleted only if this call created it and nobody has written it since.  A later
         write means that the client has retried, perhaps at another member, and the retry must keep
@@ -216,7 +217,10 @@ class LockService:
 
 
 def _is_leader_compare(request: Values) -> Values:
-    """Return the Txn comparison that holds as long as the request's leader key exists."""
+    """Build a Txn comparison that is true while the election's leader is still in office.
+
+    It checks the create_revision of the leader key that is given in `request`.
+    """
     if "leader" not in request:
         raise EtcdError(NO_LEADER_KEY)
     leader = request["leader"]

@@ -38,7 +38,7 @@ MEMBERSHIP_REFUSED = GrpcStatus(
 
 
 class MaintenanceService:
-    """Serves the methods of the Cluster and Maintenance services."""
+    """Serves the RPCs of etcd's Cluster and Maintenance services."""
 
     def __init__(
         self,
@@ -137,7 +137,10 @@ class MaintenanceService:
         return newest, number(2, crc) + last
 
     async def _snapshot(self, call: RpcCall, request: Values) -> None:
-        """Send the current keys and the leases as a file that etcd and `comitia import` read."""
+        """Serve the Snapshot RPC: stream the current keys and leases as an etcd snapshot file.
+
+        Both etcd and `comitia import` can read the file.
+        """
         await self._as_root(call)
         try:
             with tempfile.NamedTemporaryFile(prefix="comitia-", suffix=".db") as file:
@@ -155,7 +158,10 @@ class MaintenanceService:
         call.end()
 
     def _save(self, path: str) -> bytes:
-        """Write the snapshot to `path` and return its revision; this runs in a forked process."""
+        """Write an etcd snapshot file to `path`, and return the store's revision in decimal.
+
+        This runs in a forked process.
+        """
         store, held = self._etcd.machine.store, self._etcd.machine.leases.held
         with open(path, "r+b") as file:
             leases = {id: lease.ttl_s for id, lease in held.items()}

@@ -111,7 +111,8 @@ def excerpt(machine: Etcd, prefix: bytes, protected: bool) -> Excerpt:
 def _locks(store: MvccStore) -> list[HeldLock]:
     """Return the etcd locks and elections that are currently held, for monitoring.
 
-    A key is taken to belong to one if its name ends in the ID of the key's own lease.
+    They are recognized by their keys: the name of a lock's key ends in the ID of the lease that the
+    key is attached to.
     """
     queues: dict[bytes, list[bytes]] = {}
     leased = ((lease, key) for lease, keys in store.attached.items() for key in keys)

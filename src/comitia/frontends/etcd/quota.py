@@ -72,7 +72,7 @@ class QuotaEnforcer:
         task.add_done_callback(self._tasks.discard)
 
     def stop(self) -> None:
-        """Cancel the writes that are waiting for a quota check, because the listener has closed."""
+        """Cancel the writes that wait for a quota check; this is called at shutdown."""
         for task in self._tasks:
             task.cancel()
 
@@ -96,7 +96,10 @@ class QuotaEnforcer:
     async def _execute_if_space(
         self, commands: Sequence[Command], size: int
     ) -> Sequence[Reply] | FailedOutcomes:
-        """Execute `commands` if there is space again, and otherwise refuse them with NOSPACE."""
+        """Check the storage quota again, and execute `commands` if it is no longer exceeded.
+
+        Otherwise refuse them with the error NOSPACE.
+        """
         try:
             # Catch up first: the operator may just have freed space through another member.
             synced: asyncio.Queue[Sequence[Reply] | FailedOutcomes] = asyncio.Queue()
@@ -111,7 +114,7 @@ class QuotaEnforcer:
         return await self._execute(commands)
 
     async def _is_full(self) -> bool:
-        """Return whether writes must be refused for lack of space; activate NOSPACE if so."""
+        """Return whether the storage quota is exhausted; if so, activate etcd's NOSPACE alarm."""
         machine, quota = self._machine, self._backend.quota
         if machine.out_of_space:
             return True

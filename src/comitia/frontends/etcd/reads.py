@@ -44,17 +44,17 @@ class ReadService:
         start: Callable[[RpcCall, Callable[[], Coroutine[Any, Any, Any]]], None],
         respond: Callable[[RpcCall, Any], None],
     ) -> None:
-        """Create the service, with two callbacks of the dispatcher.
+        """Create the service that answers etcd reads.
 
-        `start` runs a coroutine function as the task of a call.  `respond` turns a reply of the
-        state machine into the call's response.
+        The callback `start` runs a coroutine function in a task that serves an RPC.  The callback
+        `respond` converts a reply of the state machine into the RPC's response and sends it.
         """
         self._backend, self._machine, self._sync = etcd.backend, etcd.machine, etcd.sync
         self._writer, self._sliced_reads = writer, sliced_reads
         self._start, self._respond = start, respond
 
     async def run(self, steps: SlicedWork[T]) -> T:
-        """Run the long read `steps` in short time slices, and return its result.
+        """Run the generator `steps`, a long read, in short time slices; return its result.
 
         Concurrent long reads take turns, and the event loop runs between the slices.
         """
@@ -63,7 +63,7 @@ class ReadService:
     # -- ranges --
 
     def range(self, call: RpcCall, request: Values, size: int) -> None:
-        """Serve a Range."""
+        """Serve etcd's Range RPC, which reads one key or a range of keys."""
         call.request = request
         if "range_end" in request and self._is_long(request):
             self._start(call, partial(self._long_range, call))
@@ -149,7 +149,7 @@ class ReadService:
     # -- leases --
 
     def time_to_live(self, call: RpcCall, request: Values, size: int) -> None:
-        """Serve a LeaseTimeToLive."""
+        """Serve etcd's LeaseTimeToLive RPC, which reports how long a lease has left."""
         if request.get("keys"):
             self._start(call, partial(self._attached, call, request))
         else:
@@ -163,7 +163,7 @@ class ReadService:
         self._respond(call, reply)
 
     async def leases(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
-        """Serve a LeaseLeases."""
+        """Serve etcd's LeaseLeases RPC, which lists all leases."""
         async with call.client.long_reads:
             await self._sync()
             return await self.run(long_reads.leases(self._machine, call.credentials))

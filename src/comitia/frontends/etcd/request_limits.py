@@ -18,7 +18,7 @@ _TXN, _LOAD = METHODS["Txn"], METHODS["Load"]
 
 
 class RequestLimits:
-    """Decodes requests, and enforces this member's limits on their size and their operations."""
+    """Decodes etcd requests, and rejects those that are too large or have too many operations."""
 
     def __init__(self, backend: MachineBackend) -> None:
         self._backend = backend

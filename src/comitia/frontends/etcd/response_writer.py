@@ -12,7 +12,10 @@ SLICES_PER_TURN = 4
 
 
 class ResponseWriter:
-    """Caches the `ResponseHeader`, and tracks the connections that have output to flush."""
+    """Encodes the header of etcd responses, and batches the flushing of connections.
+
+    It caches the latest `ResponseHeader`, and keeps the set of connections with unflushed output.
+    """
 
     def __init__(self) -> None:
         self.header_fields = b""
@@ -24,7 +27,7 @@ class ResponseWriter:
         self._flushing = False
 
     def identify(self, cluster_id: int, member_id: int, term: int) -> None:
-        """Set the fields of the header other than the revision."""
+        """Set the cluster ID, member ID and term that every etcd response header reports."""
         self.header_fields = number(1, cluster_id) + number(2, member_id) + number(4, term)
         self._revision = 0
 
@@ -36,7 +39,7 @@ class ResponseWriter:
         return self._header
 
     def flush_soon(self, client: ClientConnection) -> None:
-        """Flush the output of `client` at the end of this turn of the event loop, at the latest."""
+        """Schedule a flush of the buffered output of `client`, for the event loop to run soon."""
         self._unflushed[client] = None
         if not self._flushing:
             self._flushing = True

@@ -48,7 +48,10 @@ def _stem(key: bytes, end: bytes) -> bytes:
 
 
 def _encoded(record: Record, before: Record | None) -> bytes:
-    """Return one event, encoded as an `events` field of a WatchResponse."""
+    """Encode the change `record` as one entry of the `events` field of a WatchResponse.
+
+    `before` is the key's previous record, if the event is to include it.
+    """
     kind = b"\x08\x01" if is_deletion(record) else b""
     head = b"%b\x12%b" % (kind, varint(len(record)))
     behind = b"\x1a%b" % varint(len(before)) if before else b""
@@ -65,7 +68,7 @@ def _size(record: Record, before: Record | None) -> int:
 
 
 class Watch:
-    """One watch of a client."""
+    """One client's subscription to the changes of an etcd key or key range."""
 
     def __init__(self, stream: WatchStream, id: int, request: Values, revision: int) -> None:
         self.stream, self.id = stream, id
@@ -82,7 +85,7 @@ class Watch:
 
 
 class WatchGroup:
-    """The watches that select the same events."""
+    """A set of etcd watches with the same key range and options, which get the same events."""
 
     __slots__ = ("end", "filters", "key", "prev_kv", "watches")
 

@@ -53,10 +53,11 @@ Steps = Iterator[int]
 
 
 def _advance(steps: Steps, for_s: float) -> Steps | None:
-    """Advance the generator `steps` for about `for_s` seconds.
+    """Run the generator `steps` for about `for_s` seconds.
 
     Return the generator if it has more work, and None if it has finished.  The generator yields
-    estimates of the work done.  The clock is read only each time these add up to `PAGE`.
+    estimates of the work done.  To save time, the clock is read only after every `PAGE` units of
+    work.
     """
     until_s, cost = perf_counter() + for_s, 0
     for step in steps:
@@ -134,7 +135,10 @@ class WatchStream:
         self._watches.add(watch)
 
     def cancel(self, watch: Watch, fields: bytes = b"") -> None:
-        """End one watch, and notify the client; `fields` are added to the response."""
+        """Cancel `watch`, and send the client a response that says so.
+
+        `fields` holds extra encoded protobuf fields for that response.
+        """
         del self.watches[watch.id]
         self._watches.count -= 1
         self._watches.discard(watch)
@@ -142,7 +146,10 @@ class WatchStream:
         self._watches.answer_progress()
 
     def send(self, id: int, fields: bytes = b"", revision: int = 0) -> None:
-        """Send a response for the watch `id`; its header has `revision`, by default the newest."""
+        """Send a WatchResponse with the encoded protobuf `fields` for the watch `id`.
+
+        The response header reports `revision`, or by default the newest revision.
+        """
         message = self._head(id, revision) + fields
         if self.sending is None:
             self.call.send(message)
@@ -191,7 +198,10 @@ class WatchStream:
         return cost
 
     async def _send_long(self, watch: Watch, events: EventBatch, first: int, end: int) -> None:
-        """Send the events of one large revision, only as fast as the client reads."""
+        """Send `watch` the events of one revision that is too large to encode at once.
+
+        They are encoded and sent only as fast as the client reads them.
+        """
         call, revision = self.call, events.revisions[first]
         head = self._head(watch.id, revision)
         await call.yield_turn()
@@ -221,7 +231,10 @@ class WatchStream:
         return later
 
     def _await_client(self) -> None:
-        """Arrange to resume the watches that backpressure suspended, once the client reads."""
+        """Register a callback that resumes this stream's paused watches when the client reads.
+
+        Watches are paused when the client has too much unread output (backpressure).
+        """
         if self.lagging and self.sending is None:
             self.call.client.blocked[self.call] = self._resume
             self._watches.writer.flush_soon(self.call.client)
@@ -409,10 +422,11 @@ class WatchService:
                 yield 2
 
     def _read(self, begin: int, until: int) -> Generator[int, None, int]:
-        """Read the next few revisions after `begin`, and send their events to the lagging watches.
+        """Send watches that are behind the events of the next few revisions after `begin`.
 
-        Return the last revision that was read, which is at most `until`.  Meanwhile this generator
-        yields estimates of the work done, so that its caller can pause it after a time slice.
+        Return the last revision that was read, which is at most `until`.  While it works, this
+        generator yields estimates of the work done, so that its caller can pause it after a time
+        slice.
         """
         machine, index = self.machine, self._in_pass
         found: EventsByGroup = {}
@@ -446,7 +460,10 @@ class WatchService:
         return watch in self.current.all and watch.next <= self._delivered + 1
 
     def answer_progress(self) -> None:
-        """Answer each pending WatchProgressRequest whose stream has no events left to send."""
+        """Answer the clients that have asked for the progress of their watches.
+
+        A WatchProgressRequest is answered only when its stream has no events left to send.
+        """
         if self._delivery is not None:
             return
         idle = [stream for stream in self.progress_requests if stream.sending is None]

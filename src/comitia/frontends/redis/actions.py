@@ -1,4 +1,7 @@
-"""The actions that a command can result in: a reply, a command for the backend, or no reply."""
+"""The `Action` types, which say how a Redis command is to be handled.
+
+The member may reply itself, pass the command to the backend, or send no reply.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +52,7 @@ class BlockingCommand(BackendCommand):
 
 
 class DeferredReply(BackendCommand):
-    """A command that this member answers itself, but asynchronously."""
+    """The action for a Redis command that this member answers itself, after asynchronous work."""
 
     __slots__ = ("begin", "now")
 

@@ -68,7 +68,10 @@ class BlockingOwner(Protocol):
 
 
 class BlockedClient:
-    """A blocked client's command, its keys, and the state of its retries."""
+    """A Redis client that waits in a blocking command such as BLPOP.
+
+    It holds the command, the keys that the client waits for, and the state of the retries.
+    """
 
     __slots__ = (
         "answered",
@@ -203,7 +206,10 @@ class BlockedClients:
     # -- events --
 
     def _on_batch(self, news: BatchEvents) -> None:
-        """After a batch of commands was applied, recheck the clients blocked on keys it changed."""
+        """Schedule a check of the clients that are blocked on keys that have just changed.
+
+        `news` lists the keys that the last applied batch of commands has touched.
+        """
         queues = self._queues
         if news.missed:
             self._mark(queues)
@@ -228,10 +234,11 @@ class BlockedClients:
         asyncio.get_running_loop().call_later(self._pause_s, self._check)
 
     def _mark(self, places: Iterable[DatabaseKey]) -> None:
-        """Schedule a check for elements at the keys `places`, and for newly blocked clients.
+        """Schedule a check whether any blocked client can now be served.
 
-        The check runs in a later callback of the event loop, so that it never sees a partly applied
-        batch of commands.
+        The check covers the clients that wait for the keys in `places`, and the clients that have
+        just blocked.  It runs in a later callback of the event loop, so that it never sees a partly
+        applied batch of commands.
         """
         self._marked.update(dict.fromkeys(places))
         if not self._serve_scheduled and (self._marked or self._new):
@@ -352,11 +359,11 @@ class BlockedClients:
         act([command], sum(map(len, command)), partial(done, waiter))
 
     def _ask_later(self, waiter: BlockedClient, replies: Replies) -> None:
-        """Schedule a retry of the linearizable read that checks a blocked client's keys.
+        """Handle a temporary failure of the read that checks a blocked client's keys for elements.
 
-        The read has failed temporarily, for example during an election.  If the client's wait has
-        ended, it is unblocked instead.  If reads have been failing for `CUT_OFF_S`, all blocked
-        clients are disconnected.
+        Such a linearizable read can fail during an election, for example.  Normally, schedule a
+        retry.  If the client's wait has ended meanwhile, unblock the client instead.  If reads have
+        been failing for `CUT_OFF_S`, disconnect all blocked clients.
         """
         if self._unanswered_s is None:
             self._unanswered_s = monotonic()

@@ -44,7 +44,7 @@ MAX_UNCONFIRMED_S = 3.0
 
 @dataclass(eq=False, slots=True)
 class TrackingOptions:
-    """One client's options of CLIENT TRACKING, and the keys that it is reading."""
+    """The options that one client gave to CLIENT TRACKING, and the keys of its reads in flight."""
 
     redirect: int = 0
     """The ID of the connection that gets the invalidations instead, or 0."""
@@ -66,13 +66,13 @@ class TrackingOptions:
 
 
 class TransactionFlag(Protocol):
-    """Says whether a client is inside MULTI."""
+    """The interface of a client's transaction state: `open` is true inside MULTI."""
 
     open: bool
 
 
 class TrackingClient(Protocol):
-    """The part of a connection that `TrackingTable` uses."""
+    """The interface of a Redis connection, as far as client-side caching needs it."""
 
     id: int
     version: int
@@ -98,7 +98,7 @@ class TrackingClient(Protocol):
 
 
 class TrackingOwner(Protocol):
-    """The part of the listener that `TrackingTable` uses."""
+    """The interface of the Redis listener, as far as client-side caching needs it."""
 
     loading: bool
 
@@ -198,7 +198,10 @@ class TrackingTable:
             options.caching = False
 
     def _read_by(self, args: Sequence[bytes]) -> Sequence[bytes]:
-        """Return the keys that a command reads; for a script, all keys that it names."""
+        """Return the keys that the Redis command `args` reads; none if it is a write.
+
+        For a Lua script, return all keys that the command declares.
+        """
         args = without_database(without_restrictions(args))
         command = self._server.table.find(args)
         if isinstance(command, Command) and (
@@ -250,7 +253,10 @@ class TrackingTable:
         self.items = 0
 
     def limit(self) -> None:
-        """Invalidate the oldest keys until the table is within its limit."""
+        """Shrink the table of tracked keys to its maximum size, dropping the oldest keys first.
+
+        The clients that cache a dropped key get an invalidation for it.
+        """
         while self.items > self.most > 0:
             key = next(iter(self._readers))
             for reader in self._forget(key):
@@ -274,9 +280,9 @@ class TrackingTable:
         senders = self.db_events.senders
 
         def others(client: int, options: TrackingOptions, key: bytes) -> bool:
-            """Return whether to send `client` an invalidation for `key`.
+            """Return whether to send `client` a cache invalidation for the changed `key`.
 
-            With NOLOOP, it gets none if only its own commands changed the key.
+            The answer is False only if the client has set NOLOOP and made all the changes itself.
             """
             return not options.noloop or any(
                 not 0 <= by < len(senders) or getattr(senders[by], "id", 0) != client
@@ -338,7 +344,7 @@ class TrackingTable:
             self.close()
 
     def close(self) -> None:
-        """Disconnect all tracking clients, because their caches may be stale."""
+        """Disconnect all clients that use client-side caching, since their caches may be stale."""
         for client, options in [*self._clients.items()]:
             for number in (client, options.redirect):
                 if (connection := self._server.connections.get(number)) is not None:

@@ -13,10 +13,10 @@ MAX_PAUSE_S = 1e9
 
 
 class PausedClient(Protocol):
-    """A client whose command is held back by a pause."""
+    """The interface of a Redis connection whose command is delayed by CLIENT PAUSE."""
 
     def released(self) -> None:
-        """Continue with the held command, because the pause is over."""
+        """Resume the command that CLIENT PAUSE has delayed, because the pause is over."""
 
 
 class ClientPause:
@@ -57,9 +57,10 @@ class ClientPause:
             connection.released()
 
     def holds(self, command: Command, queued: Sequence[Command]) -> bool:
-        """Return whether the pause holds back `command`; for EXEC, the `queued` commands decide.
+        """Return whether the current CLIENT PAUSE delays `command`.
 
-        As in Redis, PFCOUNT counts as a write, because it caches its result.
+        For EXEC, the answer depends on the transaction's `queued` commands.  As in Redis, PFCOUNT
+        counts as a write, because it caches its result.
         """
         if command.name in ("CLIENT|PAUSE", "CLIENT|UNPAUSE"):
             return False
@@ -67,7 +68,7 @@ class ClientPause:
         return self._all or any(each.writes or each.name == "PFCOUNT" for each in executed)
 
     def hold(self, connection: PausedClient) -> None:
-        """Remember `connection`, to call its `released` when the pause ends."""
+        """Register `connection` as paused; its `released` method is called when the pause ends."""
         self._held[connection] = None
 
     def leave(self, connection: PausedClient) -> bool:

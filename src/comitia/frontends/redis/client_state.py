@@ -83,6 +83,6 @@ class ClientState(ClientConnection):
         return self.server.nodes(Address.parse(self.local_address or "127.0.0.1:0"))
 
     def released(self) -> None:
-        """Continue with the held command, because CLIENT PAUSE is over."""
+        """Resume the command that CLIENT PAUSE has delayed, because the pause is over."""
         self.busy = False
         self.proceed()

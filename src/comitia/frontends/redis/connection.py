@@ -220,7 +220,11 @@ class RedisConnection(ClientState):
             self.proceed()
 
     def _write(self, replies: Sequence[Reply]) -> None:
-        """Encode and write `replies`; if the client reads too slowly, keep the rest unencoded."""
+        """Encode `replies` and write them to the socket.
+
+        If the socket's write buffer fills up, the remaining replies are queued without being
+        encoded.
+        """
         if self._refusing is not None:
             self._replies.extend(replies)
             return
@@ -255,7 +259,7 @@ class RedisConnection(ClientState):
             self._replies.append(EncodedReply(messages))
 
     def _submit_batch(self) -> None:
-        """Take the next batch from the parsed commands, checking each one, and submit it."""
+        """Check the next parsed commands one by one, and submit them to the backend as a batch."""
         batch = self._batch = CommandBatch()
         batch.take(self, self._commands)
         if batch.paused:
@@ -313,7 +317,7 @@ class RedisConnection(ClientState):
     # -- refusals: see `pipeline_abort.py` --
 
     def _refuse(self, replies: Sequence[Reply], behind: NotExecuted) -> None:
-        """Abort the client's pipeline, after one of its commands has timed out or was refused.
+        """Abort the client's pipeline, because one of its commands timed out or was refused.
 
         The `replies` to the failed batch are buffered until the client stops sending.  Until then,
         all its later commands fail with the error `behind`, without being executed.

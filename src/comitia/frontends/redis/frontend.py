@@ -72,7 +72,7 @@ class AclUsers:
 
 
 class RedisFrontend(Server):
-    """A `Server` whose only front end is Redis."""
+    """A cluster member's `Server` that speaks only the Redis protocol to clients."""
 
     def __init__(self, application: ReplicatedService | LeaderlessBackend) -> None:
         super().__init__(application)
@@ -84,12 +84,12 @@ class RedisFrontend(Server):
         reads: Literal["lease", "index", "stale"] = "lease",
         timeout_ms: int = DEFAULT_SETTINGS.timeout_ms,
     ) -> RedisFrontend:
-        """Return a server whose Redis databases are replicated by a log."""
+        """Return a Redis server whose databases are replicated through a consensus log."""
         return cls(ReplicatedService(Redis(), reads, timeout_ms))
 
     @classmethod
     def of_registers(
         cls, registers: RegisterAdapter, timeout_ms: int = DEFAULT_SETTINGS.timeout_ms
     ) -> RedisFrontend:
-        """Return a server for a leaderless protocol, which keeps each key in a register."""
+        """Return a Redis server that runs on a leaderless protocol, with one register per key."""
         return cls(LeaderlessBackend(registers, timeout_ms))

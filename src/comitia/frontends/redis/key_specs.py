@@ -84,7 +84,7 @@ def _all() -> dict[str, str]:
 
 
 def specifications(name: str) -> list[Reply]:
-    """Return the specifications of a command, as COMMAND INFO shows them."""
+    """Return the key specifications of the Redis command `name`, as COMMAND INFO shows them."""
     spec = _all().get(name)
     return [] if spec is None else [_specification(each) for each in spec.split(" + ")]
 

@@ -23,7 +23,10 @@ NO_CLIENT: Final = b"0"
 
 
 class MultipartWrite:
-    """Writes the parts of one large command, and then the command that completes it."""
+    """Writes a Redis command that is too large for one log entry as several entries.
+
+    A final command then makes the result visible.
+    """
 
     def __init__(
         self,
@@ -45,7 +48,7 @@ class MultipartWrite:
         self._over = False
 
     def begin(self) -> None:
-        """Send the first parts."""
+        """Start the write by submitting its first `MAX_IN_FLIGHT` parts to the backend."""
         for _ in range(MAX_IN_FLIGHT):
             self._send_next()
 

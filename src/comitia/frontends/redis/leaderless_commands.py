@@ -46,7 +46,7 @@ class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class TimedCommand(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A command, with the cluster time of the member that received it."""
+    """A Redis command, with the clock reading of the member that received it from the client."""
 
     time_ms: int
     args: list[bytes]
@@ -65,7 +65,7 @@ _TOO_LARGE = Failure(
 
 
 def _lua() -> SingleKeyEngine:
-    """Return the Lua engine of the scratch database."""
+    """Return the Lua engine for scripts on a leaderless protocol, creating it on first use."""
     databases = _database.databases
     if not isinstance(databases.engine, SingleKeyEngine):
         databases.engine = SingleKeyEngine()
@@ -213,11 +213,11 @@ class AbdRegisters:
     level = 0
 
     def usable(self, known: int) -> int:
-        """Return the newest feature level, whichever level (`known`) the members support.
+        """Return the newest feature level, ignoring the level `known` that the members support.
 
-        ABD supports only GET and SET.  With the newest level, any other command fails as
-        unsupported by ABD.  With a lower level, its error would wrongly blame members that run an
-        old version.
+        The feature level decides which newer Redis commands are allowed.  ABD supports only GET and
+        SET, so those commands fail anyway.  At the newest level, the error says that ABD does not
+        support them.  At a lower level, it would wrongly say that some members run an old version.
         """
         return LEVEL
 

@@ -29,7 +29,7 @@ SCRIPTS = frozenset({b"EVAL", b"EVAL_RO"})
 
 
 class SingleKeyEngine(LuaEngine):
-    """A Lua engine whose scripts may access only `key`."""
+    """A Lua engine that restricts each Redis script to a single key, `self.key`."""
 
     def __init__(self) -> None:
         self.key = b""
@@ -56,7 +56,7 @@ class SingleKeyEngine(LuaEngine):
 
 
 class LocalScriptCache:
-    """The scripts that the clients of one member have sent."""
+    """A cache of the Lua scripts that clients have sent to this member; it is not replicated."""
 
     def __init__(self) -> None:
         self._db = Databases(LEVEL)[0]  # holds no keys
@@ -66,9 +66,10 @@ class LocalScriptCache:
         return run(self._db, args)
 
     def written_out(self, args: Args) -> Args | None:
-        """Rewrite an EVALSHA command as EVAL with the cached script; None if it is not cached.
+        """Rewrite an EVALSHA command as EVAL with the script's full text, and return it.
 
-        Other commands are returned unchanged, and the script of an EVAL is added to the cache.
+        Return None if the script is not cached.  Other commands are returned unchanged, and the
+        script of an EVAL is added to the cache.
         """
         texts, name = self._db.databases.scripts, args[0].upper()
         if name not in _BY_NAME:

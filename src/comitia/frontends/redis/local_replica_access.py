@@ -1,4 +1,7 @@
-"""Gives the Redis listener access to the local databases' events, scripts and stale reads."""
+"""Gives the Redis listener direct access to this member's replica of the databases.
+
+The listener can subscribe to changes, get statistics on scripts, and make reads that may be stale.
+"""
 
 from __future__ import annotations
 
@@ -68,7 +71,10 @@ class DatabaseEvents:
 
     @property
     def peer_queries(self) -> PeerQueries:
-        """Return the service that asks other members about their clients, such as subscribers."""
+        """Return the `PeerQueries` object, which sends questions to the other cluster members.
+
+        For example, it asks them how many pub/sub subscribers they have.
+        """
         return self._service.peer_queries
 
     def read_local(self, command: Command) -> Reply:
@@ -89,7 +95,10 @@ def events_of(backend: Backend) -> DatabaseEvents | None:
 
 
 def databases_of(service: ReplicatedService) -> Redis:
-    """Return the Redis state machine of `service`, also if it is inside a multiplexer."""
+    """Return the Redis state machine of `service`.
+
+    It is found even if it is nested in a state machine that combines several services.
+    """
     found = find_machine(service.machine, Redis)
     assert found is not None, service.machine
     return found

@@ -45,15 +45,15 @@ log = Logger("comitia")
 
 
 class MemoryLimiter:
-    """Periodically compares the size of the Redis data with `maxmemory` and the free memory."""
+    """Enforces Redis' `maxmemory` and guards against running out of memory, by periodic checks."""
 
     def __init__(
         self, service: ReplicatedService, refuse_more: Callable[[bool], None], quotas: QuotaManager
     ) -> None:
         """Create the limiter, without starting its periodic memory checks.
 
-        Each check calls `refuse_more(True)` if memory is full and writes that need more must be
-        refused.  Otherwise it calls `refuse_more(False)`.
+        Each check calls `refuse_more(full)`.  `full` is true if commands that need additional
+        memory must now be refused.
         """
         self._service, self._refuse_more, self._quotas = service, refuse_more, quotas
         self._databases = databases_of(service)
@@ -96,11 +96,14 @@ class MemoryLimiter:
         return cast(tuple[int, str, int, int, int], answer)
 
     def check_soon(self) -> None:
-        """Schedule an immediate check, because the limit has changed."""
+        """Schedule an immediate check of memory use, because `maxmemory` has changed."""
         asyncio.get_running_loop().call_soon(self.check, FIRST_SLICE_S)
 
     def check(self, busy_s: float = SLICE_S) -> None:
-        """Measure the data for up to `busy_s` seconds; evict keys or refuse writes if necessary."""
+        """Check the size of the Redis data; evict keys or refuse writes if it is too large.
+
+        Measuring the data takes up to `busy_s` seconds.
+        """
         most, policy = self.limit
         if not most:
             self._check_free_memory(busy_s)

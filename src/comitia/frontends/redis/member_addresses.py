@@ -76,7 +76,7 @@ class ReplicationView:
         return list(dict.fromkeys([ALIAS, self.cluster]))
 
     def known_as(self, name: bytes) -> bool:
-        """Return whether `name` is one of this cluster's master `names`."""
+        """Return whether Sentinel clients may use `name` as the master name of this cluster."""
         return name in [each.encode() for each in self.names]
 
     def run_id(self, id: NodeId) -> str:

@@ -54,7 +54,7 @@ class AclLogEntry(NamedTuple):
 
 
 class AclClient(Protocol):
-    """The part of a connection that `AccessControl` uses."""
+    """The interface of a Redis connection, as far as ACL checks need it."""
 
     id: int
     user: AclUser | None
@@ -79,11 +79,11 @@ class AclClient(Protocol):
 
 
 class AccessOwner(Protocol):
-    """The part of the listener that `AccessControl` uses."""
+    """The interface of the Redis listener, as far as ACL checks need it."""
 
     @property
     def plain(self) -> PlainCommands:
-        """Return the commands that may take the fast path: see `plain_commands`."""
+        """Return the table of commands that need only an arity check, and so take the fast path."""
 
     @property
     def table(self) -> CommandTable:
@@ -202,9 +202,10 @@ class AccessControl:
                 connection.finish()
 
     def _may_still_receive(self, connection: AclClient, user: AclUser) -> bool:
-        """Return whether `user` is still allowed the client's subscriptions and its MONITOR.
+        """Return whether the ACL of `user` still permits what `connection` is listening to.
 
-        ACL rules may have changed since the client subscribed.
+        That covers its pub/sub subscriptions, and MONITOR if it runs that.  The ACL rules may have
+        changed since the client subscribed.
         """
         monitor = self._server.table.get(b"MONITOR")
         shown = connection.id in self._server.monitors
@@ -246,7 +247,7 @@ class AccessControl:
     def forbids(
         self, connection: AclClient, command: Command, args: Sequence[bytes]
     ) -> Failure | None:
-        """Return why a restricted client may not send this command; None if it may."""
+        """Return the error if ACL forbids this client to run `command`, and otherwise None."""
         user = connection.user
         if user is None:
             return None if "no_auth" in command.flags else NO_AUTH
@@ -257,7 +258,7 @@ class AccessControl:
         return why.failure
 
     def note(self, connection: AclClient, why: AclDenial, user: bytes) -> None:
-        """Record a refusal for ACL LOG."""
+        """Add an entry to the ACL LOG for a denied command or a failed login."""
         context = "multi" if connection.transaction.open else "toplevel"
         address = connection.address
         self.refused.appendleft(

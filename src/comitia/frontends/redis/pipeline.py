@@ -63,7 +63,7 @@ class CommandBatch:
                 return
 
     def _answer(self, connection: ClientState, args: list[bytes]) -> tuple[Action] | None:
-        """Check one Redis command, and decide whether to reject it, answer it here, or submit it.
+        """Validate one Redis command, and choose whether to reject, answer or submit it.
 
         Return that action in a 1-tuple, or None if the command must wait for the next batch.  The
         first check that applies decides.  The checks are inlined for speed, so that an ordinary
@@ -148,7 +148,10 @@ class CommandBatch:
 
 
 def _reject(connection: ClientState, action: Action) -> tuple[Action]:
-    """Refuse a command with `action`; an open transaction will then fail at EXEC."""
+    """Reject a command: return `(action,)`, which sends the client the error.
+
+    If the client is inside MULTI, mark the transaction so that its EXEC fails.
+    """
     connection.transaction.mark_dirty()
     return (action,)
 
@@ -174,7 +177,10 @@ def _is_oversized_restore(args: Sequence[bytes], in_parts: bool) -> bool:
 
 
 def _timeout_ms(command: Command, args: Sequence[bytes]) -> int | None:
-    """Return the timeout of a blocking command; None if it does not block or is invalid."""
+    """Return the timeout that `args` give for a blocking command such as BLPOP.
+
+    Return None if these arguments are invalid or do not make the command block.
+    """
     assert command.waits is not None
     try:
         return command.waits.ms(args)
@@ -214,7 +220,10 @@ def publish_reply(connection: ClientState, args: Sequence[bytes], reply: Reply) 
 
 
 def subscriber_error(connection: ClientState, command: Command) -> Failure | None:
-    """Return why a subscribed client may not send `command`, if RESP2 forbids it."""
+    """Return an error if `command` is not allowed while the client is subscribed, else None.
+
+    Only RESP2 has this restriction.
+    """
     allowed = command.group == "pubsub" and command.name.endswith("SUBSCRIBE")
     if connection.version > 2 or allowed or command.name in ("PING", "QUIT", "RESET"):
         return None

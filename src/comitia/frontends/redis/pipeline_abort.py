@@ -77,7 +77,10 @@ def error_of(outcome: NotExecuted | Unknown) -> Failure:
 
 
 def replies_of(results: Sequence[Outcome]) -> list[Reply]:
-    """Return `results` as Redis replies, with an error in place of each failed outcome."""
+    """Convert the backend's `results` into Redis replies.
+
+    A command that was not executed, or whose outcome is unknown, gets an error reply.
+    """
     return [error_of(each) if isinstance(each, NotExecuted | Unknown) else each for each in results]
 
 

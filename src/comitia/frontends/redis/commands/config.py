@@ -64,9 +64,10 @@ _UNITS = {b"": 1, b"b": 1} | {
 
 
 class LocalSetting(NamedTuple):
-    """A numeric CONFIG parameter of one member: its getter, its setter and its valid range.
+    """A numeric parameter of CONFIG GET and CONFIG SET that applies to one member only.
 
-    Its value is neither replicated nor persisted.
+    This object holds the parameter's getter, setter and valid range.  The value is neither
+    replicated nor persisted.
     """
 
     get: Callable[[ServerState], int | None]

@@ -116,7 +116,10 @@ commands.help("PUBSUB", since="6.2.0")
 def _count_subscribers(
     connection: ClientState, question: SubscriberQuery, reply_for: Callable[[Counter[bytes]], Reply]
 ) -> Action:
-    """Return an action that counts subscribers at all members, and sends `reply_for(counts)`."""
+    """Return an action that counts pub/sub subscribers across all cluster members.
+
+    The client's reply is `reply_for(counts)`.
+    """
     subscriptions = connection.server.subscriptions
 
     def begin(done: Callable[[Reply], None]) -> None:

@@ -1,7 +1,8 @@
-"""RESTORE of large values: they go through the log in parts, and appear once complete.
+"""The RESTORE command for values that are too large for one log entry.
 
-A Redis server's MIGRATE moves keys with this command.  A payload may be too long for one log entry.
-Decoding it takes a while, so a thread does that while other clients are served.
+Such a value is written in several entries, and becomes visible only when it is complete.  Decoding
+the payload is slow, so a separate thread does it while other clients are served.  A Redis server's
+MIGRATE sends keys with RESTORE.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ MAX_VALUE_BYTES: Final = 1 << 30
 
 
 def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> Action:
-    """Return the action for a RESTORE with a large payload."""
+    """Return an action that executes a large RESTORE, using several log entries for the value."""
     try:
         replace, absolute = options_of(args)
         ttl_ms = ttl_of(args) or None
@@ -79,9 +80,9 @@ def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> 
 def _final_reply(reply: Reply, past: bool) -> Reply:
     """Return the client's reply to a RESTORE whose value was written in several log entries.
 
-    The value is built under a temporary key, which a final transaction renames.  `reply` is the
-    result of that transaction.  `past` means that the requested expiry time had already passed; a
-    failed rename then counts as success.
+    The value is built under a temporary key, and a final transaction renames that key.  `reply` is
+    the result of this transaction.  `past` means that the requested expiry time had already passed.
+    The key then expires before it can be renamed, so a failed rename counts as success.
     """
     failure = failure_in(reply)
     if failure is not None:  # a key whose deadline is `past` expires before it is renamed

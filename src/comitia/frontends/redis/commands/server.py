@@ -19,12 +19,12 @@ Args = Sequence[bytes]
 
 
 def _categories(command: Command) -> list[Reply]:
-    """Return the ACL categories, in roughly the order of Redis."""
+    """Return the ACL categories of `command`, such as @write, roughly in the order Redis uses."""
     return ["@slow"] if command.subcommands else [f"@{name}" for name in categories_of(command)]
 
 
 def _describe(command: Command) -> list[Reply]:
-    """Return a command's description for COMMAND."""
+    """Return the entry that describes `command` in the replies to COMMAND and COMMAND INFO."""
     return [
         command.name.lower().encode(),
         command.arity,

@@ -29,7 +29,10 @@ _NOT_HERE = Failure("ERR not executed: not allowed in a transaction")
 
 
 def _barred(connection: ClientState) -> Failure | None:
-    """Return an error if ACL or the memory limit now forbids a command queued in MULTI."""
+    """Check the commands queued in MULTI against the current ACL rules and memory limit.
+
+    Return the error for a command that is now forbidden, or None.
+    """
     server, state = connection.server, connection.transaction
     if connection.restricted:
         for command, args in state.queued:
@@ -41,7 +44,7 @@ def _barred(connection: ClientState) -> Failure | None:
 
 
 def _execute(connection: ClientState) -> Action:
-    """Close the transaction, and return the action that executes its commands."""
+    """Leave the client's MULTI state, and return an action that executes the queued commands."""
     state = connection.transaction
     queued, size, watching = state.queued, state.queued_bytes, state.watching
     spoiled = state.dirty or state.watch_failed
@@ -97,7 +100,7 @@ def _execute(connection: ClientState) -> Action:
 def _in_parts(
     connection: ClientState, transaction: Sequence[bytes], finish: Callable[[Reply], Reply]
 ) -> Action:
-    """Return the action for an EXEC whose transaction is too long for one log entry."""
+    """Return an action that writes a very long MULTI/EXEC transaction as several log entries."""
     name, words = b"comitia:exec:" + secrets.token_hex(8).encode(), List()
     words.append(transaction[2:])
     last = [*transaction[:2], b"0", name, b"%d" % len(words)]
