@@ -28,7 +28,7 @@ REGISTERS = ("abd", "caspaxos")
 
 
 class FrontendSpec(NamedTuple):
-    """How to build one front end: its state machine, which shares the log, and its listener."""
+    """The factories for one front end, such as etcd: for its state machine and for its listener."""
 
     machine: Callable[[], StateMachine]
     door: Callable[[MachineBackend, Any], Listener[Any]]

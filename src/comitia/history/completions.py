@@ -148,10 +148,11 @@ def normalize_history(
 def _parse_outputs(
     history: tuple[Operation, ...], telling: Mapping[str, OutputParser]
 ) -> tuple[Operation, ...]:
-    """Return `history` with each output parsed; `telling` maps function names to parsers.
+    """Return `history` with the output of each operation converted by its function's parser.
 
-    First, outputs that are mere copies of the argument are removed, and each `drain` is replaced
-    with single dequeues.
+    `telling` maps function names to parsers.  Two steps come before the parsing: outputs that
+    merely repeat the call's argument are removed, and each `drain` of a queue is split into single
+    dequeues.
     """
     for f in echoing_functions(history) & telling.keys():
         if any(_is_invalid(telling[f], o.output) for o in history if o.f == f and _has_output(o)):
@@ -176,7 +177,7 @@ def _exact(o: Operation) -> Operation:
 
 
 def echoing_functions(operations: Sequence[Operation]) -> set[str]:
-    """Return the functions whose output equals the argument in every operation."""
+    """Return the operation names, such as `add`, whose outputs always just repeat the argument."""
     repeat: dict[str, bool] = {}
     for o in operations:
         if o.value is not None and o.f not in _SHOW and _has_output(o):
@@ -235,11 +236,12 @@ def ambiguous_function(operations: Sequence[Operation], model: Model) -> str | N
 def resolve_echoes(
     operations: list[Operation], model: Model, echoes: bool, told: bool | None
 ) -> list[Operation]:
-    """Return the operations, with each output removed that is only a copy of the argument.
+    """Remove the outputs that merely repeat their call's argument, and return the operations.
 
-    Jepsen writes such copies (echoes), so they are removed if `echoes` says that the file has
-    Jepsen's format.  `told` overrides that if the user has passed `--echo` or `--no-echo`.  Raises
-    HistoryError if it is unclear whether the outputs are copies or real results.
+    Jepsen records such a copy (an echo) for an operation without a result.  `echoes` says whether
+    the file has Jepsen's format; only then are the copies removed.  `told` is the user's choice of
+    `--echo` or `--no-echo`, and overrides `echoes` unless it is None.  Raises HistoryError if it is
+    unclear whether the outputs are copies or real results.
     """
     if echoes if told is None else told:
         return resolve_jepsen_echoes(operations)
@@ -307,7 +309,10 @@ def _unsupported_message(model: Model, functions: set[str], lacks: set[str]) -> 
 
 
 def _expand_drains(operations: Sequence[Operation]) -> tuple[Operation, ...]:
-    """Replace each drain with one dequeue per item, and a last one that finds nothing."""
+    """Replace each `drain` operation, which empties a queue, with a series of single dequeues.
+
+    There is one dequeue for each drained item, plus a final one that finds the queue empty.
+    """
     drains = [o for o in operations if o.f == "drain"]
     for drain in drains:
         if drain.end is None:

@@ -158,9 +158,10 @@ def _drawing(
 def _layout(
     operations: Sequence[Operation],
 ) -> tuple[dict[Operation, int], dict[Operation, int], int]:
-    """Lay out the operations as bars on a timeline; return (left x, right x, total width).
+    """Lay out the operations as bars on a timeline; return (starts, ends, total width).
 
-    The first two map each operation to a coordinate.  Each bar is wide enough for its label.
+    `starts` and `ends` map each operation to the x coordinates of its bar's left and right edges.
+    Each bar is wide enough for its label.
     """
     moments: list[tuple[int, int, int]] = []
     for n, o in enumerate(operations):

@@ -98,7 +98,7 @@ def of_register(
 def minimize_contradiction(
     moves: RegisterHistory, found: Contradiction, expired: Expired = never
 ) -> Contradiction:
-    """Return the contradiction without its unnecessary operations."""
+    """Shrink the contradiction `found` to the operations that it really needs, and return it."""
     core = set(found.operations)
     chosen = [i for i, o in enumerate(moves.operations) if o in core]
     if len(chosen) == 1 or not _broken(moves, expired, chosen):
@@ -181,10 +181,11 @@ class Window:
 
 
 def _broken(moves: RegisterHistory, expired: Expired, hard: Sequence[int]) -> bool:
-    """Return whether the operations at the indexes `hard` are provably not linearizable.
+    """Return whether a register's history `moves` stays non-linearizable when it is weakened.
 
-    All other operations of `moves` are treated as if they had never returned.  If the search times
-    out, the result is False.
+    Only the operations at the indexes `hard` are kept as recorded.  All others are treated as if
+    they had never returned, so they may or may not have taken effect.  If the search times out, the
+    result is False.
     """
     if expired():
         return False
@@ -205,12 +206,12 @@ def _add_relaxed(less: RegisterHistory, moves: RegisterHistory, which: Iterable[
 
 
 def _that_matter(moves: RegisterHistory, hard: Sequence[int], others: Iterable[int]) -> list[int]:
-    """Return the optional writes and compare-and-sets that could help to linearize `hard`.
+    """Select the optional operations that could help to linearize a register's required ones.
 
-    `hard` has the operations that must be linearized, and `others` the optional ones; both are
-    indexes into the history `moves`.  An optional operation can help only if it leads to a value
-    that an operation in `hard` observes.  Each operation in `hard` needs at most one of several
-    identical operations, so only the oldest `len(hard)` of these are kept.
+    `hard` lists the required operations and `others` the optional ones, as indexes into the history
+    `moves`.  An optional write or compare-and-set is selected only if it can lead to a value that a
+    required operation observes.  Of identical optional operations, only the oldest `len(hard)` are
+    selected, since each required operation needs at most one.
     """
     matters = {moves.old[i] for i in hard if moves.kind[i] != WRITE}
     anything = any(moves.kind[i] == OTHER for i in hard)
@@ -252,9 +253,10 @@ def of_search(
     expired: Expired,
     possible: LinearizabilityTest | None = None,
 ) -> Contradiction:
-    """Shrink a non-linearizable history to a minimal set of contradicting operations.
+    """Shrink a non-linearizable history to a minimal set of operations that contradict each other.
 
-    This works for any model.  If the repeated checks take too long, the set may not be minimal.
+    This works for any model, by checking weakened versions of the history repeatedly.  If that
+    takes too long, the set may not be minimal.
     """
     initial = model.initial(key)
 
@@ -285,7 +287,7 @@ def of_search(
 
 
 def bounded(expired: Expired, most: int = _POLLS_PER_CHECK) -> Expired:
-    """Return a timeout check like `expired` that also turns true after `most` calls."""
+    """Wrap the timeout check `expired` so that it also reports a timeout after `most` calls."""
     looks = 0
 
     def stop() -> bool:
@@ -297,7 +299,7 @@ def bounded(expired: Expired, most: int = _POLLS_PER_CHECK) -> Expired:
 
 
 def why(core: Sequence[Operation]) -> str:
-    """Describe in words which operations contradict each other."""
+    """Return a text that explains why the operations in `core` cannot be linearized."""
     if len(core) == 1:
         (only,) = core
         return f"{only} [{only.process}]: nothing called before it returned explains that"

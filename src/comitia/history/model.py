@@ -36,18 +36,19 @@ class Model:
         raise NotImplementedError
 
     def step(self, state: Any, input: tuple[str, Any], output: Any) -> Any:
-        """Return the state after `input` (function, argument) gave `output`, or IMPOSSIBLE.
+        """Apply one operation to `state`; return the next state, or IMPOSSIBLE for a wrong output.
 
-        `output` is UNKNOWN if the client never learnt it.
+        `input` is the operation's (function name, argument).  `output` is the result that the
+        client received, or UNKNOWN if it got no reply.
         """
         raise NotImplementedError
 
     def observes(self, operation: Operation) -> bool:
-        """Does this operation leave every state unchanged?"""
+        """Return whether `operation` is read-only, so that it never changes the model's state."""
         return operation.f in self.observers
 
     def input(self, operation: Operation) -> tuple[str, Any]:
-        """Return the part of `operation` that `step` receives."""
+        """Return the (function name, argument) of `operation`, to be passed to `step`."""
         return operation.f, operation.value
 
     def part(self, operation: Operation) -> Any:
@@ -55,7 +56,10 @@ class Model:
         return operation.key if self.partitioned else None
 
     def parts(self, operations: Iterable[Operation]) -> dict[Any, list[Operation]]:
-        """Return the operations of each independent object, in the order given."""
+        """Group `operations` by the independent object, such as a key, that they act on.
+
+        Each group keeps the original order.
+        """
         parts: dict[Any, list[Operation]] = {}
         for operation in operations:
             parts.setdefault(self.part(operation), []).append(operation)
@@ -92,7 +96,10 @@ class Machine(Model):
     """
 
     def apply(self, state: Any, input: tuple[str, Any]) -> tuple[Any, Any]:
-        """Return the state after `input` (function, argument), and the correct output."""
+        """Apply one operation to `state`, and return (next state, expected output).
+
+        `input` is the operation's (function name, argument).
+        """
         raise NotImplementedError
 
     def step(self, state: Any, input: tuple[str, Any], output: Any) -> Any:

@@ -1,10 +1,10 @@
 """Checks linearizability incrementally, while the history is being recorded.
 
-An object is quiescent when no client waits for an answer about it.  At each such moment the
-checker checks the operations since the last one, from every state that the object could be in, and
-forgets them.  It keeps only the states that are possible now, and the operations of unknown
-outcome, which may still take effect.  So memory is bounded by the longest busy stretch, and not by
-the length of the history.
+An object, such as a key, is quiescent when no operation on it is in flight.  Whenever an object
+becomes quiescent, the checker verifies the object's new operations, starting from every state that
+the object could have been in, and then forgets them.  It keeps only the states that are possible
+now, and the operations of unknown outcome, which may still take effect.  So memory is bounded by
+the longest busy stretch, and not by the length of the history.
 """
 
 from __future__ import annotations
@@ -38,7 +38,10 @@ State = tuple[Any, frozenset[Operation]]
 
 
 class _ObjectState:
-    """One object's possible states, and its operations since it was last quiescent."""
+    """What the incremental checker keeps for one object, such as a key.
+
+    That is the model states that the object may be in, and the operations that are not checked yet.
+    """
 
     def __init__(self, initial: Any) -> None:
         self.states: set[State] = {(initial, frozenset())}
@@ -51,7 +54,7 @@ class _ObjectState:
 
 
 class Online:
-    """A checker that receives events as they happen."""
+    """An incremental linearizability checker, which is fed a history's events as they happen."""
 
     def __init__(self, model: Model, expired: Expired = never) -> None:
         """Prepare to check against `model`; `expired` returns True once time has run out.
@@ -64,7 +67,10 @@ class Online:
         self._position = 0
 
     def feed(self, event: Event) -> Contradiction | None:
-        """Take the next event; return a contradiction as soon as one is certain."""
+        """Process the next event of the history.
+
+        Return a contradiction if the history is now known not to be linearizable, otherwise None.
+        """
         position, self._position = self._position, self._position + 1
         if event.type == "invoke":
             if event.process in self._calls:
@@ -102,7 +108,7 @@ class Online:
 
     @property
     def kept(self) -> int:
-        """The number of operations and states in memory now."""
+        """The number of operations and model states that this checker currently holds in memory."""
         return sum(len(x.busy) + len(x.lost) + len(x.states) for x in self._objects.values())
 
     def _object(self, invoke: Event) -> _ObjectState:
@@ -140,7 +146,7 @@ class Online:
         return found.contradiction
 
     def _after(self, found: _ObjectState, busy: Sequence[Operation]) -> set[State]:
-        """Return all states that one object can be in after the operations in `busy`.
+        """Return all model states that an object (e.g. a key) can have after the operations `busy`.
 
         `found` describes the object before these operations: its possible states, and the earlier
         operations whose outcome is unknown.

@@ -78,7 +78,7 @@ class Operation(Record):
 
     @property
     def input(self) -> tuple[str, Any]:
-        """The arguments of a model's `step`: (function, argument)."""
+        """The pair (function name, argument), which a model's `step` method takes as its input."""
         return self.f, self.value
 
     def __str__(self) -> str:
@@ -115,7 +115,7 @@ def in_words(value: Any, width: int = 60) -> str:
 
 
 def cut(text: str, width: int) -> str:
-    """Return a text, without its middle if it is longer than `width`."""
+    """Shorten `text` to at most `width` characters, by replacing its middle with "..."."""
     half = width // 2 - 2
     return text if len(text) <= width else f"{text[:half]}...{text[-half:]}"
 
@@ -130,7 +130,7 @@ class Pairs(tuple[tuple[Any, Any], ...]):
 
 
 def freeze(value: Any) -> Any:
-    """Return `value` with its lists as tuples, sets as frozensets and maps as `Pairs`."""
+    """Make `value` immutable: convert lists to tuples, sets to frozensets and dicts to `Pairs`."""
     if value is None or isinstance(value, str | int):
         return value
     if isinstance(value, list | tuple):

@@ -64,10 +64,11 @@ class Recorder:
         refusals: tuple[type[BaseException], ...] | Callable[[BaseException], bool] = (),
         sink: Callable[[Event], None] | None = None,
     ) -> None:
-        """`clock_ns` supplies timestamps for display; `sink` is called with each event.
+        """Create a recorder that takes its timestamps, which are only for display, from `clock_ns`.
 
-        `refusals` are the exceptions that guarantee that nothing happened: their types, or a
-        function that recognises them.  With a sink the recorder does not keep the events.
+        `refusals` identifies the exceptions which guarantee that an operation had no effect; it is
+        either their types or a predicate.  If `sink` is given, each event is passed to it instead
+        of being stored.
         """
         self.events: list[Event] = []
         self._note = self.events.append if sink is None else sink
@@ -111,8 +112,8 @@ class Recorder:
 
         `process()` identifies the caller, for example by `threading.get_ident` or by the name of an
         asyncio task.  `key` and `value` compute the operation's key and value from the call's
-        arguments; by default the key is the first argument and the value the rest.  An awaited
-        answer is recorded when it arrives.
+        arguments; by default the key is the first argument and the value the rest.  For an async
+        function, the result is recorded once it has been awaited.
         """
 
         def told(args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Any]:
@@ -166,7 +167,7 @@ class Recorder:
             del self._busy[name]
 
     def operations(self) -> list[Operation]:
-        """Return the operations recorded so far; open ones have an unknown outcome."""
+        """Return the operations recorded so far; those still in flight have an unknown outcome."""
         return operations(self.events)
 
 

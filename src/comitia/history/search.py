@@ -42,7 +42,10 @@ class Search:
     def __init__(
         self, operations: Sequence[Operation], model: Model, expired: Expired = never
     ) -> None:
-        """The search raises SearchTimeout once `expired` returns True."""
+        """Prepare a search for a linearization of `operations` that is valid for `model`.
+
+        The search raises SearchTimeout once `expired` returns True.
+        """
         calls, ends = ranks(operations)
         order = sorted(range(len(operations)), key=calls.__getitem__)
         returned = [i for i in order if ends[i] != NEVER]
@@ -157,7 +160,10 @@ class Search:
             raise SearchTimeout(f"out of time after {self._steps} configurations")
 
     def _window(self, base: int, mask: int) -> tuple[list[int], int]:
-        """Return the operations that may be linearized next, and the earliest of their returns."""
+        """Return (indexes of the operations that may be linearized next, their earliest end time).
+
+        `base` and the bit mask `mask` together say which operations are linearized already.
+        """
         call, end = self._call, self._end
         deadline, index, bit = NEVER, base, 1
         open_now: list[int] = []

@@ -46,7 +46,10 @@ def _replayed(
     key: Any,
     position: Callable[[Operation], int | None],
 ) -> tuple[Operation, ...] | None:
-    """Return the operations sorted by position if that is a linearization, otherwise None."""
+    """Replay `operations` on `model` in the order of their log positions, given by `position`.
+
+    Return them in that order if it is a valid linearization, otherwise None.
+    """
     placed: list[tuple[int, bool, int, Operation]] = []
     for operation in operations:
         at = position(operation)

@@ -1,5 +1,6 @@
-"""Distinguishes values that are equal in Python but not on servers: True and 1, a map and a list of
-its pairs.
+"""Keeps apart values that Python treats as equal but servers do not.
+
+There are two cases: a boolean and a number (True == 1), and a map and the list of its pairs.
 
 A server that received 0 and answers false, or received `{}` and answers `[]`, has changed a value.
 The engines compare with `==` and look values up in dictionaries.  So if a history has both booleans
@@ -41,7 +42,11 @@ class StrictBool:
 
 
 class StrictMap(Pairs):
-    """A map stored as (key, value) pairs that, unlike `Pairs`, never equals a plain tuple."""
+    """An immutable map that compares equal only to other maps.
+
+    Its base class `Pairs`, a tuple of (key, value) pairs, also equals a plain tuple of the same
+    pairs.
+    """
 
     __slots__ = ()
 

@@ -53,7 +53,7 @@ class Header(msgspec.Struct, omit_defaults=True, kw_only=True):
 
 
 class TraceEvent(msgspec.Struct, omit_defaults=True):
-    """One event of a run."""
+    """One event in a cluster's execution trace, such as a node sending or receiving a message."""
 
     i: int
     """The event's number, from 0."""
@@ -113,7 +113,10 @@ def read_trace(lines: Iterable[bytes | str]) -> tuple[Header, list[TraceEvent]]:
 
 
 def plain(value: Any) -> Any:
-    """Convert a message, request or attribute of a node to JSON data, deterministically."""
+    """Convert `value` deterministically to JSON-compatible data, for a trace.
+
+    `value` may be a message, a request, or the value of a node's attribute.
+    """
     match value:
         case None | bool() | int() | float() | str():
             return value
@@ -163,7 +166,7 @@ def patch(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]
 
 
 def short(value: Any, width: int = 60) -> str:
-    """Return a value of a trace in readable form, with lists cut at `width` columns."""
+    """Format a JSON value from a trace for display, truncating each list to `width` characters."""
     match value:
         case None:
             return "-"

@@ -15,7 +15,7 @@ Expired = Callable[[], bool]
 
 
 def never() -> bool:
-    """Return False: the timeout check for a search without a time limit."""
+    """Always return False; pass this as the `expired` callback to search without a time limit."""
     return False
 
 
@@ -33,7 +33,7 @@ _MAX_COMPARED_ITEMS = 10_000
 
 @dataclass(frozen=True)
 class Contradiction:
-    """Operations that cannot all be correct, whatever the others did."""
+    """A counterexample: a set of operations in a history whose results cannot all be correct."""
 
     key: Any
     operations: tuple[Operation, ...]
@@ -44,7 +44,7 @@ class Contradiction:
 
     @property
     def window(self) -> tuple[int, int]:
-        """The positions of the first call and the last return among `operations`."""
+        """The time span of this contradiction: (earliest call, latest return) of its operations."""
         ends = [o.end for o in self.operations if o.end is not None]
         calls = [o.call for o in self.operations]
         return min(calls), max(ends, default=max(calls))
@@ -61,7 +61,7 @@ class Contradiction:
 
 
 def given(found: Contradiction) -> Callable[[], Contradiction]:
-    """Wrap a known contradiction in a function, as `Part.explain` requires."""
+    """Wrap the contradiction `found` in a function, for callers that expect a lazy value."""
     return lambda: found
 
 
@@ -84,13 +84,16 @@ class Part:
 
     @cached_property
     def contradiction(self) -> Contradiction | None:
-        """The smallest contradiction, if there is one."""
+        """A minimal set of operations that shows this object's violation; None if there is none."""
         return None if self.explain is None else self.explain()
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """The result of checking a history; true only if the history has the property `claim`."""
+    """The result of checking a history for the property named in `claim`, such as "linearizable".
+
+    A verdict is truthy only if the history is known to have that property.
+    """
 
     model: str
     parts: tuple[Part, ...]
@@ -99,7 +102,7 @@ class Verdict:
 
     @property
     def ok(self) -> bool | None:
-        """True, False, or None if the search ran out of time."""
+        """Whether the history passed the check; None if that is unknown because time ran out."""
         answers = [part.ok for part in self.parts]
         return False if False in answers else None if None in answers else True
 
@@ -110,17 +113,17 @@ class Verdict:
 
     @property
     def objects(self) -> int:
-        """The number of independent objects."""
+        """The number of objects, such as keys, that were checked independently of each other."""
         return len({part.key for part in self.parts})
 
     @property
     def broken(self) -> Part | None:
-        """The first part that violates the property, if any."""
+        """The result for the first object (e.g. a key) that failed the check, or None."""
         return next((part for part in self.parts if part.ok is False), None)
 
     @property
     def engines(self) -> tuple[str, ...]:
-        """The names of the algorithms that decided the parts, in alphabetical order."""
+        """The names of the algorithms that were used to check this history, sorted."""
         return tuple(sorted({part.engine for part in self.parts}))
 
     def __bool__(self) -> bool:
@@ -167,7 +170,7 @@ class Verdict:
 
     @property
     def _others(self) -> str:
-        """The lines that list further violations: other keys, or other anomalies."""
+        """Return report lines for the violations after the first one; "" if there are no more."""
         others = [part for part in self.parts if part.ok is False and part is not self.broken]
         if not others:
             return ""

@@ -48,7 +48,10 @@ ASSUMED = {
 def sequential(
     operations: Iterable[Operation], model: Model, *, expired: Expired = never
 ) -> Verdict:
-    """Check sequential consistency: one order explains all outputs and keeps program order."""
+    """Check whether `operations` are sequentially consistent.
+
+    They are if some total order explains all outputs and preserves the order within each process.
+    """
     history = normalize_history(operations, model)
     count = len(history)
     try:

@@ -42,7 +42,7 @@ InitialMembers = tuple[tuple[NodeId, bytes], ...]
 
 
 class Disk(Record):
-    """The disk of another member, as this member knows it."""
+    """What is known of a member's disk: its id, its log's length, and its last writing process."""
 
     id: bytes
     mark: int = 0
@@ -73,7 +73,11 @@ MAX_INCARNATIONS = 50
 
 
 class DiskIdentity(Record):
-    """What a member stores beside its log: its own ids, and the peers' disks that it knows."""
+    """The record that a member stores beside its log so that lost disks can be detected.
+
+    It holds the ids of the member's disk and cluster, and what the member knows of its peers'
+    disks.
+    """
 
     disk: bytes
     """A random id, chosen at the first start in this data directory."""
@@ -150,7 +154,7 @@ def cluster_id(name: str, founders: InitialMembers) -> bytes:
 
 
 def short(id: bytes) -> str:
-    """Return the abbreviation of `id` that messages show."""
+    """Abbreviate `id` to its first 8 hex digits for display; return "none" if it is empty."""
     return id.hex()[:8] or "none"
 
 
@@ -181,10 +185,10 @@ class Admission:
         self._found()
 
     def start(self, mark: int, life: bytes) -> PeerRefusal | None:
-        """Record the start of this member's process; return a refusal if it must not start.
+        """Record that this member's process starts; return None, or the reason why it must not.
 
-        `life` is a random id of the process, and `mark` the current length of its log.  It must not
-        start if a peer has reported earlier that this disk is an outdated copy.
+        `life` is a random id for the process, and `mark` is the current length of the member's log.
+        The member must not start if a peer has reported earlier that its disk is an outdated copy.
         """
         refusal = _contradiction(self.id, self.introduction(), dict(self.identity.known))
         if refusal is not None:
@@ -201,7 +205,10 @@ class Admission:
 
     @property
     def missing(self) -> list[NodeId]:
-        """The initial members that are not ready yet, while this member is `founding`."""
+        """The initial members that have not yet reported being ready to bootstrap the cluster.
+
+        Only meaningful before the cluster is bootstrapped.
+        """
         ready = [
             id
             for id, intro in self._heard.items()
@@ -211,10 +218,10 @@ class Admission:
 
     @property
     def disagreeing(self) -> tuple[NodeId, list[NodeId], list[NodeId]] | None:
-        """A peer that was configured with other initial members, as (its id, its initial members,
-        our initial members).
+        """Find a peer that is configured with a different list of initial members than this member.
 
-        None if there is no such peer.  Only meaningful while this member is `founding`.
+        Return (peer's id, peer's list, this member's list), or None if there is no such peer.  Only
+        meaningful before the cluster is bootstrapped.
         """
         for id, intro in self._heard.items():
             named = [founder for founder, _ in intro.founders]
@@ -298,8 +305,9 @@ class Admission:
     def outdated(self, intro: Introduction) -> None:
         """Record that this member's disk is an outdated copy, as a peer's handshake has shown.
 
-        The record must survive restarts.  Peers detect an outdated copy from a list of this
-        member's last `MAX_INCARNATIONS` starts, so after that many restarts they would miss it.
+        The record must survive restarts, because the peers cannot detect the problem for ever: they
+        rely on a list of this member's process starts, which keeps only the last
+        `MAX_INCARNATIONS`.
         """
         newer = dict(intro.known)[self.id]
         known = {**dict(self.identity.known), self.id: newer}
@@ -317,7 +325,10 @@ class Admission:
         return any(id == peer for id, _ in self.identity.known)
 
     def _met(self) -> InitialMembers:
-        """Return the disks of all initial members; empty until this member has met them all."""
+        """Return the (member id, disk id) pairs of all initial members of the cluster.
+
+        The result is empty until this member has connected to each of the others.
+        """
         disks = {**self._dialled, self.id: self.identity.disk}
         return tuple(sorted(disks.items())) if disks.keys() == self._founders else ()
 
@@ -368,7 +379,7 @@ class Admission:
             self.identity = replace(mine, cluster=intro.cluster, settled=intro.settled)
 
     def _settle(self) -> None:
-        """Make a provisional cluster id final once every member has adopted it."""
+        """Make this member's provisional cluster id final if all other members report that id."""
         if not self.identity.settled:
             others = [self._heard.get(id) for id in self.members - {self.id}]
             if all(
@@ -427,9 +438,9 @@ def _contradiction(
 
 
 def _forgot(intro: Introduction, old: Disk) -> bool:
-    """Return whether a peer's log has lost entries since `old`, the last record of its disk.
+    """Return whether a peer has lost log entries that it reported earlier.
 
-    `intro` is the peer's new handshake.
+    `old` is what was last known about the peer's disk, and `intro` is the peer's new handshake.
     """
     lives = intro.lives
     if not old.life:

@@ -51,9 +51,10 @@ class ClockReport(Record):
 
 
 class ClusterClock(Record):
-    """One member's estimate of cluster time.
+    """One member's estimate of cluster time, the shared clock by which keys expire.
 
-    `elapsed_ms` and `wall_ms` are always what this member's clocks show at the moment of the call.
+    In all methods, `elapsed_ms` is the current reading of this member's monotonic clock, and
+    `wall_ms` that of its wall clock.
     """
 
     id: NodeId
@@ -72,7 +73,10 @@ class ClusterClock(Record):
         return self.time_ms > 0
 
     def now(self, elapsed_ms: int) -> int:
-        """Return cluster time; call this only if it is `known`."""
+        """Return the cluster time in ms, given the monotonic clock reading `elapsed_ms`.
+
+        Call this only if the property `known` is true.
+        """
         passed_ms = elapsed_ms - self.at_ms
         return (
             self.time_ms
@@ -101,7 +105,10 @@ class ClusterClock(Record):
         return time_ms + elapsed_ms - at_ms if time_ms else 0
 
     def reached(self, elapsed_ms: int, time_ms: int) -> ClusterClock:
-        """Return the clock advanced to at least `time_ms`, a time from a peer or from the log."""
+        """Return a copy of this clock moved forward to `time_ms`; never move it backward.
+
+        `time_ms` is a cluster time that a peer has reported or that the log contains.
+        """
         if time_ms <= (self.now(elapsed_ms) if self.known else 0):
             return self
         return replace(self, time_ms=time_ms, at_ms=elapsed_ms, drawn_ms=0)
@@ -113,12 +120,12 @@ class ClusterClock(Record):
         silent: Collection[NodeId] = (),
         alone: bool = False,
     ) -> bool:
-        """Return whether this member should initialize cluster time, if no leader does.
+        """Return whether this member should initialize cluster time when there is no leader.
 
-        Once a majority of `voters` are connected, the connected voter with the lowest id does it.
-        If `alone` is set, members do not trust each other's time, so each initializes its own.
-        `silent` lists members of an older version that reports no clocks; they only count towards
-        the majority.
+        A majority of `voters` must be connected.  The connected voter with the lowest id is then
+        responsible.  If `alone` is set, members do not trust each other's time, so each initializes
+        its own.  `silent` lists connected members that run an older release and report no clocks:
+        they count towards the majority, but are never chosen.
         """
         told = {self.id, *self._fresh(elapsed_ms)}.intersection(voters)
         met = told.union(silent).intersection(voters)
@@ -151,10 +158,10 @@ class ClusterClock(Record):
         return self.reached(elapsed_ms, max(begin_ms, seen_ms))
 
     def looked(self, elapsed_ms: int, wall_ms: int, voters: Collection[NodeId]) -> ClusterClock:
-        """Return a copy of this clock that drifts gradually towards the voters' wall-clock time.
+        """Return a copy of this clock, sped up or slowed down to approach the voters' wall clocks.
 
-        It drifts only if the wall clocks of a majority of `voters` agree.  The host calls this
-        every `REPORT_INTERVAL_MS`.
+        The rate is adjusted only if the wall clocks of a majority of `voters` agree.  The caller
+        repeats this every `REPORT_INTERVAL_MS`.
         """
         if not self.known:
             return self
@@ -180,10 +187,10 @@ class ClusterClock(Record):
 
 
 def agreement(values: Sequence[int], count: int) -> int | None:
-    """Return a clock reading that `count` of the readings in `values` agree on, or None.
+    """Return a clock reading on which at least `count` of the readings in `values` agree, or None.
 
-    Readings agree if they are within `AGREE_MS` of each other.  The result is the median of the
-    `count` readings that lie closest together.
+    The result is the median of the `count` readings that lie closest together.  They agree if they
+    are all within `AGREE_MS` of each other.
     """
     ordered = sorted(values)
     groups = [ordered[start : start + count] for start in range(len(ordered) - count + 1)]

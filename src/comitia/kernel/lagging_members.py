@@ -43,8 +43,9 @@ class LaggingMembers:
             self._before[peer] = here, now_s
 
     def give_up(self) -> None:
-        """Forget all lagging members, because the log has reached its limit and must
-        be compacted.
+        """Stop keeping log entries for the members that are catching up.
+
+        Call this when the log has reached its size limit and must be compacted regardless.
         """
         self._before.clear()
         self.behind.clear()

@@ -29,8 +29,9 @@ _allocate: Final = object.__new__
 
 
 class Map(Mapping[K, V]):
-    """An immutable mapping that iterates in the order of its keys; they must be hashable and
-    comparable.
+    """An immutable mapping that iterates in sorted key order.
+
+    The keys must be hashable and comparable.
     """
 
     __slots__ = ("_hash", "_items")
@@ -227,7 +228,7 @@ def _inserted(items: dict[Any, V], key: Any, value: V) -> dict[Any, V]:
 
 
 def _arranged(items: dict[K, V]) -> dict[K, V] | _Chunks[K, V]:
-    """Return `items` sorted, and split into chunks if there are more than `SMALL`."""
+    """Store `items` for a `Map`: in one sorted dict, or in several if there are over `SMALL`."""
     pairs = sorted(items.items())  # keys differ, so no values are compared
     if len(pairs) <= SMALL:
         return dict(pairs)

@@ -1,6 +1,7 @@
-"""Messages: frozen records, built, compared, hashed and encoded in C.
+"""The base class of protocol messages, which are immutable records.
 
-Every protocol declares its own in its `messages.py`, under the names of its paper.
+They are constructed, compared, hashed and encoded by C code, for speed.  Each protocol declares its
+message classes in its `messages.py`, with the names that its paper uses.
 """
 
 from __future__ import annotations

@@ -67,9 +67,9 @@ class Out:
     def send(self, to: NodeId, message: Message) -> None:
         """Send `message` to node `to`, once this node's durable state is written to disk.
 
-        This holds for messages to the node itself, too: a node that votes for itself sends itself
-        the vote, so that the vote counts only when it is durable.  Messages may be lost, repeated
-        and reordered.
+        A message to the node itself also waits for the disk.  For example, a candidate sends its
+        own vote to itself, so that the vote counts only once it is durable.  Messages may be lost,
+        repeated and reordered.
         """
         raise NotImplementedError
 
@@ -88,10 +88,11 @@ class Out:
             self.send(node, message)
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
-        """Send `message` with the newest snapshot that the host reported to this node (`Compact`).
+        """Send the newest snapshot to node `to`, together with `message`.
 
-        The receiving node gets `message` only when the whole snapshot has arrived and is durable.
-        Repeating the call during the transfer resumes it, and never starts a second one.
+        That is the snapshot that the runtime last announced to this node in a `Compact` request.
+        The receiver gets `message` only when the whole snapshot has arrived and is durable.
+        Calling this again during the transfer resumes it, and never starts a second one.
         """
         raise NotImplementedError
 
@@ -129,12 +130,11 @@ class Out:
         raise NotImplementedError
 
     def deliver(self, slot: Slot, value: bytes) -> None:
-        """Report that `value` is decided at `slot`; the host applies it and answers the client.
+        """Report that `value` is decided at the log position `slot`; the runtime then applies it.
 
-        A node delivers every slot in order, and each slot once between two restarts; after a
-        restart it begins with the slot that follows its snapshot.  Slots that the protocol itself
-        filled (a no-op, a change of membership) are delivered as `b""`, which clients may not
-        propose.
+        A node must deliver the slots in order, each exactly once.  After a restart, it begins again
+        with the first slot after its snapshot.  Slots that the protocol itself has filled (a no-op,
+        a change of membership) are delivered as `b""`, a value that clients may not propose.
         """
         raise NotImplementedError
 
@@ -210,9 +210,7 @@ class Node:
         out.refuse(request, f"{type(self).__name__} does not serve {type(request).__name__}")
 
     def on_turn(self, out: Out) -> None:
-        """Called when all input at hand has been handled, so that the node can send what it has
-        batched.
-        """
+        """Called once the node has handled all pending input, so it can send batched messages."""
 
     def clone(self) -> Self:
         """Return a shallow copy, which suffices because all attributes are immutable."""

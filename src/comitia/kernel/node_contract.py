@@ -101,10 +101,11 @@ def check_node(node: Node) -> None:
 
 
 def check_attribute_types(node: Node) -> None:
-    """Raise LawBroken if an attribute of `node` has a common mutable type.
+    """Raise LawBroken if an attribute of `node` has a common mutable type, such as list or dict.
 
-    A production host calls this after every batch of input.  The host detects changes only when an
-    attribute is rebound, so an append to a durable list would never be written to disk.
+    The production runtime calls this after every batch of input.  Mutable attributes are dangerous
+    because the runtime notices only assignments: an append to a list would never be written to
+    disk.
     """
     if not IMMUTABLE_ALTERNATIVES.keys().isdisjoint(map(type, vars(node).values())):
         ImmutabilityCheck(node)
@@ -153,7 +154,7 @@ def check_options(options: Any) -> None:
 
 
 def seal(value: Any) -> Any:
-    """Return a fingerprint of `value` that changes if `value` is changed in place."""
+    """Return a fingerprint of `value`; comparing two fingerprints reveals an in-place mutation."""
     if type(value) in _ATOMS:
         return value
     # Logs and tables cache their hash, which would hide a change in place: hash their items.
@@ -185,9 +186,9 @@ class ImmutabilityCheck:
             raise LawBroken(f"{type(self._node).__name__}.{name} holds {said}") from error
 
     def check(self) -> None:
-        """Raise LawBroken if the step changed a value in place or bound a mutable one.
+        """Raise LawBroken if the node's last step mutated a value, or assigned a mutable one.
 
-        The state after the step becomes the baseline for the next `check`.
+        The node's current state then becomes the baseline for the next `check`.
         """
         for name, (value, seal) in self._sealed.items():
             if self._hash(name, value) != seal:

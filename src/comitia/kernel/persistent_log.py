@@ -63,10 +63,11 @@ class Log(Generic[T]):
         return tuple(self._backing[low - self._offset : high + 1 - self._offset])
 
     def fitting(self, first: int, size: Callable[[T], int], limit: int) -> tuple[int, int]:
-        """Return (last position, total size) of the longest run of items that starts at position
-        `first` and whose total `size` is at most `limit`.
+        """Find how many items, starting at position `first`, fit into a total size of `limit`.
 
-        The item at `first`, which must be in the log, is always included, however large it is.
+        Return (position of the last item that fits, total size).  The function `size` measures an
+        item.  The item at `first`, which must be in the log, is always included, however large it
+        is.
         """
         last, total = first, size(self[first])
         while last < self.last:
@@ -77,10 +78,10 @@ class Log(Generic[T]):
         return last, total
 
     def trailing(self, last: int, most: int, size: Callable[[T], int], limit: int) -> int:
-        """Return the first position of the longest run of items that ends at position `last`, has
-        at most `most` items, and whose total `size` is at most `limit`.
+        """Scan backwards from position `last`; return the position of the earliest item that fits.
 
-        If not even one item fits, the result is `last + 1`.
+        At most `most` items fit, with a total size of at most `limit`; the function `size` measures
+        an item.  If not even one item fits, the result is `last + 1`.
         """
         first, total = last + 1, 0
         lowest = max(self.first, first - most)
@@ -92,9 +93,10 @@ class Log(Generic[T]):
         return first
 
     def last_at_most(self, value: int, key: Callable[[T], int]) -> int:
-        """Return the last position whose `key` is at most `value`; `first - 1` if there is none.
+        """Return the position of the last item for which `key(item) <= value`.
 
-        This is a binary search, so the keys must never decrease along the log.
+        If there is none, return the position just before the log's start.  This is a binary search,
+        so the keys must never decrease along the log.
         """
         low, high = self.first - self._offset, self.last + 1 - self._offset
         return bisect_right(self._backing, value, low, high, key=key) - 1 + self._offset

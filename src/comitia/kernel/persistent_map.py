@@ -20,8 +20,9 @@ _ABSENT: Any = object()
 
 
 class Table(Generic[K, V]):
-    """An immutable map that iterates in the order of its keys; they must be hashable and
-    comparable.
+    """An immutable map that iterates in sorted key order.
+
+    The keys must be hashable and comparable.
     """
 
     __slots__ = ("_hash", "_items", "_newer", "_size", "_undo")
@@ -48,10 +49,10 @@ class Table(Generic[K, V]):
         return self._items
 
     def _until(self, target: Table[K, V] | None) -> tuple[dict[K, V], Table[K, V] | None]:
-        """Collect the changes between this version of the map and the newer version `target`.
+        """Walk through the newer versions of this map up to `target`, collecting changed keys.
 
-        Return (old values of the changed keys, last version visited).  That version is `target`,
-        unless `target` does not descend from this version; then it is the newest descendant.
+        Return (this version's values for these keys, the version at which the walk ended).  If
+        `target` is not derived from this version, the walk ends at the newest version instead.
         """
         undo: dict[K, V] = {}
         version = self
@@ -103,7 +104,7 @@ class Table(Generic[K, V]):
         return _ordered(gone), tuple((k, new[k]) for k in _ordered(new))
 
     def apply(self, gone: Iterable[K], new: Iterable[tuple[K, V]]) -> Table[K, V]:
-        """Return a copy of this map, without the keys `gone` and with the items `new` set."""
+        """Return a copy of this map, after deleting the keys `gone` and setting the items `new`."""
         table = self
         for key in gone:
             table = table.delete(key)

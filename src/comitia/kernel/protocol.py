@@ -42,7 +42,10 @@ class ByzantineFaults:
 @old_members("promises")
 @dataclass(frozen=True)
 class Protocol:
-    """Everything that a runtime needs to run a protocol, so that no runtime has to import one."""
+    """The description of a consensus protocol: its node factory, codec, invariants and more.
+
+    Runtimes work with this description alone, so they need not import any protocol's modules.
+    """
 
     name: str
     """The name of the protocol's package, which users also type: raft, paxos, pbft."""
@@ -104,6 +107,6 @@ class Protocol:
 
     @property
     def specifications(self) -> tuple[Specification, ...]:
-        """`specification` as a tuple, also if there is only one."""
+        """The protocol's TLA+ specifications, always as a tuple, even if there is only one."""
         given = self.specification
         return given if isinstance(given, tuple) else (given,)

@@ -127,10 +127,10 @@ class Replica(Sections):
         return taken
 
     def answer_questions(self, until: int, slot: Slot, out: Out) -> None:
-        """Answer the queued reads up to sequence number `until` with the read index `slot`.
+        """Give the read index `slot` to all queued reads with sequence numbers up to `until`.
 
-        `slot` is the leader's answer for the read number `until`.  It is valid for the earlier
-        reads too, because they also began before the leader confirmed its leadership.
+        The leader returned `slot` for the read numbered `until`.  The same index is valid for
+        earlier reads, because they too began before the leader confirmed that it still leads.
         """
         for read in self.take_questions(until):
             out.answer(read, slot)
@@ -163,21 +163,21 @@ class Replica(Sections):
 
     @property
     def snapshot_slot(self) -> Slot:
-        """The slot of the snapshot that this node's log starts from; 0 when it starts empty."""
+        """The last log slot that this node's snapshot covers; 0 if it has no snapshot."""
         raise NotImplementedError
 
     @property
     def decided_slot(self) -> Slot:
-        """The last log slot that this node can tell is decided from its durable state alone."""
+        """The highest log slot that this node's durable state alone shows to be decided."""
         return self.snapshot_slot
 
 
 class DeliveriesAgree(Invariant):
-    """No two replicas deliver different values at the same slot, and each delivers the slots in
-    order.
+    """Invariant: replicas deliver the log's slots in order, and never disagree on a slot's value.
 
-    All replicated logs have this invariant, under various names.  A subclass must list in `watch`
-    the node attribute behind `snapshot_slot`, so that the invariant notices installed snapshots.
+    All replicated logs have this invariant, under various names.  The invariant must notice when a
+    replica installs a snapshot.  So a subclass must add to `watch` the name of the node attribute
+    from which `snapshot_slot` is computed.
     """
 
     def __init__(self) -> None:
@@ -215,10 +215,11 @@ class DeliveriesAgree(Invariant):
 
 
 class ConfigurationsAgree(Invariant):
-    """Members that have decided the same slots agree on the membership, whether they learned it
-    from the log, a snapshot or their disks.
+    """Invariant: members that have decided the same log slots agree on the cluster's membership.
 
-    It compares members that are up and remembers nothing, so it adds no states to a search.
+    This must hold whether a member learned the membership from the log, a snapshot or its disk.
+    The invariant compares only running members and has no state of its own, so it does not enlarge
+    the model checker's state space.
     """
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
@@ -230,18 +231,19 @@ class ConfigurationsAgree(Invariant):
                 raise Broken(f"n{node.id} has {mine} after {at}, n{other.id} has {theirs}")
 
     def shared(self, one: Any, other: Any) -> tuple[object, object, object]:
-        """Return (log position, membership of `one`, membership of `other`) for comparison.
+        """Find the latest log position that both nodes have decided, and their memberships there.
 
-        The position is the latest one that both nodes have decided.
+        Return (that position, the membership according to `one`, the membership according to
+        `other`).
         """
         raise NotImplementedError
 
 
 class ReadsAreCurrent(Invariant):
-    """No read returns stale data, whether it is answered under a lease or after a round of
-    messages.
+    """Invariant: no read returns stale data, whether it uses a lease or a round of messages.
 
-    The slot of the answer covers every value that any member had delivered when the read began.
+    Precisely: the read index is at least the highest log slot that any member had delivered when
+    the read began.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("id",)  # never rebound, so `on_step` is not called

@@ -48,8 +48,9 @@ class Read(Request):
 
 
 class Compact(Request):
-    """Notify the node that a snapshot of `slot` is durable, so that it may discard its log up to
-    there.
+    """Tells a node that a snapshot up to log position `slot` is durable.
+
+    The node may then discard its log entries up to that position.
     """
 
     slot: int
@@ -66,11 +67,10 @@ class Compact(Request):
 
 
 class Reconfigure(Request):
-    """Change the membership to exactly these voters and learners.
+    """A request to change the cluster's membership to exactly `voters` and `learners`.
 
-    The node answers with None when the change is complete.
-
-    It refuses the request if another change is in progress, or if the protocol forbids this one.
+    The node answers with None when the change is complete.  It refuses the request if another
+    change is in progress, or if the protocol forbids this one.
     """
 
     token: int

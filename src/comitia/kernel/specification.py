@@ -75,8 +75,10 @@ class Specification:
 
 
 class Through(tuple[Any, ...]):
-    """The successive values of one TLA+ variable, which a refinement mapping returns when one step
-    of a node corresponds to several steps of the specification.
+    """A sequence of values that one TLA+ variable takes, one after the other.
+
+    A refinement mapping returns this when a single step of a node corresponds to several steps of
+    the TLA+ specification.
     """
 
     __slots__ = ()

@@ -85,9 +85,9 @@ class StableCodec:
         return self._encode(changes) if changes else b""
 
     def apply(self, old: Values | None, difference: bytes) -> Values:
-        """Return the state that `difference` leads to from `old`.
+        """Apply the encoded `difference` to the attribute values `old`; return the new values.
 
-        Raises DecodeError if the bytes are not a difference for this class of node.
+        Raises DecodeError if the bytes are malformed, or were encoded for another class of node.
         """
         values = list(old) if old is not None else [UNSET] * len(self.names)
         try:

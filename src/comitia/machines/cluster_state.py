@@ -40,13 +40,16 @@ class ClusterState:
             self.time_ms = time_ms
 
     def raise_level(self, level: int) -> None:
-        """Record that all members support `level`.  Raises UnsupportedLevel."""
+        """Raise the cluster's feature level to `level`, unless it is that high already.
+
+        Raises UnsupportedLevel if this release does not support `level`.
+        """
         if level > LEVEL:
             raise UnsupportedLevel(level)
         self.level = max(self.level, level)
 
     def restore(self, stored: ClusterState) -> None:
-        """Replace both numbers by those of `stored`."""
+        """Overwrite the feature level and the cluster time with the values in `stored`."""
         self.level, self.time_ms = stored.level, stored.time_ms
 
 
@@ -62,7 +65,10 @@ class UnsupportedLevel(Exception):
 
 @runtime_checkable
 class ClusterStateStore(Protocol):
-    """Interface of a multiplexer's primary state machine, which also saves the `ClusterState`."""
+    """The interface of a state machine that includes the shared `ClusterState` in its snapshots.
+
+    When several state machines share one log, the primary one must implement it.
+    """
 
     def store_cluster_state(self, state: ClusterState) -> None:
         """Make this state machine keep cluster time and the feature level in the shared `state`.

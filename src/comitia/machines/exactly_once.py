@@ -1,4 +1,4 @@
-"""Exactly-once execution of batches, for any state machine.
+"""Executes each batch of commands exactly once, even if the log contains the batch twice.
 
 A member collects its clients' commands into batches and numbers them.  If a leader dies, the member
 may have to send a batch again, and the log may then hold it twice, or hold batches out of order.
@@ -48,7 +48,7 @@ class Batch(Record):
 
 
 def _encode_packed(commands: object) -> msgspec.Raw:
-    """Give the MessagePack encoder the bytes of packed commands, a type that it does not know."""
+    """Let msgspec encode a `Packed` list of commands, by returning the list's MessagePack bytes."""
     if type(commands) is not Packed:
         raise TypeError(f"a batch cannot hold {type(commands).__name__}")
     return msgspec.Raw(commands.encoded())
@@ -67,7 +67,7 @@ def encode_batch(batch: Batch | RawBatch) -> bytes:
 
 
 def decode_batch(value: bytes) -> Batch | None:
-    """Return the batch in `value`, or None if it holds none."""
+    """Decode the log entry `value` as a batch of commands; return None if it is not one."""
     if USED and (fields := native.unpack(value)) is not None:
         return Batch(*fields)
     try:
@@ -77,7 +77,7 @@ def decode_batch(value: bytes) -> Batch | None:
 
 
 class RawBatch(Record):
-    """A `Batch` whose commands are not decoded."""
+    """A logged batch of commands whose header is decoded, but whose commands are not."""
 
     origin: int
     incarnation: int
@@ -113,14 +113,15 @@ RESTORED = b"restored from a backup"
 
 
 class StateMissing(Exception):
-    """This member lacks the backup data that the cluster's log builds on, so it cannot apply it.
+    """Raised if this member cannot apply the log because it lacks the log's initial state.
 
-    That can happen only in a cluster that was restored from a backup.
+    That can happen only in a cluster that was restored from a backup, where the log begins at the
+    backup's state.
     """
 
 
 class BatchStatus(Enum):
-    """What the session table does with a decided batch."""
+    """How deduplication classifies a logged batch of commands: new, duplicate, too early, etc."""
 
     NEXT = "the next one of its member: to be executed now"
     EXECUTED = "executed now"
@@ -149,9 +150,10 @@ class MemberSession:
         """The replies to the executed batches from `first` on; the next batch comes after them."""
 
     def finish(self, first: int) -> None:
-        """Forget the replies to batches numbered below `first`, which the member no longer awaits.
+        """Drop the stored replies to the member's command batches with numbers below `first`.
 
-        If such a batch has not been executed yet, it never will be.
+        The member no longer waits for these batches.  Any of them that has not been executed yet
+        never will be.
         """
         if first > self.first:
             del self.replies[: first - self.first]
@@ -183,9 +185,10 @@ def _weight(reply: Reply) -> int:
 
 
 class _Head(msgspec.Struct, array_like=True):
-    """The first chunk of a snapshot, with the deduplication state for each member.
+    """The first chunk of a snapshot, which holds the state needed to deduplicate command batches.
 
-    Each entry is (member id, its restart number, first unconfirmed batch number, stored replies).
+    There is one entry per member: (member id, the member's restart number, number of its first
+    unconfirmed batch, stored replies).
     """
 
     sessions: list[tuple[int, int, int, msgspec.Raw]]
@@ -257,10 +260,10 @@ class SessionTable:
         return batch, BatchStatus.NEXT, ()
 
     def execute(self, batch: Batch, told: OnReplies | None = None) -> Sequence[Reply]:
-        """Execute `batch`, and store and return its replies.
+        """Execute a `batch` of commands; return the replies, and store them in case of a duplicate.
 
-        Call `judge` first, to confirm that this is the next batch expected from the member that
-        sent it.  The callback `told` receives the replies as they become ready.
+        The caller must first confirm with `judge` that the batch is the next one expected from its
+        sender.  The callback `told` receives the replies as they become ready.
         """
         replies = self.machine.apply(batch.commands, batch.time_ms, batch.origin, told)
         assert len(replies) == len(batch.commands), (len(replies), len(batch.commands))
@@ -269,7 +272,7 @@ class SessionTable:
 
     @property
     def time_ms(self) -> int:
-        """The latest time that the state machine has received; 0 if it keeps none."""
+        """The cluster time of the wrapped state machine; 0 if it does not track time."""
         time_ms: int = getattr(self.machine, "time_ms", 0)
         return time_ms
 

@@ -77,17 +77,17 @@ class Multiplexer:
 
     @property
     def level(self) -> int:
-        """The newest feature level that commands may use."""
+        """The cluster's feature level; commands introduced at higher levels are not allowed."""
         return self._shared.level
 
     @property
     def time_ms(self) -> Millis:
-        """Cluster time: the latest time that a batch has carried."""
+        """The cluster time in ms: the latest timestamp of any batch of commands applied so far."""
         time_ms: Millis = getattr(self._shared, "time_ms", 0)
         return time_ms
 
     def machine(self, name: bytes) -> StateMachine:
-        """Return the state machine of this name; the primary one has the empty name."""
+        """Return the state machine called `name`; the empty name selects the primary one."""
         return self.secondaries[name] if name else self.primary
 
     def _used_machines(self) -> list[tuple[bytes, StateMachine]]:
@@ -153,7 +153,7 @@ class Multiplexer:
         return replies
 
     def due(self, now_ms: Millis) -> bool:
-        """Return whether any data of any state machine expire by `now_ms`."""
+        """Return whether any state machine has work due by `now_ms`, such as expiring keys."""
         if self.primary.due(now_ms):
             return True
         for name in self.used:  # noqa: SIM110 - each turn with reads asks, and a generator is slow
@@ -162,7 +162,7 @@ class Multiplexer:
         return False
 
     def facts(self) -> Mapping[str, str]:
-        """Return the amount of data stored by all machines."""
+        """Return the merged statistics, such as key counts, of all state machines in use."""
         told = [machine.facts() for _, machine in self._used_machines()]
         return {
             name: fact for facts in (self.primary.facts(), *told) for name, fact in facts.items()
@@ -176,7 +176,11 @@ class Multiplexer:
     # -- see `LeaseOwner`: the name of a lease begins with that of its machine --
 
     def renewed(self) -> list[tuple[bytes, int, Millis]]:
-        """Return each lease that began or was renewed since the last call."""
+        """Return (name, renewal number, TTL in ms) of each lease renewed since the last call.
+
+        Newly granted leases are included.  The result covers all state machines, and each lease's
+        name is prefixed with the name of its state machine.
+        """
         return [
             (b"%b\0%b" % (name, lease), renewal, ttl_ms)
             for name, machine in self._lease_owners
@@ -184,7 +188,10 @@ class Multiplexer:
         ]
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
-        """Return the command that expires a lease; None if it was renewed again or has ended."""
+        """Return the log command that expires the lease `name`.
+
+        Return None if the lease has ended, or has been renewed since renewal number `renewal`.
+        """
         of, _, lease = name.partition(b"\0")
         machine = self.secondaries[of] if of else self.primary
         assert isinstance(machine, LeaseOwner)
@@ -205,8 +212,8 @@ class Multiplexer:
     def resume(self) -> None:
         """After a restore from a backup, let each state machine prepare for the new cluster.
 
-        They skip ahead, so that no revision or fencing token that clients have seen is issued
-        again.
+        Each advances its revisions or fencing tokens, so that no value that clients saw before the
+        restore is issued again.
         """
         for machine in (self.primary, *(machine for _, machine in self._used_machines())):
             if isinstance(machine, Restorable):
@@ -220,7 +227,10 @@ class Multiplexer:
         return digest
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the current states in chunks, which may be read while `apply` continues."""
+        """Return a snapshot of all state machines, as an iterator of chunks.
+
+        `apply` may be called while the chunks are being read.
+        """
         if not self.used:
             return self.primary.snapshot()
         others = [(MARK + name, machine.snapshot()) for name, machine in self._used_machines()]
@@ -262,10 +272,10 @@ class _SnapshotSections:
         """The name of the machine whose chunks come next; empty when there are no more."""
 
     def next(self) -> Iterator[bytes]:
-        """Yield the snapshot chunks that belong to the current state machine.
+        """Yield the next section of the snapshot: all chunks that belong to one state machine.
 
-        Afterwards `self.name` is the name of the next state machine in the snapshot, or empty if
-        there is none.
+        Afterwards `self.name` names the state machine of the following section, or is empty at the
+        end of the snapshot.
         """
         self.name = b""
         for chunk in self._chunks:
@@ -279,7 +289,10 @@ class _SnapshotSections:
 
 
 def find_machine(machine: StateMachine, kind: type[M]) -> M | None:
-    """Return the machine of type `kind`: `machine` itself, one that it multiplexes, or None."""
+    """Return the state machine of type `kind`, or None if there is none.
+
+    The candidates are `machine` itself and, if it is a `Multiplexer`, the state machines inside it.
+    """
     if isinstance(machine, kind):
         return machine
     if isinstance(machine, Multiplexer):

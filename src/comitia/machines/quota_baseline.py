@@ -70,7 +70,7 @@ class QuotaBaseline:
         return {}
 
     def forget(self, origin: int) -> None:
-        """Do nothing: no state belongs to a connection."""
+        """Do nothing: there is no per-connection state to release when member `origin` restarts."""
 
     def digest(self) -> bytes:
         """Return a 32-byte digest that is the same for identical states."""

@@ -43,7 +43,7 @@ class ServerState(Listener[ClientState]):
     full = b"-ERR max number of clients reached\r\n"
 
     def __init__(self, backend: Backend, max_clients: int = 10_000, databases: int = COUNT) -> None:
-        """`databases` is the number of databases that clients can SELECT."""
+        """Create the state for a listener whose clients can SELECT among `databases` databases."""
         super().__init__(backend.intake, max_clients)
         self.backend, self.databases = backend, databases
         self.packs = extension.USED and type(backend) is ReplicatedService
@@ -80,7 +80,10 @@ class ServerState(Listener[ClientState]):
         """The users and their permissions."""
 
     async def wait(self, listen: socket.socket) -> None:
-        """Accept clients on `listen` while the member starts, and answer them with -LOADING."""
+        """Accept clients on the address `listen` while this member is still loading its data.
+
+        Their data commands get the error -LOADING until `serve` is called.
+        """
         self.load(True)
         await self.start(listen)
 
@@ -89,7 +92,10 @@ class ServerState(Listener[ClientState]):
             self.limiter.start()
 
     async def serve(self, listen: socket.socket) -> None:
-        """Begin to serve clients, including those that connected during `wait`."""
+        """Start serving clients on the address `listen`.
+
+        If `wait` has opened the socket already, just stop answering with the error -LOADING.
+        """
         if self.loading:
             self.load(False)
         else:
@@ -115,7 +121,10 @@ class ServerState(Listener[ClientState]):
         return {}
 
     def nodes(self, here: Address) -> ReplicationView:
-        """Return the members' Redis addresses, for a client that reached this one at `here`."""
+        """Return the Redis addresses of the cluster's members, as one client should see them.
+
+        `here` is the address at which that client connected to this member.
+        """
         return ReplicationView(self._cluster, here)
 
     def refuse_more(self, tight: bool) -> None:
@@ -169,7 +178,7 @@ class ServerState(Listener[ClientState]):
                 connection.close()
 
     def hide(self, connection: ClientState) -> None:
-        """End the MONITOR of `connection`, if it has one."""
+        """Stop streaming executed commands to `connection`, if that client has sent MONITOR."""
         if self.monitors.pop(connection.id, None) and not self.monitors:
             self.stats.monitor = None
             if self.db_events is not None:

@@ -1,4 +1,4 @@
-"""Finds the name of a logged Redis command, for `comitia.service.command_stats`."""
+"""Extracts the name of a Redis command from its log entry, for the per-command statistics."""
 
 from __future__ import annotations
 

@@ -2,9 +2,9 @@
 
 Messages are published through the log (`machines/redis/commands/publish.py`), so all members see
 them in one order; each delivers them to its own subscribers after the batch.  A connected client
-gets every message that follows the reply to SUBSCRIBE, exactly once.  A gap is never silent: if
-messages may be missing, because this member installed a snapshot, was removed or is cut off, it
-disconnects its subscribers.
+gets every message that follows the reply to SUBSCRIBE, exactly once.  Messages are never lost
+silently.  This member disconnects its subscribers whenever it may have missed messages: if it has
+installed a snapshot, was removed from the cluster, or is cut off.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ CHANNEL, PATTERN, SHARD = b"", b"p", b"s"
 
 
 class Subscriber(Protocol):
-    """The part of a connection that `Subscriptions` uses."""
+    """The interface that a client connection must offer in order to receive pub/sub messages."""
 
     subscribed: dict[bytes, dict[bytes, None]]
     """The names that the client subscribes to, by kind."""
@@ -59,14 +59,14 @@ class Subscriber(Protocol):
         """Send encoded push messages to the client."""
 
     def close(self) -> None:
-        """Disconnect."""
+        """Close the connection to this subscriber."""
 
 
 Subscribers = dict[Subscriber, None]
 
 
 class SubscriptionOwner(Protocol):
-    """The part of the listener that `Subscriptions` uses."""
+    """The interface through which the pub/sub code accesses the Redis listener."""
 
     port: int
 
@@ -79,7 +79,10 @@ class SubscriptionOwner(Protocol):
         """Return the source of the pub/sub messages that are published through the log, if any."""
 
     def nodes(self, here: Address) -> ReplicationView:
-        """Return the members' Redis addresses, for a client that reached this one at `here`."""
+        """Return the Redis addresses of the cluster's members, as one client should see them.
+
+        `here` is the address at which that client connected to this member.
+        """
 
 
 class SubscriberQuery(msgspec.Struct, array_like=True):
@@ -95,7 +98,7 @@ _decode_counts = msgspec.msgpack.Decoder(dict[bytes, int]).decode
 
 
 class Subscriptions:
-    """The subscribers of each channel and pattern at this member; delivers their messages."""
+    """Tracks the pub/sub subscriptions of this member's clients, and sends them their messages."""
 
     def __init__(self, server: SubscriptionOwner) -> None:
         self._server, self._backend = server, server.backend
@@ -269,7 +272,10 @@ class Subscriptions:
         return Counter(self._counts(question))
 
     def count_all(self, question: SubscriberQuery, done: Callable[[Counter[bytes]], None]) -> None:
-        """Like `count`, but add up all members, and call `done` with the result."""
+        """Count the subscribers of the channels or patterns in `question`, across the cluster.
+
+        The totals are passed to the callback `done`, one for each channel or pattern.
+        """
 
         def on_answers(answers: list[bytes]) -> None:
             total = self.count(question)

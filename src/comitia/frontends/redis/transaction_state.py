@@ -99,19 +99,25 @@ class Transaction:
         self.watching, self._watched = True, size
 
     def watched(self, reply: Reply) -> Reply:
-        """Return the `reply` to a WATCH unchanged; if it is an error, make the next EXEC fail."""
+        """Record whether a WATCH command failed, and return its `reply` unchanged.
+
+        After a failed WATCH, the client's next EXEC fails too.
+        """
         self.watch_failed = self.watch_failed or isinstance(reply, Failure)
         return reply
 
     def refuse(self, client_id: int, failure: Failure) -> Action:
-        """Close the transaction because EXEC itself was refused, and return the EXECABORT error."""
+        """Abort the transaction because the EXEC command was rejected with `failure`.
+
+        Return an action that unwatches all keys and replies with an EXECABORT error.
+        """
         self.close()
         reason = failure.text.removeprefix("ERR ")
         text = f"EXECABORT Transaction discarded because of: {reason}"
         return self.unwatch(client_id, Failure(text))
 
     def discard(self, client_id: int) -> Action:
-        """Close the transaction, and return the action for DISCARD."""
+        """Handle DISCARD: drop the queued commands; return an action that unwatches all keys."""
         self.close()
         return self.unwatch(client_id, OK)
 

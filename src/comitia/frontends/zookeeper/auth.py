@@ -29,7 +29,7 @@ def _source(client: ClientSession) -> str:
 
 
 class ClientAuthenticator:
-    """Checks the credentials of one member's clients."""
+    """Authenticates the ZooKeeper clients that are connected to this member."""
 
     def __init__(
         self,
@@ -39,7 +39,11 @@ class ClientAuthenticator:
         on_admitted: Callable[[int], None],
         warn: Callable[[str], None],
     ) -> None:
-        """`on_admitted` gets the ID of each client that logs in; `warn` logs why one could not."""
+        """Create the authenticator.
+
+        `on_admitted` is called with the ID of each client that logs in successfully.  `warn` is
+        called with the reason when a login is throttled or a SASL login fails.
+        """
         self._guard, self._machine, self._clients = guard, machine, clients
         self._on_admitted, self._warn = on_admitted, warn
         self._exchanges: dict[ClientSession, DigestHandshake] = {}
@@ -64,13 +68,19 @@ class ClientAuthenticator:
         return not self._guard.protected or AccessLevel.OPERATOR in map(self._right, users)
 
     def import_error(self, client: ClientSession, usable_level: int) -> int:
-        """Return the error code if `client` may not import a tree, and otherwise 0."""
+        """Return 0 if `client` may bulk-import znodes, and otherwise a ZooKeeper error code.
+
+        Importing requires operator rights, and a cluster at feature level 3 or higher.
+        """
         if not self.is_operator(client):
             return NO_AUTH
         return UNIMPLEMENTED if usable_level < 3 else 0
 
     def add_identities(self, client: ClientSession, *identities: Identity) -> None:
-        """Give `client` these `identities`, and update the credentials that its writes carry."""
+        """Add the authenticated `identities` to `client`.
+
+        Also update the encoded credentials that are sent with the client's writes for ACL checks.
+        """
         client.identities = [*dict.fromkeys((*client.identities, *identities))]
         shown = client.identities
         if not self._machine.tree.upgraded:  # older members know no users in ACLs
@@ -79,10 +89,10 @@ class ClientAuthenticator:
         client.credentials = acl.encode_identities(shown)
 
     def upgraded(self) -> None:
-        """Recompute each client's ACL credentials after the cluster has been upgraded.
+        """Re-encode every client's ACL credentials, once the cluster has upgraded its znode tree.
 
-        Before the upgrade, the credentials omit which user a client has logged in as, because
-        members with an older version do not understand such identities.
+        From now on, the credentials name the user that the client is logged in as.  Until now the
+        user was left out, because members running an older release could not handle it.
         """
         self._old.clear()
         for client in self._clients.values():
@@ -152,7 +162,7 @@ class ClientAuthenticator:
         return KeeperError(AUTH_FAILED)
 
     def _review(self) -> None:
-        """Disconnect the clients whose users have lost their rights."""
+        """Disconnect each client that is logged in as a user whose rights have been revoked."""
         for client in [*self._clients.values()]:
             users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
             demoted = SUPER in client.identities and self._right(DEFAULT) < AccessLevel.OPERATOR

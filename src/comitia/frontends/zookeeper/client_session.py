@@ -1,4 +1,4 @@
-"""The session and identities of one ZooKeeper client, without its input and output."""
+"""The state of one ZooKeeper client, such as its session and identities; no network I/O."""
 
 from __future__ import annotations
 
@@ -7,7 +7,10 @@ from comitia.service.connection import ClientConnection, ListenerAPI
 
 
 class ClientSession(ClientConnection):
-    """The state of a client that authentication, watches and statistics use."""
+    """The state of one ZooKeeper client: its session, its identities and its message counters.
+
+    The code for authentication, watches and statistics works with this class.
+    """
 
     __slots__ = (
         "admitted",

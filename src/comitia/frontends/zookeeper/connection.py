@@ -366,7 +366,11 @@ class ZooKeeperConnection(ClientSession):
         return super().unread + self._size
 
     def _advance(self) -> None:
-        """Answer requests until one must wait for the cluster, or `FLUSH_BYTES` are buffered."""
+        """Process the client's queued requests in order, for as long as possible.
+
+        Stop when a request has to wait for the cluster, or when the output buffer holds
+        `FLUSH_BYTES`.
+        """
         requests = self._requests
         while requests and self._size < FLUSH_BYTES and not self.closing:
             operation = requests[0][1]
@@ -393,10 +397,10 @@ class ZooKeeperConnection(ClientSession):
             asyncio.get_running_loop().call_soon(self.proceed)  # let other clients run first
 
     def _answered(self, replies: Sequence[Reply] | FailedOutcomes) -> bool:
-        """Count one backend call as completed; return whether the connection is still open.
+        """Record that a call to the cluster has ended; return whether this connection is open.
 
-        If the cluster gave no result for the call, close the connection.  That is the only way in
-        which ZooKeeper's protocol can report such a failure.
+        If `replies` shows that the call got no result, close the connection: the ZooKeeper protocol
+        has no other way to report such a failure.
         """
         self._awaited -= 1
         if type(replies) is FailedOutcomes:
@@ -415,7 +419,10 @@ class ZooKeeperConnection(ClientSession):
             self._reply_and_continue(frame)
 
     def _reply_and_continue(self, frame: bytes) -> None:
-        """Send the reply `frame` and go on to the next request; no backend call is in flight."""
+        """Send the reply `frame` to the client, and then process its next queued request.
+
+        Call this only while the connection is not waiting for a result from the cluster.
+        """
         now_s = monotonic()
         more = self._requests or self._out or self.closing or self._frames.fault
         if more or now_s >= self._may_send_until_s:
@@ -507,10 +514,10 @@ class ZooKeeperConnection(ClientSession):
             self._reply_and_continue(frame)
 
     def _answer(self, refusal: int = 0) -> bytes:
-        """Dequeue the oldest request, answer it from the local tree, and return the reply frame.
+        """Dequeue the client's oldest request, answer it locally, and return the encoded reply.
 
-        If `refusal` is not 0, the reply is that error code.  A long read is answered later by a
-        task, and the result is then empty.
+        If `refusal` is not 0, the request is rejected with that error code.  A read that takes long
+        is handed to a background task, which replies later; this method then returns b"".
         """
         body: Answer
         xid, operation, request = self._requests.popleft()
@@ -558,10 +565,10 @@ class ZooKeeperConnection(ClientSession):
         self.proceed()
 
     def _framed(self, xid: int, steps: SlicedWork[bytes], events_first: bool) -> SlicedWork[bytes]:
-        """Run the `steps` of a long read, and return its reply frame.
+        """Run a long read, given as the generator `steps`, and return the encoded reply.
 
-        The reply carries the zxid at which the read began.  Unless `events_first`, watch events
-        that occur meanwhile are held back until after the reply.
+        The reply carries the zxid at which the read began.  Watch events that occur during the read
+        are sent after the reply, unless `events_first` is set.
         """
         zxid, self._held_events = self.server.machine.tree.zxid, None if events_first else []
         try:
@@ -612,7 +619,11 @@ class ZooKeeperConnection(ClientSession):
         self.busy = self._has_reply or self._awaited > 0
 
     def flush(self) -> None:
-        """Send the buffered output, unless the session may have expired (`session_renewal.py`)."""
+        """Send the buffered replies and watch events to the client.
+
+        If the client's session may have expired, hold them back until it has been renewed
+        (`session_renewal.py` explains why).
+        """
         if not self._out or self._transport is None or self._transport.is_closing():
             return
         now_s = monotonic()

@@ -37,18 +37,19 @@ class EnsembleConfig:
         self._compared = False
 
     def start(self, cluster: ClusterInfo) -> None:
-        """Start the periodic checks."""
+        """Start checking periodically that `/zookeeper/config` lists the members of `cluster`."""
         self._cluster = cluster
         self._timer.start()
 
     def stop(self) -> None:
-        """Stop the periodic checks."""
+        """Stop checking periodically whether `/zookeeper/config` is up to date."""
         self._timer.stop()
 
     def before_session(self) -> None:
-        """Bring `/zookeeper/config` up to date before a client opens its session.
+        """Prepare for a client that is about to open a session, by updating `/zookeeper/config`.
 
-        Also propose the tree's upgrade to feature level 3, once all members support it.
+        If all members now support feature level 3, also propose to upgrade the znode tree to that
+        level.
         """
         self._upgrade()
         if not self._compared:

@@ -239,9 +239,10 @@ _LONG: Final = (b"dump", b"wchs", b"wchc", b"wchp")
 
 
 def answer(info: ServerInfo, word: bytes) -> Answer | None:
-    """Return the answer to the four-letter `word`, or None if the word is unknown.
+    """Return the response to a four-letter command such as `ruok`, or None if `word` is unknown.
 
-    The answer is bytes or, if it may be long, a generator that produces the bytes in slices.
+    A short response is returned as bytes.  For a long one, the result is a generator that pauses
+    regularly and finally returns the bytes.
     """
     if word == b"ruok":
         return b"imok"

@@ -29,7 +29,7 @@ MAX_SECRET: Final = 1024
 
 
 class RequestContext(NamedTuple):
-    """The components that handlers need for requests that are answered without the log."""
+    """The objects that a handler needs to answer a request locally, without the replicated log."""
 
     backend: MachineBackend
     machine: ZooKeeper

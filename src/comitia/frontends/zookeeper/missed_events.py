@@ -38,10 +38,10 @@ FEW_WATCHES: Final = 64
 
 
 class ChangeHistory:
-    """The latest changes of the tree."""
+    """A bounded buffer of recent znode changes, for finding watch events that a client missed."""
 
     def __init__(self, zxid: int) -> None:
-        """The history begins after `zxid`, the tree's current one."""
+        """Create an empty history that will record the znode changes made after `zxid`."""
         self._begins = zxid
         self._changes: deque[Change] = deque(maxlen=HISTORY_LENGTH)
         self.extend = self._changes.extend
@@ -52,13 +52,13 @@ class ChangeHistory:
         self._changes.clear()
 
     def reaches(self, zxid: int) -> bool:
-        """Return whether all changes above `zxid` are kept."""
+        """Return whether this history still holds every znode change made after `zxid`."""
         return zxid >= (
             self._changes[0][0] if len(self._changes) == HISTORY_LENGTH else self._begins
         )
 
     def since(self, zxid: int) -> list[Change]:
-        """Return the kept changes above `zxid`, the oldest first."""
+        """Return the recorded znode changes made after `zxid`, the oldest first."""
         return [*takewhile(lambda each: each[0] > zxid, reversed(self._changes))][::-1]
 
 
@@ -77,9 +77,10 @@ class WatchRecovery:
         self._tree, self._history, self._watches = tree, history, watches
 
     def events(self, paths: Sequence[Sequence[bytes]]) -> list[Change]:
-        """Return the missed events in order, and set the watches that did not fire.
+        """Return the watch events that a reconnecting client has missed, in zxid order.
 
-        `paths` has five lists: those of data, exist, child, persistent and recursive watches.
+        Its watches that have not fired are registered again.  `paths` holds five lists of watched
+        paths, for data, exist, child, persistent and recursive watches.
         """
         data, exist, child, persistent, recursive = paths
         found = self._of_persistent(persistent, recursive) if persistent or recursive else []

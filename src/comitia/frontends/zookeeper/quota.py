@@ -49,7 +49,10 @@ def write_when_full(
 
 
 def _refusal(tree: DataTree, word: bytes, request: bytes) -> tuple[int, bytes] | None:
-    """Return the error code and reply body if the write would grow the tree, and otherwise None."""
+    """Decide whether to reject a write request while the storage quota is exhausted.
+
+    Return (error code, reply body) if the write would make the znode tree larger, otherwise None.
+    """
     if word == b"LOAD":
         return QUOTA_EXCEEDED, b""
     try:
@@ -70,7 +73,10 @@ def _refusal(tree: DataTree, word: bytes, request: bytes) -> tuple[int, bytes] |
 
 
 def _grows(tree: DataTree, operation: int, fields: Fields) -> bool:
-    """Return whether one operation would grow the tree; one that is bound to fail would not."""
+    """Return whether a write `operation` would add a znode to `tree`, or enlarge an existing one.
+
+    A write that must fail, such as setData on a missing znode, does not count.
+    """
     if operation in (CHECK, DELETE):
         return False
     node = tree.get(fields[0])

@@ -1,8 +1,9 @@
 """Keeps the sessions of this member's clients alive, with one log command for many of them.
 
-Let T be a session's timeout, and S the spare time of `comitia.service.lease_deadlines`: T/8, but a
-few seconds at most.  The cluster ends a session no sooner than T + S after its last renewal.  A
-client trusts its session until it has heard nothing for 2/3 T.  Two rules connect these times:
+Let T be a session's timeout, and S the grace period that the cluster adds to it: T/8, but a few
+seconds at most (`comitia.service.lease_deadlines`).  The cluster ends a session no sooner than T +
+S after its last renewal.  A client trusts its session until it has heard nothing for 2/3 T.  Two
+rules connect these times:
 
 - A member renews a session when it hears from the client and the last renewal is S old.  So the
   session lasts for T after the client's last message.
@@ -52,13 +53,16 @@ def may_send_for_s(timeout_s: float) -> float:
 
 
 class SessionConnection(Protocol):
-    """The part of a connection that `SessionRenewer` uses."""
+    """The interface that a client connection must offer to have its ZooKeeper session renewed."""
 
     session: bytes
     timeout_s: float
 
     def renewed(self, asked_s: float) -> None:
-        """Note that the renewal requested at `asked_s` is committed."""
+        """Notify the connection that the cluster has renewed its session.
+
+        `asked_s` is the time at which the renewal was requested.
+        """
 
     def close(self) -> None:
         """Disconnect the client."""
@@ -78,7 +82,10 @@ class SessionRenewer:
         self._due_s = 0.0
 
     def request(self, connection: SessionConnection, urgent: bool) -> None:
-        """Renew a session soon, or at once if `urgent`, unless its renewal is in flight."""
+        """Schedule a renewal of the session of `connection`; if `urgent`, send it at once.
+
+        Do nothing if a renewal of that session is in flight already.
+        """
         if connection in self._in_flight:
             return
         self._wanted[connection] = None
@@ -90,7 +97,7 @@ class SessionRenewer:
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._ask)
 
     def stop(self) -> None:
-        """Cancel the scheduled renewal; the next `request` schedules another."""
+        """Cancel the timer for the next batch of session renewals; `request` restarts it."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -33,7 +33,7 @@ class WatchTable(Generic[W]):
         return sum(map(len, self.held.values()))
 
     def add(self, watcher: W, mode: int, path: bytes) -> None:
-        """Set a watch."""
+        """Register a watch of type `mode` on the znode `path`, for the client `watcher`."""
         self._tables[mode].setdefault(path, {})[watcher] = None
         self.held.setdefault(watcher, set()).add((mode, path))
 
@@ -42,15 +42,18 @@ class WatchTable(Generic[W]):
         return (mode, path) in self.held.get(watcher, ())
 
     def has_persistent(self, watcher: W) -> bool:
-        """Return whether `watcher` may have a persistent or recursive watch.
+        """Return whether the client `watcher` may have a persistent or recursive watch.
 
-        For a watcher with more than `PAGE` watches, the answer is True without a search.
+        If the client has more than `PAGE` watches, this returns True without checking them.
         """
         held = self.held.get(watcher, ())
         return len(held) > PAGE or any(mode >= PERSISTENT for mode, _ in held)
 
     def covers(self, watcher: W, kind: int, path: bytes) -> bool:
-        """Return whether a persistent or recursive watch of `watcher` matches this change."""
+        """Return whether `watcher` has a persistent or recursive watch for an event at `path`.
+
+        `kind` is the type of the event.
+        """
         held = self.held.get(watcher, ())
         if (PERSISTENT, path) in held:
             return True
@@ -95,7 +98,10 @@ class WatchTable(Generic[W]):
             yield
 
     def fire(self, kind: int, path: bytes) -> Collection[W]:
-        """Return the watchers of a change, and remove the one-time watches that it triggers."""
+        """Return the clients to notify of an event of type `kind` at the znode `path`.
+
+        One-time watches that this event triggers are removed.
+        """
         found: dict[W, None] = {}
         for mode in _ENDED.get(kind, (DATA,)):
             if path in self._tables[mode]:

@@ -2,10 +2,10 @@
 
 Items leave a queue in the order in which they went in.  So the search pairs each insert with the
 removal of its item, one pair after the other, and fixes the order of inserts only when their items
-are removed.  A pair may be next if no remaining operation had to go before it: no insert or removal
-had returned before this insert was called, no removal before this removal.  Of equal inserts, and
-of equal removals, the one that returns first goes first.  A removal that found nothing goes when
-all items inserted before it are out.
+are removed.  A pair may come next only if real time allows it: no remaining operation returned
+before the pair's insert was called, and no remaining removal returned before the pair's removal was
+called.  Of equal inserts, and of equal removals, the one that returns first goes first.  A removal
+that found nothing goes when all items inserted before it are out.
 
 A correct history seldom needs much backtracking.  If it does, the search goes breadth first and
 drops dominated states.  Of two states that have removed equal items, one is dominated if it is no
@@ -114,7 +114,11 @@ class _PairSearch:
         return None
 
     def _breadth_first(self, start: _State) -> Order | None:
-        """Search breadth first, one pair per level, and drop dominated states."""
+        """Search breadth first for a linearization of the queue's history; None if there is none.
+
+        Each level of the search linearizes one dequeue and its enqueue.  A search state is pruned
+        if another one dominates it.
+        """
         came: list[dict[_State, tuple[_State, Step]]] = []
         states, compared, look = [start], 0, _TIMEOUT_CHECK_INTERVAL
         while states:
@@ -167,10 +171,9 @@ class _PairSearch:
         )
 
     def _returns(self, side: list[int], done: int) -> list[int]:
-        """Return the times at which some of the operations in the list `side` returned.
+        """Return the end times of the operations that the bit mask `done` selects from `side`.
 
-        The bit mask `done` selects the operations.  The times are grouped by kind of operation, and
-        sorted within each group.
+        The result is sorted first by the kind of operation, and then by time.
         """
         found = []
         while done:
@@ -223,9 +226,11 @@ class _PairSearch:
                     yield from self._taken(state, insert, n)
 
     def _best(self, side: list[int], places: list[int]) -> list[int]:
-        """Filter the candidates `places`, indexes into `side`, down to those worth trying next.
+        """Prune the queue operations that could be linearized next; return those worth trying.
 
-        An operation is dropped if an identical one was called earlier and returns no later.
+        `places` and the result are indexes into `side`, the list of all enqueues or of all
+        dequeues.  A candidate is pruned if an identical candidate was called earlier and returns no
+        later.
         """
         least: dict[tuple[Any, Any], int] = {}
         found = []
@@ -238,10 +243,11 @@ class _PairSearch:
         return found
 
     def _taken(self, state: _State, insert: int | None, removal: int) -> Iterator[Step]:
-        """Yield the search step that linearizes `insert` and `removal` next, if there is one.
+        """Try to linearize the enqueue `insert` and the dequeue `removal` next in the search.
 
-        Nothing is yielded if a remaining operation could then not take effect before it returns.
-        `insert` is None for a removal that found the queue empty.
+        Yield one search step if that is possible.  Yield nothing if real time forbids it, for
+        example because another operation would have to take effect first.  `insert` is None for a
+        dequeue that found the queue empty.
         """
         o = self._removals[removal]
         inserts, put, i = state.inserts, state.put, _NOBODY

@@ -20,9 +20,10 @@ from comitia.history.registers.operation_kinds import Order
 
 
 def stack(found: ItemHistory) -> tuple[Any, ...] | None:
-    """Return the items that violate last in, first out; None if the stack's history is correct.
+    """Check a stack's history; return None if it is linearizable, otherwise a tuple of evidence.
 
-    If a removal found the stack empty although it held items, return that removal and the items.
+    The evidence is either the items that violate LIFO order, or a pop that wrongly found the stack
+    empty, followed by the items that the stack held.
     """
     items = sorted((x for x in found.items if x.in_end < x.out_call), key=lambda x: x.in_end)
     return _BottomRemover(items).stuck() or false_empty(found)
@@ -107,7 +108,7 @@ class _BottomRemover:
         return None
 
     def _enter(self, limit: int) -> None:
-        """Mark each item whose push began before time `limit` as a possible bottom item."""
+        """Make each item whose push began before time `limit` a candidate for the stack bottom."""
         while self._calls and self._items[self._calls[-1]].in_call < limit:
             i = self._calls.pop()
             self._candidates.set(i, self._items[i].out_end)

@@ -53,7 +53,7 @@ class Item:
 
 @dataclass(slots=True)
 class ItemHistory:
-    """A container's history, with the operations grouped by item."""
+    """The history of a queue or stack, with each item's insert and removal grouped together."""
 
     items: list[Item]
     empties: list[tuple[int, int, Operation]]
@@ -62,14 +62,16 @@ class ItemHistory:
     """The removals that never returned, as (call, removal), in order."""
 
     def only(self, chosen: Sequence[Item]) -> ItemHistory:
-        """Return the history of these items alone."""
+        """Return a copy of this history that is restricted to the items in `chosen`."""
         return ItemHistory([replace(item) for item in chosen], [], self.lost)
 
 
 def contents(operations: Sequence[Operation], key: Any) -> ItemHistory | Contradiction | None:
-    """Group a history by item; None if an item is inserted twice or a function is unknown.
+    """Pair each insert into a queue or stack with the removal of the same item.
 
-    Returns a contradiction if an item is removed twice, or without an earlier insert.
+    Return an `ItemHistory` of these pairs.  Return a contradiction if an item is removed twice, or
+    without an earlier insert.  Return None if an item is inserted twice, or an operation is neither
+    an insert nor a removal.
     """
     calls, ends = ranks(operations)
     items: dict[Any, Item] = {}
@@ -203,11 +205,12 @@ def queue(found: ItemHistory) -> tuple[Any, ...] | None:
 
 
 def _crossed(found: ItemHistory) -> tuple[Item, ...] | None:
-    """Return two items that one process dequeued in the reverse of their enqueue order, or None.
+    """Look for two items that a single process dequeued out of FIFO order; return them, or None.
 
-    Comparing the times of the dequeues would miss this for a `drain`, which is modelled as several
-    dequeues that overlap in time.  Dequeues that never returned are ignored, since they may have
-    taken effect after later ones.
+    This check uses the order in which the process called its dequeues.  That catches a `drain`
+    (which empties the queue) with items out of order: a drain is modelled as overlapping dequeues,
+    so real time alone does not order them.  Dequeues that never returned are ignored, since they
+    may have taken effect after later ones.
     """
     taken: dict[Any, list[Item]] = {}
     for item in found.items:
@@ -224,12 +227,12 @@ def _crossed(found: ItemHistory) -> tuple[Item, ...] | None:
 
 
 def _assign_lost_removals(found: ItemHistory) -> tuple[Item, ...] | None:
-    """Match the dequeues that never returned with the items that they must have removed.
+    """Work out which items were taken by the dequeues that never returned.
 
-    In a FIFO queue, an item must have been removed once an item behind it is dequeued.  If no
-    completed dequeue returned it, one that never returned must have taken it.  Return None if there
-    are enough such dequeues.  Otherwise return the evidence of the violation: the missing items,
-    and the dequeued items behind them.
+    Suppose that no completed dequeue returned some item of a FIFO queue, but a later item was
+    dequeued.  A dequeue that never returned must then have taken the earlier item.  Return None if
+    every such missing item can be explained in this way.  Otherwise return the missing items and
+    the later ones, as evidence of the violation.
     """
     if not found.lost:
         return None
@@ -281,9 +284,9 @@ def false_empty(found: ItemHistory) -> tuple[Any, ...] | None:
 
 
 def _cover(items: Sequence[Item], call: int, end: int) -> list[Item]:
-    """Return a few `items` that prove that a queue or stack was never empty during an interval.
+    """Select a few `items` that prove a queue or stack non-empty from time `call` to time `end`.
 
-    At every moment from time `call` to time `end`, it contained at least one of these items.
+    At every moment of that interval, at least one of the selected items was in the container.
     """
     chosen: list[Item] = []
     at = call

@@ -48,7 +48,7 @@ Choice = tuple[int, ...]
 
 
 def gain(operation: Operation) -> Any:
-    """Return what an operation adds to a counter."""
+    """Return by how much `operation` changes a counter: 0 for a read, negative for `decr`."""
     if operation.f in READS:
         return 0
     amount = 1 if operation.value is None else operation.value
@@ -56,12 +56,12 @@ def gain(operation: Operation) -> Any:
 
 
 def adds_nothing(operation: Operation) -> bool:
-    """Did this addition neither change nor observe the sum?"""
+    """Return whether `operation` adds 0 to a counter and has no output, so it can be ignored."""
     return operation.f not in READS and operation.output is None and not gain(operation)
 
 
 def is_monotonic(operations: Sequence[Operation]) -> bool:
-    """Are all outputs integers, and all amounts integers of the same sign?"""
+    """Return whether a counter's history uses only integers, and only counts up or only down."""
     if any(type(o.output) is not int and o.output not in (None, UNKNOWN) for o in operations):
         return False
     gains = {gain(o) for o in operations}
@@ -82,7 +82,10 @@ class _Cut(NamedTuple):
 
 
 class CounterSearch:
-    """Searches for the additions that make up each observed sum of a monotonic counter."""
+    """Searches for a linearization of the history of a counter that only goes up, or only down.
+
+    For each counter value that a client observed, it finds the additions that sum to that value.
+    """
 
     def __init__(
         self, operations: Sequence[Operation], initial: int = 0, expired: Expired = never
@@ -122,9 +125,10 @@ class CounterSearch:
         self._steps = 0
 
     def order(self) -> Order | int:
-        """Return a linearization, or the index of an observed sum that is impossible.
+        """Search for a linearization of the counter's history, and return it.
 
-        Raises SearchTimeout if time runs out.
+        If there is none, return the index of an impossible value among the sorted counter values
+        that clients observed.  Raises SearchTimeout if time runs out.
         """
         width = _INITIAL_WIDTH
         while True:
@@ -203,10 +207,10 @@ class CounterSearch:
         return path, all_followed
 
     def _certain(self, place: int) -> int:
-        """Return a cutoff time for the additions in an observed counter value.
+        """Return a time such that every addition completed before it is part of an observed value.
 
-        The value certainly includes every addition that returned before that time.  `place` is the
-        value's index among the sorted observed values.
+        The counter values that clients observed are sorted; `place` is the index of the one in
+        question.
         """
         return min(self._asked[place], self._known[place])
 
@@ -253,7 +257,7 @@ class CounterSearch:
                 yield tuple(sorted(i for i in (*before, *chosen) if self._end[i] > self._asked[n]))
 
     def _cuts(self, n: int, rest: list[int]) -> Iterator[_Cut]:
-        """Yield the candidate moments at which the counter had its `n`-th observed value."""
+        """Yield the moments at which the counter may have held its `n`-th observed value."""
         asked, known = self._asked[n], self._known[n]
         yield _Cut(asked, min(asked, known))
         for i in rest:
@@ -311,11 +315,11 @@ class CounterSearch:
             raise SearchTimeout(f"out of time after {self._steps} choices")
 
     def _begins(self, place: int, width: int) -> int | None:
-        """Find a short stretch of the history that proves an observed counter value impossible.
+        """Find where a short proof begins that an observed counter value is impossible.
 
-        `place` is that value's index among the sorted observed values.  Return the index of an
-        earlier value from which no combination of additions can reach it.  Return None if none is
-        found with a search that keeps at most `width` candidates per value.
+        The values that clients observed are sorted, and `place` is the index of the suspect one.
+        Return the index of an earlier value such that no combination of additions leads from there
+        to the suspect one.  Return None if a beam search of the given `width` finds no such proof.
         """
         span = 1
         while span <= 2 * place + 1:

@@ -35,7 +35,7 @@ def describe_duplicate(read: Operation) -> str:
 
 @dataclass(slots=True)
 class _Element:
-    """One element of the set: the interval in which it was added, and its operations."""
+    """What a set's history shows about one element: the operations on it, and when it was added."""
 
     value: Any
     add: int = _NOBODY
@@ -55,7 +55,10 @@ class _Element:
 
 
 def check_grow_only_set(operations: Sequence[Operation], key: Any) -> Order | Contradiction | None:
-    """Return a linearization or a contradiction; None if the history has a `remove`."""
+    """Check the history of a set that only grows; return a linearization or a contradiction.
+
+    Return None if the history contains a `remove`, because this algorithm then does not apply.
+    """
     if any(o.f == "remove" for o in operations):
         return None
     return _GrowOnlyChecker(operations, key).answer()
@@ -201,7 +204,7 @@ class _GrowOnlyChecker:
         return None
 
     def _happened(self, element: _Element) -> bool:
-        """Is it certain that the element was added?"""
+        """Return whether the history proves that `element` was really added to the set."""
         shown = element.place < max(self._places.values(), default=0)
         return shown or element.closer != _NOBODY
 
@@ -230,7 +233,10 @@ class _GrowOnlyChecker:
         return self._contradiction(which, told)
 
     def _too_early(self, finder: int, element: _Element) -> Contradiction:
-        """Explain that an element was found before it can have been added."""
+        """Build the contradiction for an `element` that was seen before it could have been added.
+
+        `finder` is the index of the operation that saw the element in the set.
+        """
         found, opener = self._operations[finder], self._operations[element.opener]
         which = [finder, *self._redundant_adds(element, finder)]
         if opener.f == "add" and opener.output is not True:
@@ -242,7 +248,7 @@ class _GrowOnlyChecker:
         return self._contradiction([*which, element.opener], why)
 
     def _redundant_adds(self, element: _Element, finder: int) -> list[int]:
-        """Return the `add` operations that reported `element` as already present.
+        """Return the indexes of the `add` operations that found `element` already in the set.
 
         Only those that were called before the operation `finder` returned are included.
         """

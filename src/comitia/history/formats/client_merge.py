@@ -35,7 +35,10 @@ def merged_order(events: Sequence[Event]) -> list[int] | None:
 
 
 def first_time_reversal(events: Sequence[Event]) -> int | None:
-    """Return the index of the first event whose time goes back by more than jitter, or None."""
+    """Return the index of the first event with an earlier timestamp than its predecessor, or None.
+
+    Differences small enough to be clock jitter are ignored.
+    """
     times = _times(events)
     if len(times) < len(events) or not times:
         return None
@@ -45,11 +48,11 @@ def first_time_reversal(events: Sequence[Event]) -> int | None:
 
 
 def first_name_collision(events: Sequence[Event]) -> int | None:
-    """Return the index of the first event at which one process's time jumps far back, or None.
+    """Detect two clients that share a process name, by a large backward jump in its timestamps.
 
-    This happens when the files of several machines are concatenated and their clients share a name.
-    Neither the order of the file nor the clock then shows what happened.  A correction of the clock
-    causes a smaller jump.
+    Return the index of the event after the first such jump, or None.  Names can collide when the
+    history files of several machines are concatenated, and the true order of events is then
+    unknown.  Small jumps are ignored, because a clock correction can cause them.
     """
     times = _times(events)
     if len(times) < len(events) or not times:
@@ -84,10 +87,10 @@ def _in_parts(events: Sequence[Event], times: Sequence[int]) -> bool:
 
 
 def _order_ties(events: Sequence[Event], same: list[int]) -> list[int]:
-    """Reorder events with equal timestamps so that calls come before returns.
+    """Sort events with the same timestamp so that calls come before returns.
 
-    `same` and the result are indexes into `events`.  In the new order, the operations count as
-    concurrent.  The events of any one process keep their order.
+    Their operations then count as concurrent.  The events of any one process keep their order.
+    `same` and the result are lists of indexes into `events`.
     """
     seen: set[Any] = set()
     calls: list[int] = []

@@ -31,7 +31,7 @@ class Map(dict[Any, Any]):
 
 
 class TruncatedError(HistoryError):
-    """The text ends inside a value."""
+    """Raised if EDN text ends in the middle of a value, as in a truncated file."""
 
 
 def parse(text: str) -> Iterator[Any]:

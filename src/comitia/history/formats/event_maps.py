@@ -65,12 +65,15 @@ class ParsedHistory:
             raise HistoryError(f"line {self.line(error.position)}: {error.why}") from error
 
     def line(self, event: int) -> int:
-        """Return the line of the event with this index."""
+        """Return the line number, in the history file, of the event with the index `event`."""
         return line_of(self.text, self.places[event])
 
 
 def parse_history(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool) -> ParsedHistory:
-    """Turn (position, map) entries into a whole history; raise HistoryError if it is invalid."""
+    """Build a validated history from the `entries` parsed from `text`: (text offset, map) pairs.
+
+    Raises HistoryError if the history is invalid.
+    """
     found = collect_events(text, entries, echoes=echoes)
     if all(event.type == "info" for event in found.events):
         seen = f", but entries {'; '.join(list(found.strange)[:5])}" if found.strange else ""
@@ -80,7 +83,10 @@ def parse_history(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool
 
 
 def collect_events(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool) -> ParsedHistory:
-    """Turn (position, map) entries into events, without the checks that need a whole history."""
+    """Convert the `entries` parsed from `text`, pairs of (text offset, map), into history events.
+
+    Only the single events are validated; `finish_history` validates the history as a whole.
+    """
     found = ParsedHistory(text, echoes=echoes)
     reached = 0
     try:
@@ -108,7 +114,11 @@ def finish_history(found: ParsedHistory) -> None:
 
 
 def _check_process_names(found: ParsedHistory) -> None:
-    """Raise HistoryError if only some events name a process; add a note if none does."""
+    """Check that either all events of a history name their client process, or none does.
+
+    Raises HistoryError for a mixture.  If none does, a warning that a single client is assumed is
+    added to `found`.
+    """
     nameless = [n for n, event in enumerate(found.events) if event.process == _ONLY]
     if len(nameless) == len(found.events):
         found.notes.append("no event names its process: taken for one client")
@@ -178,10 +188,10 @@ def _event(entry: Any, text: str, place: int, strange: dict[str, None]) -> Event
 
 
 def _is_missed(entry: dict[Any, Any], name: Any, kind: str) -> bool:
-    """Return whether the event `entry` has its data in the field `name` instead of `value`.
+    """Return whether a parsed event seems to hold its data in the field `name` instead of `value`.
 
-    Such data would be ignored by mistake.  The result of a write is exempt, because the checker
-    does not need it.
+    The checker reads only `value`, so it would overlook such data.  For the result of a write,
+    which the checker does not need, a null `value` is accepted.
     """
     if "value" not in entry:
         return True

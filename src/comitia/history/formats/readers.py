@@ -73,7 +73,10 @@ def keyed(events: list[Event], are_independent: bool) -> list[Event]:
 
 
 def independent(events: Iterable[Event]) -> Iterator[Event]:
-    """Split values that are (key, value) pairs, as Jepsen's `independent` writes them."""
+    """Yield `events`, unpacking each value that is a (key, value) pair into these two fields.
+
+    Jepsen's multi-key (`independent`) tests record their values as such pairs.
+    """
     for event in events:
         if not isinstance(event.value, tuple) or len(event.value) != 2:
             yield event

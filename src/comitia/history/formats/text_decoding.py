@@ -23,7 +23,10 @@ _UNREADABLE = {
 
 
 def text_of(data: bytes) -> tuple[str, list[str]]:
-    """Return the text of a file, with Unix line ends, and a note if its end is missing."""
+    """Decode the bytes of a history file; return (text with Unix line ends, list of warnings).
+
+    Gzip data is decompressed.  If it is truncated, there is a warning.
+    """
     notes: list[str] = []
     if data.startswith(_GZIP):
         data, whole = _unpacked(data)

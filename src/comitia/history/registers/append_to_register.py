@@ -154,7 +154,7 @@ def store(
 
 
 class _Store:
-    """Determines, for each value read from a key, which put and which appends produced it."""
+    """Works out which put and which appends produced each value that was read from one key."""
 
     def __init__(self, key: Any, initial: Any) -> None:
         self.key, self.initial = key, initial

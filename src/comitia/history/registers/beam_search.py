@@ -45,7 +45,10 @@ def decide(moves: RegisterHistory, expired: Expired = never) -> Order | DeadEnd:
 
 
 def _unwritten(moves: RegisterHistory) -> DeadEnd | None:
-    """Return the time at which an operation saw a value that nobody had begun to write, or None."""
+    """Look for an operation that saw a register value before any write of that value was called.
+
+    Return the time at which that operation returned, as a `DeadEnd`; or None if there is none.
+    """
     calls, ends = ranks(moves.operations)
     first: dict[Any, int] = {moves.initial: -1}
     for i, kind in enumerate(moves.kind):
@@ -58,7 +61,10 @@ def _unwritten(moves: RegisterHistory) -> DeadEnd | None:
 
 
 class BeamSearch(Sweep):
-    """A `Sweep` that keeps only the best `width` partial linearizations at each step."""
+    """A linearizability search for registers that keeps only its `width` best candidates per step.
+
+    A candidate is a partial linearization.  The base class `Sweep` keeps all viable ones.
+    """
 
     def __init__(self, moves: RegisterHistory, expired: Expired = never) -> None:
         super().__init__(moves, expired)
@@ -107,9 +113,9 @@ class BeamSearch(Sweep):
         return self._linearization()
 
     def _go_back(self, to: int) -> int:
-        """Backtrack to the last checkpoint at or before event number `to`, or else the oldest one.
+        """Backtrack the search to the latest checkpoint taken at or before event number `to`.
 
-        Return the event number of that checkpoint.
+        If all checkpoints are later, use the oldest one.  Return the checkpoint's event number.
         """
         while len(self._saved) > 1 and self._saved[-1][0] > to:
             self._saved.pop()
@@ -128,10 +134,10 @@ class BeamSearch(Sweep):
         return nsmallest(most, found, key=self._cost)
 
     def _cost(self, c: Configuration) -> tuple[int, int]:
-        """Return the cost of the partial linearization `c`; the beam keeps the cheapest ones.
+        """Return a sort key for the partial linearization `c`; the beam search keeps the lowest.
 
-        Costs are compared first by the number of linearized operations that never returned.  The
-        second component rewards linearized operations, but penalizes unconditional writes.
+        The first element counts the operations in `c` that never returned.  The second breaks ties:
+        each in-flight operation in `c` lowers it, except that an unconditional write raises it.
         """
         writes = c[1] & self._open.blind
         return c[2].bit_count(), 3 * writes.bit_count() - c[1].bit_count()

@@ -53,7 +53,7 @@ class SpareChanges:
 
     @classmethod
     def at(cls, now: int, opened: OpenOperations, future: Lookahead) -> SpareChanges:
-        """Collect the writes in flight at time `now` whose values no future operation can read.
+        """Find the writes in flight at time `now` whose values no future operation can read.
 
         Compare-and-sets count as writes here.
         """
@@ -78,8 +78,8 @@ class SpareChanges:
     def unseen(self, value: Any, done: int, settled: int) -> bool:
         """Return whether the register's `value` will be overwritten before anything can read it.
 
-        `done` is the bit mask of the linearized operations.  `settled` also includes the writes
-        that may have taken effect unobserved.
+        `done` is a bit mask of the operations linearized so far.  `settled` is `done` plus the
+        writes that may have taken effect unobserved.
         """
         opened, future = self.opened, self.future
         if value in opened.late_swaps:
@@ -97,8 +97,9 @@ class SpareChanges:
 def canonicalize(found: list[Configuration], spare: SpareChanges) -> list[Configuration]:
     """Normalize the partial linearizations in `found`, so that equivalent ones become equal.
 
-    A register value that no later operation can read becomes UNSEEN, and writes that may have taken
-    effect unobserved count as linearized if nothing can read them any more.
+    Two rules apply.  If no later operation can read the register's value, the value is replaced by
+    the marker UNSEEN.  If a write may have taken effect unobserved, and nothing can read its value
+    any more, the write is marked as linearized.
     """
     simpler: list[Configuration] = []
     for value, done, used, free, trail in found:
@@ -180,12 +181,11 @@ class _DominanceOrder:
         return kept
 
     def _seen_from(self, c: Configuration) -> tuple[int, int, int, int]:
-        """Return the four bit masks by which the partial linearization `c` is compared with others.
+        """Summarize the partial linearization `c` as four bit masks, for comparison with others.
 
-        - The operations that are linearized.
-        - The linearized writes whose values may still be read.
-        - The operations that are linearized or may be skipped.
-        - The linearized operations that never return.
+        In order, the masks mark: (1) the operations in `c`; (2) the writes in `c` whose values may
+        still be read; (3) the operations that are in `c` or may be skipped; (4) the operations in
+        `c` that never return.
         """
         done = c[1]
         spare = 0

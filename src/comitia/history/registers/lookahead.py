@@ -42,23 +42,27 @@ class Lookahead:
         return times[at] if at < len(times) else NEVER
 
     def next_need(self, value: Any, now: int) -> int:
-        """Return the time of the first call after `now` that must observe `value`."""
+        """Return the time at which the next operation that observes `value` is called, after `now`.
+
+        Return NEVER if there is no such operation.
+        """
         calls, _ = self._needs.get(value, ((), ()))
         at = bisect_right(calls, now)
         return calls[at] if at < len(calls) else NEVER
 
     def must_change(self, value: Any, now: int) -> int:
-        """Return the time by which `value` must be overwritten, if the register holds it at `now`.
+        """Return the deadline by which the register must have held a value other than `value`.
 
-        Any operation other than a read of `value` counts as a change.  So the result is the
-        earliest return time of such an operation that is called after `now`.
+        That is the earliest return time of the operations that are called after `now`, not counting
+        reads of `value`.
         """
         return self._returns.least(now, value)
 
     def first_need(self, value: Any, now: int) -> int:
-        """Among operations called after `now` that must read `value`, return the earliest return.
+        """Return the deadline by which the register must hold `value` to satisfy a future read.
 
-        The result is a time, or NEVER if there is no such operation.
+        That is the earliest return time of the operations that are called after `now` and observe
+        `value`.  It is NEVER if there is no such operation.
         """
         calls, firsts = self._needs.get(value, ((), ()))
         at = bisect_right(calls, now)

@@ -53,9 +53,10 @@ class OpenOperations:
         return twin
 
     def call(self, i: int) -> int:
-        """Record that operation `i` was called; return the bit that stands for it in bit masks.
+        """Mark operation `i` as in flight, and return the bit that represents it in bit masks.
 
-        Return 0 if it never returns: such operations are tracked separately.
+        An operation that never returns is tracked separately and gets no such bit, so the result is
+        0.
         """
         kind, old, new, end = (
             self._moves.kind[i],
@@ -87,7 +88,7 @@ class OpenOperations:
         return bit
 
     def close(self, i: int) -> None:
-        """Forget operation `i`, which returned."""
+        """Remove operation `i` from the operations in flight, because it has returned."""
         kind, old, new = self._moves.kind[i], self._moves.old[i], self._moves.new[i]
         bit = self.bits.pop(i)
         self.occupied &= ~bit
@@ -115,7 +116,7 @@ class OpenOperations:
         return mask
 
     def first_end(self, mask: int) -> int:
-        """Return the earliest return time of the in-flight operations in the bit mask `mask`."""
+        """Return the earliest end time of the in-flight operations in the bit mask `mask`."""
         return min(self._ends[i] for i, bit in self.bits.items() if bit & mask)
 
 

@@ -61,7 +61,10 @@ class Sweep:
     def __init__(
         self, moves: RegisterHistory, expired: Expired = never, most_steps: int | None = None
     ) -> None:
-        """The search raises SearchTimeout once `expired()` is true, or after `most_steps` steps."""
+        """Prepare a linearizability search over the register history `moves`.
+
+        The search raises SearchTimeout once `expired()` is true, or after `most_steps` steps.
+        """
         self.moves, self._expired, self._most_steps = moves, expired, most_steps
         self.calls, self.ends = ranks(moves.operations)
         self._any_other = OTHER in moves.kind
@@ -101,7 +104,7 @@ class Sweep:
         return self._linearization() if stuck is None else stuck
 
     def stuck(self) -> DeadEnd | None:
-        """Return the point at which no linearization is possible; None if the history has one."""
+        """Search for a linearization; return None on success, or else the time of the failure."""
         for rank, i, returns in self._events()[self._begun :]:
             if not returns:
                 self._call(i)
@@ -187,9 +190,10 @@ class Sweep:
         return done
 
     def _may_overwrite(self, value: Any, done: int, used: int, now: int) -> bool:
-        """Return whether the search may overwrite the register's `value` at time `now`.
+        """Return whether the search can overwrite the register's `value` at time `now` safely.
 
-        It may if no operation still has to read that value, or if a write can restore it in time.
+        That is the case if no remaining operation needs to read the value, or if another write can
+        restore it in time.
         """
         opened = self._open
         if opened.makers.get(value, 0) & ~done or opened.late_makers.get(value, 0) & ~used:
@@ -208,10 +212,10 @@ class Sweep:
         return False
 
     def _freed(self, value: Any, free: int) -> int:
-        """Return the bit mask `free` with the in-flight writes of `value` added.
+        """Return the bit mask `free`, extended by the in-flight writes of the current `value`.
 
-        `free` marks the writes that may have taken effect unobserved.  A write of the value that
-        the register holds anyway is such a write.
+        `free` marks the writes that may have taken effect without anyone noticing.  These writes
+        qualify because they would not change the register.
         """
         for _, bit, _ in self._open.writes.get(value, ()):
             free |= bit
@@ -327,9 +331,9 @@ class Sweep:
     def _writer(self, value: Any, done: int, used: int, target: int) -> tuple[int, int, int] | None:
         """Choose an in-flight write of `value` to linearize next; return None if there is none.
 
-        The result is (bit in `done`, bit in `used`, index of the write).  Both masks mark
-        linearized operations: `done` those that return, and `used` those that never return.  A
-        write belongs to only one mask, so its other bit is 0.
+        Two bit masks mark the operations that are linearized already: `done` for those that return,
+        and `used` for those that never return.  The result is (bit to set in `done`, bit to set in
+        `used`, index of the write), where one of the two bits is 0.
         """
         for _, bit, i in self._open.writes.get(value, ()):
             if not done & bit and i != target:

@@ -52,7 +52,7 @@ class _Block:
 
 
 def zones(moves: RegisterHistory, key: Any = None) -> Order | Contradiction | None:
-    """Check a register's history with the fast algorithm for unique written values.
+    """Check a register's history in O(n log n), provided that no value is written twice.
 
     Return a linearization or a contradiction.  Return None if the algorithm does not apply, because
     a value is written twice or a compare-and-set has failed.
@@ -62,7 +62,11 @@ def zones(moves: RegisterHistory, key: Any = None) -> Order | Contradiction | No
 
 
 class _Zones:
-    """Checks a register with unique values: groups operations by value, and orders the groups."""
+    """Checks the linearizability of a register to which no value is written twice.
+
+    It groups each write with the reads of its value, and then looks for a valid order of the
+    groups.
+    """
 
     def __init__(self, moves: RegisterHistory, key: Any) -> None:
         self.key, self.moves = key, moves
@@ -84,7 +88,7 @@ class _Zones:
         self.cluster, self.writer = cluster, writer
 
     def answer(self) -> Order | Contradiction:
-        """Return a linearization or a contradiction."""
+        """Check the register's history; return a linearization, or else a contradiction."""
         self.reads: list[list[int]] = [[] for _ in self.writer]
         wrong = self._gather() or self._bind()
         if wrong is not None:
@@ -154,10 +158,10 @@ class _Zones:
         return self._cycle()
 
     def _proof(self, c: int) -> int:
-        """Return the index of a completed operation that proves that value number `c` was written.
+        """Return the index of a completed operation that proves value number `c` was written.
 
-        That is the write of the value, or a read of it.  If no such operation completed, a
-        compare-and-set replaced the value, and the proof of the replacement is used.
+        That is the write of the value, or a read of it.  If neither completed, a compare-and-set
+        must have replaced the value, and the search for evidence continues with the new value.
         """
         passed = set()
         while c not in passed:
@@ -192,10 +196,11 @@ class _Zones:
         return c == start
 
     def _block(self, head: int) -> _Block | Contradiction:
-        """Build the `_Block` for a chain of register values that starts with value number `head`.
+        """Group a chain of compare-and-sets, and the reads of their values, into one `_Block`.
 
-        Each value in the chain replaced the previous one by compare-and-set.  Return a
-        contradiction instead if the order of the chain violates real time.
+        The chain starts at the register value with the index `head`, and each compare-and-set
+        replaces the previous value.  Return a contradiction instead if the order of the chain
+        violates real time.
         """
         operations = self.operations
         block = _Block([], NEVER, _NOBODY, _BEFORE_ALL, _NOBODY)
@@ -266,11 +271,11 @@ class _Zones:
         )
 
     def _single(self, block: _Block, other: _Block) -> None:
-        """Shorten a counterexample by reducing `block`, a group of operations, to one if possible.
+        """Simplify a counterexample: let one operation represent the group `block`, if possible.
 
-        The counterexample consists of `block` and `other`, two groups that must each be contiguous
-        in a linearization.  One operation of `block` is enough if it ran strictly between two
-        operations of `other`.
+        `block` and `other` are two conflicting groups of operations, each of which must be
+        contiguous in a linearization.  A single operation of `block` shows the conflict if it ran
+        strictly between two operations of `other`.
         """
         operations = self.operations
         for c in block.chain:

@@ -118,11 +118,11 @@ def _time_order(found: list[Transaction], kinds: tuple[str, ...]) -> tuple[list[
 
 
 class _UnreadAppends:
-    """Adds the dependency edges for transactions whose appends to a list nobody has read.
+    """Adds anti-dependency (rw) edges to the transactions whose appends to a list were never read.
 
-    Each of these writers must follow every transaction that read the list's last observed version.
-    To avoid one edge per reader and writer, the graph gets helper nodes that each lead to a range
-    of the writers.  A reader then needs only two edges.
+    Such a writer must come after every transaction that read the longest observed version of the
+    list.  One edge per pair of reader and writer would be too many.  So the graph gets helper
+    nodes, each with a path to a range of the writers, and a reader needs only two edges.
     """
 
     def __init__(self, parent: _ListChecker, writers: list[int]) -> None:
@@ -138,9 +138,9 @@ class _UnreadAppends:
                     self._graph.add(nodes[place], nodes[beside], PASS_THROUGH)
 
     def follow(self, n: int, why: Any) -> None:
-        """Order transaction `n` before all other transactions whose appends were never read.
+        """Add edges from transaction `n` to all others that have an unread append to this list.
 
-        `why` is the label of the new edges in the dependency graph.
+        `why` is the label of the new edges.
         """
         place = self._place.get(n, len(self._first))
         if place > 0:
@@ -240,10 +240,11 @@ class _ListChecker:
                 yield self._contradiction([writer, look.reader], f"{why} to {look.key}")
 
     def _internal(self, n: int, t: Transaction) -> Iterator[Contradiction]:
-        """Record a transaction's reads; yield those that contradict its own reads and appends.
+        """Check that the reads of transaction `t` agree with its own earlier reads and appends.
 
-        At `read-committed` and weaker levels, two reads of the same list may differ.  Each must
-        still end with the items that the transaction itself has appended so far.
+        Yield a contradiction for each read that does not, and save the reads for later checks.  At
+        `read-committed` and weaker isolation levels, two reads of the same list may differ.  Each
+        must still end with the items that the transaction itself has appended so far.
         """
         known: dict[Any, tuple[Any, ...]] = {}
         own: dict[Any, tuple[Any, ...]] = {}
@@ -338,7 +339,7 @@ class _ListChecker:
         )
 
     def _unread(self) -> dict[Any, list[int]]:
-        """Return, by key, the transactions whose appends were never read."""
+        """Map each list's key to the committed transactions with an append that no read shows."""
         seen = {(key, item) for key, longest in self._longest.items() for item in longest.shown}
         happened = {n for n, t in enumerate(self.transactions) if t.outcome == "ok"}
         happened.update(self._writer[read] for read in seen & self._writer.keys())

@@ -53,9 +53,10 @@ def _step(step: Any, returned: bool) -> str:
 
 
 def transactions(events: Iterable[Event], initial: Any = None) -> tuple[list[Transaction], bool]:
-    """Pair events into transactions; also return whether they use registers and not lists.
+    """Build the transactions of a history by pairing each call with its outcome in `events`.
 
-    Only registers can have an `initial` value.  Raises HistoryError for an invalid transaction.
+    Return (transactions, True if they work on registers or False if on lists).  Only registers can
+    have an `initial` value.  Raises HistoryError for an invalid transaction.
     """
     events = tuple(events)
     if has_confusable_types((initial, *(event.value for event in events))):
@@ -130,7 +131,7 @@ def _transaction(
 
 
 def _steps(transaction: Any, registers: bool, *, returned: bool) -> tuple[Any, ...]:
-    """Return a transaction's steps as (f, key, argument or value read)."""
+    """Parse a transaction into its micro-operations: (function, key, value written or read)."""
     found = []
     for step in _parts(transaction):
         match step:

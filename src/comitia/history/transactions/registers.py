@@ -119,7 +119,10 @@ class RegisterChecker:
                 self._last[n, key] = value
 
     def _seen(self) -> Iterator[tuple[int, Any, Any]]:
-        """Yield (transaction, key, value) for each read of another transaction's value."""
+        """Yield (transaction index, key, value) for each external read of a committed transaction.
+
+        A read is external if the transaction has not written that key before.
+        """
         for n, t in enumerate(self._found):
             if t.outcome != "ok":
                 continue

@@ -68,9 +68,10 @@ class VersionOrderSearch:
         ends: Sequence[int],
         expired: Expired,
     ) -> None:
-        """Prepare a search over a dependency graph of `count` nodes with the edges `known`.
+        """Prepare to search for an order of each key's writes that causes no forbidden cycle.
 
-        `ends` holds the time at which each transaction returned, which guides the first guess.
+        The dependency graph has `count` nodes, and initially the edges `known`.  `ends` holds the
+        time at which each transaction returned, which is used to guess a likely order.
         """
         self._count, self._keys, self._ends, self._expired = count, keys, ends, expired
         self._apart = "apart" in kinds

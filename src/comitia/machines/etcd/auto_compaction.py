@@ -34,9 +34,10 @@ class Retention(msgspec.Struct, array_like=True):
     policy: RetentionPolicy | None = None
 
     def stored(self) -> Any:
-        """Return the value that represents this object in a snapshot.
+        """Return this auto-compaction state in the form in which a snapshot stores it.
 
-        If no policy is set, that field is omitted, so that older releases can read the snapshot.
+        If no retention policy is set, the field `policy` is left out, so that older releases can
+        read the snapshot.
         """
         return (self.marks,) if self.policy is None else self
 

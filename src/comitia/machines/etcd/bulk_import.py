@@ -1,7 +1,8 @@
 """Bulk import of keys into an empty store, keeping their revisions, versions and leases.
 
 The client calls `/comitia.Import/Load` by gRPC, or posts JSON to `/v3/import/load`, once for each
-part of at most 1.5 MiB (one key of that size fits).  With authentication, only root may import.
+part of the data.  A part may have up to 1.5 MiB, which is enough for one key of that size.  With
+authentication, only root may import.
 
     message LoadRequest {
       int64 ID = 1;                          // any number but 0, the same in all parts
@@ -51,7 +52,10 @@ class PendingImport:
         """The records in the order of their arrival, for snapshots."""
 
     def add(self, part: ImportRequest) -> None:
-        """Add the keys and leases of `part`, or raise EtcdError and add none."""
+        """Add the keys and leases of `part`, one request of a bulk import.
+
+        If any of them is invalid, raise EtcdError and add nothing.
+        """
         if not part.ID or not all(each.ID and each.TTL <= LONGEST_S for each in part.leases):
             raise _wrong("needs an ID, and for each lease an ID and a TTL that etcd allows")
         new: dict[bytes, Record] = {}
@@ -70,12 +74,15 @@ class PendingImport:
         self.newest = max([self.newest, *(kv.mod_revision for kv in part.kvs)])
 
     def keep(self, records: list[Record]) -> None:
-        """Add the records of new keys."""
+        """Add `records`, whose keys must be new, to the data imported so far."""
         self.records += records
         self.store.load(records)
 
     def finish(self, part: ImportRequest) -> MvccStore:
-        """Return the complete store.  Raises EtcdError if something is missing."""
+        """Finish a bulk import, whose last request is `part`, and return the resulting store.
+
+        Raises EtcdError if keys or leases are missing, or if the final revision is invalid.
+        """
         store = self.store
         if part.count != len(store.live):
             raise _wrong(f"has {len(store.live)} keys, not {part.count}")

@@ -32,7 +32,7 @@ class GrpcStatus(NamedTuple):
     text: str
 
     def failure(self) -> Failure:
-        """Return this status as a state machine's reply."""
+        """Convert this gRPC status to a `Failure`, the error reply of a state machine."""
         return Failure(f"{self.code.name} {self.text}")
 
     @classmethod

@@ -33,7 +33,7 @@ class KeyIndex:
         )
 
     def backwards(self, begin: bytes, end: bytes | None) -> Iterator[bytes]:
-        """Like `between`, but in descending order."""
+        """Yield the keys in [`begin`, `end`), in descending order."""
         first, skipped, last, taken = self._span(begin, end)
         for at in range(last, first - 1, -1):
             part = slice(skipped if at == first else 0, taken if at == last else None)

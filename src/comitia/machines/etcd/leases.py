@@ -48,7 +48,11 @@ class LeaseTable:
         return self.renew(id)
 
     def renew(self, id: int) -> int:
-        """Renew a lease; return its time to live, or 0 if it has ended."""
+        """Renew the lease `id`, and return its time to live in seconds.
+
+        Return 0 if the lease has ended, or if it was restored from a backup and so cannot be
+        renewed.
+        """
         lease = self.held.get(id)
         if lease is None or lease.grant <= self.resumed:
             return 0
@@ -63,7 +67,10 @@ class LeaseTable:
         self._renewed.discard(id)
 
     def name(self, id: int) -> bytes:
-        """Return the name of an existing lease's expiry timer, which is unique to this grant."""
+        """Return the name of the expiry timer of the existing lease `id`.
+
+        If the same ID is granted again later, the new lease gets a different name.
+        """
         return b"%d %d" % (id, self.held[id].grant)
 
     def renewed(self) -> list[tuple[bytes, int, int]]:
@@ -72,5 +79,8 @@ class LeaseTable:
         return [(self.name(id), self.held[id].renewal, 1000 * self.held[id].ttl_s) for id in ids]
 
     def unrenewed(self, id: int, renewal: int) -> bool:
-        """Return whether the lease exists and its latest renewal has the number `renewal`."""
+        """Return whether the lease `id` exists and has not been renewed again.
+
+        `renewal` is the number of the last renewal that the caller knows of.
+        """
         return id in self.held and self.held[id].renewal == renewal

@@ -142,7 +142,10 @@ def leases(machine: Etcd, credentials: bytes) -> SlicedWork[tuple[int, bytes]]:
 
 
 def checksum(machine: Etcd, revision: int) -> SlicedWork[tuple[int, int, int]]:
-    """Return the newest revision, the compacted one, and the CRC of the keys at `revision`."""
+    """Compute a CRC-32 of all keys and values as of `revision`.
+
+    Return (the store's current revision, the revision of its last compaction, the CRC).
+    """
     crc = 0
     with machine.store.copy() as copy:
         copy.check(revision)

@@ -177,7 +177,10 @@ class Etcd:
         return self._rights[credentials]
 
     def follow(self, tell: Callable[[Sequence[Change] | None], None] | None) -> None:
-        """Call `tell` with the changes of each batch, before its replies."""
+        """Register the callback `tell`, which gets the key changes made by each batch of commands.
+
+        It is called before the replies to the batch are returned.
+        """
         self._on_changes = tell
 
     def _report(self) -> None:
@@ -272,9 +275,10 @@ class Etcd:
         return b""
 
     def _trim(self, credentials: bytes, request: requests.EtcdRequest) -> bytes:
-        """Execute TRIM: discard the watch events of the revision at which the store was compacted.
+        """Execute the command TRIM, which discards the oldest revision's events after a compaction.
 
-        A compaction keeps those events, and discards only the ones of earlier revisions.
+        A compaction at revision N discards the watch events before N, but keeps those of N itself.
+        TRIM discards these too.
         """
         self.users.require_root(credentials)
         self.store.floor = max(self.store.floor, self.store.compacted)
@@ -304,7 +308,7 @@ class Etcd:
         return b""
 
     def _expire(self, credentials: bytes, request: requests.LeaseRequest) -> bytes:
-        """End a lease, unless a renewal has reached the log before this command."""
+        """Revoke an expired lease, unless it was renewed after its expiry was proposed."""
         unrenewed = self.leases.unrenewed(request.ID, request.renewal)
         return self._revoke(credentials, request) if unrenewed else b""
 
@@ -315,7 +319,10 @@ class Etcd:
         return run_to_completion(long_reads.leases(self, credentials))[1]
 
     def renewed(self) -> list[tuple[bytes, int, Millis]]:
-        """Return each lease that began or was renewed since the last call."""
+        """Return (name, renewal number, TTL in ms) of each lease renewed since the last call.
+
+        Newly granted leases are included.
+        """
         return self.leases.renewed()
 
     def renews(self, command: Command) -> bool:
@@ -382,10 +389,10 @@ class Etcd:
     # -- time, statistics and snapshots
 
     def due(self, now_ms: Millis) -> bool:
-        """Return whether this state machine needs a log entry even though no client is writing.
+        """Return whether this state machine needs a new log entry even though no client writes.
 
-        That is the case only after a restore from a backup, when the revision has to be advanced.
-        Leases are no reason, because they are expired by timers outside the state machine.
+        That is needed only after a restore from a backup, to advance the revision.  Expiring leases
+        do not count here, because timers outside the state machine handle them.
         """
         return self._resuming and now_ms > 0
 
@@ -401,7 +408,7 @@ class Etcd:
         return {"etcd": f"keys={keys},leases={leases},revision={self.store.revision}"}
 
     def forget(self, origin: int) -> None:
-        """Do nothing: no state belongs to a connection."""
+        """Do nothing: there is no per-connection state to release when member `origin` restarts."""
 
     def resume(self) -> None:
         """Prepare a state restored from a backup: jump past all revisions that clients have seen.
@@ -523,7 +530,7 @@ def _change_users(
 
 @cache
 def _commands(writing: bool = True) -> _Commands:
-    """Return for each command the decoder of its request, and its function."""
+    """Build the dispatch table that maps each command name to (request decoder, handler)."""
     reading: dict[bytes, tuple[type, _Execute]] = {
         b"RANGE": (requests.Range, Etcd._range),
         b"READINGTXN": (requests.Txn, Etcd._reading_txn),

@@ -51,7 +51,10 @@ def _footprint(records: list[Record]) -> int:
 
 
 def _stop(begin: bytes, end: bytes) -> bytes | None:
-    """Convert etcd's `range_end` to the exclusive end that `KeyIndex` takes; None is unbounded."""
+    """Convert the `range_end` of an etcd request, given as `end`, to an exclusive upper bound.
+
+    Return None if the key range has no upper bound.
+    """
     return None if end == EVERYTHING else end or begin + b"\0"
 
 
@@ -93,9 +96,10 @@ class MvccStore:
 
     @property
     def visible_revision(self) -> int:
-        """The revision that reads see: normally the last committed one.
+        """The revision that reads see, which is normally the last committed revision.
 
-        Once a transaction has written, and until it commits, it is that transaction's revision.
+        While a transaction has uncommitted writes, reads see the revision that it is about to
+        commit.
         """
         return self.revision + 1 if self.pending else self.revision
 
@@ -168,7 +172,7 @@ class MvccStore:
                 yield list(filter(None, map(self.at, keys, repeat(revision))))
 
     def keys(self, begin: bytes, end: bytes) -> list[bytes]:
-        """Return the keys that a range has now, in order."""
+        """Return the keys that currently exist in the key range from `begin` to `end`, sorted."""
         if end:
             return list(self._live_keys.between(begin, _stop(begin, end)))
         return [begin] if begin in self.live else []
@@ -181,7 +185,7 @@ class MvccStore:
         return self.count(begin, end) + self._deleted_keys.count(begin, _stop(begin, end))
 
     def count(self, begin: bytes, end: bytes) -> int:
-        """Return the number of keys that a range has now."""
+        """Return how many keys currently exist in the key range from `begin` to `end`."""
         return self._live_keys.count(begin, _stop(begin, end))
 
     def count_at(self, begin: bytes, end: bytes, revision: int) -> Generator[None, None, int]:
@@ -239,7 +243,10 @@ class MvccStore:
         return before
 
     def delete(self, keys: list[bytes]) -> list[Record]:
-        """Delete `keys`, which exist and are sorted; return their records."""
+        """Delete `keys` in the next revision, and return their previous records.
+
+        The keys must exist, and must be sorted.
+        """
         deleted: list[Record] = []
         for first in range(0, len(keys), PAGE):
             page = keys[first : first + PAGE]
@@ -251,7 +258,10 @@ class MvccStore:
         return deleted
 
     def commit(self) -> list[Event]:
-        """Commit the next revision, which must have a change; return its events."""
+        """Commit the pending puts and deletes as a new revision, and return their watch events.
+
+        At least one change must be pending.
+        """
         events, self.pending = self.pending, []
         self.revision += 1
         self._log.append(events[0][1] if len(events) == 1 else tuple(map(_new, events)))
@@ -306,15 +316,15 @@ class MvccStore:
     # -- compaction --
 
     def compact(self, revision: int) -> None:
-        """Discard the history before `revision`; that revision and its events stay readable."""
+        """Compact the store at `revision`: older revisions can no longer be read or watched."""
         self.compacted = revision
         self.floor = max(self.floor, revision - 1)
 
     def retains(self, size: int) -> bool:
-        """Return whether more than `size` bytes of old values have survived the last compaction.
+        """Return whether the last compaction has left more than `size` bytes of overwritten values.
 
-        A compaction keeps the watch events of the revision at which it compacts.  Each of these
-        events keeps the previous value of its key in memory, and those values are counted.
+        A compaction at revision N keeps the watch events of revision N.  Each such event needs the
+        previous value of its key; these are the values that are measured.
         """
         events = self.written_at(self.compacted) if self.floor < self.compacted else ()
         sizes = (len(self.at(key_of(each), self.floor) or b"") + OVERHEAD for each in events)
@@ -322,11 +332,14 @@ class MvccStore:
 
     @property
     def unfreed(self) -> bool:
-        """Return whether compacted records are still in memory."""
+        """Return whether old key versions that a compaction has discarded still occupy memory."""
         return len(self._log) > self.revision - self.floor
 
     def free(self, most: int = PAGE) -> bool:
-        """Free the records of up to `most` compacted events; return whether more remain."""
+        """Release the memory of old key versions that a compaction has made unreadable.
+
+        One call processes at most `most` of them.  Return whether more remain.
+        """
         if len(self._log) == self.revision - self.floor:
             return False
         floor = min([self.floor, *(copy.floor for copy in self._copies)])
@@ -419,7 +432,7 @@ class StoreView:
         self.store._copies.discard(self)
 
     def check(self, revision: int) -> None:
-        """Raise EtcdError unless `revision` was readable when the view was created."""
+        """Raise EtcdError if `revision` is a compacted or a future revision for this view."""
         _check(revision, self.compacted, self.revision)
 
     def pages(self, revision: int) -> Iterator[list[Record]]:

@@ -45,11 +45,11 @@ def validate(request: Range) -> None:
 def select(
     store: MvccStore, request: Range, newest: int, page: int = _NEVER
 ) -> SlicedWork[tuple[list[Record], int, bytes]]:
-    """Execute etcd's Range request; return (records, number of omitted records, trailer).
+    """Execute etcd's Range request; return (records, number of records left out, encoded fields).
 
-    The trailer is the encoded response fields `more` and `count`.  A request without a revision
-    reads at the revision `newest`.  An ascending range without filters or a sort target returns
-    only its first `page` records, and omits the rest.
+    The encoded fields are `more` and `count` of the protobuf response.  If the request names no
+    revision, the revision `newest` is read.  Records are left out only for a plain ascending range,
+    without filters or a sort target: it returns at most `page` records.
     """
     key, end = request.key, request.range_end
     revision = request.revision if request.revision > 0 else newest

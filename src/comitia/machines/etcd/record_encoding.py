@@ -80,7 +80,7 @@ def is_deletion(of: Record) -> bool:
 
 
 def mod_of(of: Record) -> int:
-    """Return the revision that wrote the record."""
+    """Return the `mod_revision` of the encoded key-value record `of`."""
     return read_varint(of, _mod_at(of))[0]
 
 

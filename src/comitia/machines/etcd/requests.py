@@ -64,7 +64,7 @@ class RequestOp(EtcdRequest):
 
     @property
     def request(self) -> Range | Put | Delete | Txn | None:
-        """Return the one request that is set."""
+        """Return whichever of the range, put, delete and txn fields is set, or None."""
         return (
             self.request_range or self.request_put or self.request_delete_range or self.request_txn
         )

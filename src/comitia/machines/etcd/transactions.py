@@ -237,7 +237,7 @@ def put(store: MvccStore, request: Put) -> bytes:
 
 
 def delete(store: MvccStore, request: Delete) -> bytes:
-    """Delete a range."""
+    """Delete the key range of `request`; return the encoded response without its header."""
     records = store.delete(store.keys(request.key, request.range_end))
     return number(2, len(records)) + (repeated_field(3, records) if request.prev_kv else b"")
 

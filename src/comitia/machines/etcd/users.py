@@ -58,7 +58,10 @@ class PermittedRanges:
         self._grants = sorted(grants)
 
     def require(self, access: int, begin: bytes, end: bytes = b"") -> None:
-        """Raise EtcdError unless the grants together cover the range."""
+        """Raise EtcdError unless the user has `access` (read or write) to the whole key range.
+
+        The range may be covered by several of the user's permissions together.
+        """
         end = end or begin + b"\0"
         for first, last, kind in self._grants:
             if kind in (access, READWRITE) and first <= begin:
@@ -71,7 +74,7 @@ class PermittedRanges:
         raise EtcdError(errors.PERMISSION_DENIED)
 
     def require_each(self, access: int, keys: Collection[bytes]) -> None:
-        """Raise EtcdError unless the grants cover all `keys`."""
+        """Raise EtcdError unless the user has `access` (read or write) to every one of `keys`."""
         try:
             if keys:
                 self.require(access, min(keys), max(keys) + b"\0")
@@ -138,7 +141,7 @@ class AuthStore(msgspec.Struct, array_like=True):
             raise EtcdError(errors.PERMISSION_DENIED)
 
     def token(self, name: str) -> bytes:
-        """Return the token of a user that exists."""
+        """Return a signed authentication token for the user `name`, who must exist."""
         signed = b"%d %b" % (self.users[name].since, name.encode())
         signature = blake2b(signed, key=self.secret, digest_size=20).hexdigest()
         return f"{name.encode().hex()}.{signature}".encode()

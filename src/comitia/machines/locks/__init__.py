@@ -1,8 +1,8 @@
 """The state machine of locks, semaphores, elections, barriers, service discovery and counters.
 
 A program opens a *session* and keeps it alive by renewing it; its claims end with the session.  A
-*claim* is a session's request for a named *resource*, such as a lock; the commands call resources
-places.  A claim gets a number when it is granted:
+*claim* is a session's request for a named *resource*, such as a lock.  (In the commands, a resource
+is called a `place`.)  A claim gets a number when it is granted:
 
 | claim | on a resource | gets its number |
 |---|---|---|

@@ -161,7 +161,7 @@ _ALL = READS | WRITES
 
 
 class _Head(msgspec.Struct, array_like=True):
-    """The first chunk of a snapshot."""
+    """The first chunk of the lock service's snapshot: its format, time and last fencing token."""
 
     format: str
     time_ms: int
@@ -175,7 +175,7 @@ _ClaimRow = tuple[bytes, int, int, bytes]
 
 
 class _Rows(msgspec.Struct, array_like=True):
-    """A snapshot chunk that holds some of the sessions, resources or counters."""
+    """A chunk of the lock service's snapshot, with some of its sessions, locks or counters."""
 
     sessions: list[tuple[bytes, int, bytes, int, list[int]]] = []
     places: list[
@@ -186,7 +186,10 @@ class _Rows(msgspec.Struct, array_like=True):
 
 @old_members("knows")
 class LockMachine:
-    """A `StateMachine` and `LeaseOwner` for sessions, their claims, and counters."""
+    """The replicated state machine of the lock service: client sessions, their locks, and counters.
+
+    It implements the interfaces `StateMachine` and `LeaseOwner`.
+    """
 
     supported_level = level = 0
     timed = True
@@ -198,7 +201,7 @@ class LockMachine:
 
     @property
     def time_ms(self) -> int:
-        """The latest time that a batch carried."""
+        """The cluster time in ms: the latest timestamp of any batch of commands applied so far."""
         return self._state.time_ms
 
     @property
@@ -208,7 +211,7 @@ class LockMachine:
 
     @property
     def used(self) -> bool:
-        """Whether the state differs from that of a new machine."""
+        """Whether the lock service has been used, so that its state is not the initial one."""
         return bool(self._state.last or self.facts())
 
     def apply(
@@ -256,7 +259,7 @@ class LockMachine:
         return replies
 
     def has_news(self, name: bytes, since: int) -> bool:
-        """Return whether session `name` has ended, or has a fencing token newer than `since`."""
+        """Return whether session `name` has ended, or holds a fencing token above `since`."""
         session = self._state.sessions.get(name)
         return session is None or any(each.number > since for each in session.claims.values())
 
@@ -292,7 +295,10 @@ class LockMachine:
         return {name: str(size) for name, size in named if size}
 
     def listen(self, hear: Callable[[Sequence[bytes]], None] | None) -> None:
-        """Call `hear` after each batch with the sessions that ended or got a new fencing token."""
+        """Register the callback `hear`, to be called after a batch of commands is applied.
+
+        It receives the names of the sessions that have ended or were granted a new fencing token.
+        """
         self._on_news = hear
 
     def forget(self, origin: int) -> None:

@@ -60,7 +60,7 @@ class LockResource:
 
 
 class LockSession:
-    """A program's session, which lasts as long as the program renews it."""
+    """A client's session with the lock service; it expires unless the client keeps renewing it."""
 
     __slots__ = ("claims", "dropped", "name", "renewal", "title", "ttl_ms")
 
@@ -112,8 +112,9 @@ class LockTable:
     def resume(self) -> None:
         """After a restore from a backup, advance fencing tokens and counters so that none repeats.
 
-        The restored sessions can no longer be renewed: their clients may believe that they hold
-        locks which were granted after the backup was made.
+        Also make the restored sessions unrenewable, so that they expire.  Otherwise a client could
+        go on trusting a lock that it acquired after the backup was made, and that the restored
+        state lacks.
         """
         self.last += LEAP
         self.floor, self.resuming = self.floor + LEAP, True
@@ -130,7 +131,7 @@ class LockTable:
     # -- sessions --
 
     def open(self, name: bytes, ttl_ms: int, title: bytes) -> LockSession:
-        """Return the session `name`, a new one if there is none."""
+        """Return the session `name`, creating it first if it does not exist."""
         session = self.sessions.get(name)
         if session is None:
             session = self.sessions[name] = LockSession(name, ttl_ms, title)
@@ -138,7 +139,7 @@ class LockTable:
         return session
 
     def renew(self, name: bytes) -> int:
-        """Renew a session and return the number of the renewal."""
+        """Increment the renewal counter of the session `name`, and return its new value."""
         session = self.session(name)
         session.renewal += 1
         self._note_renewal(name)
@@ -211,9 +212,10 @@ class LockTable:
         return claim
 
     def drop(self, name: bytes, request: int) -> bool:
-        """Release or cancel a session's claim with the ID `request`; return whether it existed.
+        """Release or cancel the claim (e.g. on a lock) that session `name` made as `request`.
 
-        If it did not, the ID is remembered, so that a delayed request with this ID is refused.
+        Return whether the claim existed.  If it did not, the request ID is remembered, so that the
+        request is refused if it arrives late.
         """
         session = self.session(name)
         claim = session.claims.pop(request, None)
@@ -243,10 +245,10 @@ class LockTable:
                 del self.places[place.name]
 
     def _grant_waiting(self, place: LockResource, changed: bool = False) -> None:
-        """Grant the waiting claims on the resource `place` that can be granted now.
+        """Grant the lock, semaphore or barrier `place` to the waiting clients that can have it now.
 
-        If the resource's holders have changed, its watchers (WATCH claims) are notified by getting
-        a new token.  Pass `changed` if the caller has already changed the holders.
+        If the set of holders changes, each client that watches `place` is notified with a new
+        token.  Pass `changed=True` if the caller has already changed the holders.
         """
         if place.kind == "MEET" and len(place.waiters) >= place.size:
             self._grant(place.waiters)

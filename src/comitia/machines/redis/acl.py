@@ -104,9 +104,9 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def each(self) -> tuple[AclUser, ...]:
-        """All rule sets of this user: the user itself, followed by its ACL selectors.
+        """This user's sets of ACL rules: the main set (the user object itself), then each selector.
 
-        A command is allowed if any one of them allows it.
+        A command is allowed if any one of these sets allows it.
         """
         return (self, *self.selectors)
 
@@ -178,7 +178,7 @@ class AclDenial(msgspec.Struct, frozen=True):
 
     @property
     def failure(self) -> Failure:
-        """Return the error for the client."""
+        """Return the NOPERM error reply that tells the client about this ACL denial."""
         if self.reason == "command":
             text = (
                 f"NOPERM this user has no permissions to run the '{text_of(self.object)}' command"

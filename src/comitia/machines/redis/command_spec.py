@@ -109,8 +109,8 @@ class CommandTable:
     def __init__(self, *tables: CommandTable, local: bool = False) -> None:
         """Create a command table by merging `tables`, including their subcommands.
 
-        `local` is the default for commands declared on this table later.  A local command is
-        answered by the member that receives it, without using the replicated state.
+        If `local` is set, commands declared on this table later are local by default: the member
+        that receives such a command answers it without using the replicated state.
         """
         self._local = local
         self._commands: dict[bytes, Command] = {}
@@ -121,7 +121,10 @@ class CommandTable:
                 self._join(name, table._commands[name])
 
     def _join(self, name: bytes, other: Command) -> None:
-        """Add the subcommands of `other` to those of the command `name`, and to its HELP."""
+        """Merge the subcommands of the declaration `other` into the existing command `name`.
+
+        The command's HELP subcommand is rebuilt to list them too.
+        """
         first = self._commands[name]
         twice = first.subcommands.keys() & other.subcommands.keys() - {b"HELP"}
         assert first.subcommands and other.subcommands and not twice, f"declared twice: {name!r}"
@@ -179,7 +182,10 @@ class CommandTable:
         self.command(name, -2, since=since, group=group, summary=summary)(function)
 
     def wrap(self, wrapper: Callable[[Command], Function]) -> None:
-        """Replace the function of each command without subcommands by the result of `wrapper`."""
+        """Wrap the implementation of each command: replace its function with `wrapper(command)`.
+
+        Commands that have subcommands are left unchanged.
+        """
         for command in [each for each in self if not each.subcommands]:
             name = command.name.encode()
             wrapped = replace(command, function=wrapper(command))
