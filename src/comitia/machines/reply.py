@@ -37,7 +37,7 @@ class Failure:
 
 
 class NullArray:
-    """A missing array, such as the reply of a transaction that was not executed."""
+    """RESP's null array, such as the reply to an EXEC whose transaction was aborted by WATCH."""
 
     __slots__ = ()
 
@@ -60,19 +60,19 @@ class TypedReply:
 
 
 class SetReply(TypedReply):
-    """The members of a set, each once."""
+    """A reply that holds distinct elements: a set in RESP3, an array in RESP2."""
 
     __slots__ = ()
 
 
 class PairsReply(TypedReply):
-    """Ordered pairs, such as members with scores: nested arrays in RESP3, a flat one in RESP2."""
+    """A reply of ordered pairs, such as (member, score): nested in RESP3, flat in RESP2."""
 
     __slots__ = ()
 
 
 class KeyedReply(TypedReply):
-    """Pairs of a key and its reply: an array of pairs in RESP2, a map in RESP3."""
+    """A reply made of (key, value) pairs: an array of pairs in RESP2, a map in RESP3."""
 
     __slots__ = ()
 
@@ -90,7 +90,7 @@ class MultiReply(TypedReply):
 
 
 class Verbatim(TypedReply):
-    """RESP3's verbatim string: three letters that name a format, such as txt, and the text."""
+    """RESP3's verbatim string: a text, together with a three-letter format name such as `txt`."""
 
     __slots__ = ()
 
@@ -102,7 +102,7 @@ class BigNumber(TypedReply):
 
 
 class Decimal(TypedReply):
-    """A number that is already formatted: clients get exactly these digits."""
+    """A reply that is a preformatted number: clients receive exactly these digits."""
 
     __slots__ = ()
 

@@ -1,7 +1,7 @@
-"""Long computations as generators that yield about once a millisecond.
+"""Helpers for long computations that are written as generators, so that they can be paused.
 
-A state machine runs such a generator to completion.  A front end serves other clients between the
-steps: see `comitia.service.sliced_reads`.
+Such a generator yields about once a millisecond.  A state machine runs it to completion without
+pausing.  A front end serves other clients at each yield: see `comitia.service.sliced_reads`.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ RUNS = 1 << 14, 1 << 17
 def sorted_in_runs(
     items: Iterable[T], key: Callable[[T], Any] | None = None, reverse: bool = False
 ) -> list[T]:
-    """Return the same as `sorted`, without blocking other Python code for long.
+    """Return the same as `sorted`, but let other Python code run during a long sort.
 
-    A single sort of a long list runs in C, and would stall the watchdog that sends the member's
-    heartbeats.  So this sorts short sections of the list first, and the watchdog can run between
-    them.
+    One sort of a long list runs entirely in C, and would stall the watchdog that sends this
+    member's heartbeats.  So this function first sorts short sections of the list, which makes the
+    final sort fast.  The watchdog can run between the sections.
     """
     found: list[Any] = list(items)
     for size in RUNS:

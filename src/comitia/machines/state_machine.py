@@ -36,7 +36,10 @@ class StateMachine(Protocol):
 
     @property
     def level(self) -> int:
-        """The highest feature level that commands may use, because every member supports it."""
+        """The cluster's current feature level: the version of the command set that is enabled.
+
+        Every member supports this level.  Commands must not use features of a higher one.
+        """
 
     def apply(
         self,
@@ -61,10 +64,10 @@ class StateMachine(Protocol):
         """
 
     def due(self, now_ms: Millis) -> bool:
-        """Return whether any data expire by `now_ms`.
+        """Return whether any stored item, such as a key with a TTL, expires at or before `now_ms`.
 
-        If so, the caller must call `apply` before it reads: only that advances the time and removes
-        expired data.
+        If so, the caller must call `apply` before reading, because only `apply` advances the state
+        machine's clock and removes expired items.
         """
 
     def facts(self) -> Mapping[str, str]:
@@ -92,10 +95,11 @@ class ChangeSource(Protocol):
     """Optional interface for state machines that publish their changes, for watches."""
 
     def follow(self, tell: Callable[[Sequence[Any] | None], None] | None) -> None:
-        """Pass the changes that commands make to the callback `tell`, in order, before the replies.
+        """Register the callback `tell`, which receives the changes that commands make, in order.
 
-        `tell` receives None when changes were skipped because a snapshot was installed.  Passing
-        None as `tell` unsubscribes.  The state must not depend on whether there is a subscriber.
+        It gets a command's changes before the command's reply is delivered.  It gets None when a
+        snapshot was installed, which means that changes were skipped.  Passing None as `tell`
+        unsubscribes.  The replicated state must not depend on whether there is a subscriber.
         """
 
 
@@ -113,9 +117,10 @@ class MemoryReporter(Protocol):
 
 @runtime_checkable
 class Restorable(Protocol):
-    """Optional interface for state machines that need adjusting after a backup is restored.
+    """Optional interface for state machines that issue fencing tokens, revisions or the like.
 
-    They issue increasing numbers, such as fencing tokens or revisions, which must not repeat.
+    Restoring a backup sets such counters back.  This interface lets the state machine advance them,
+    so that no number is issued twice.
     """
 
     def resume(self) -> None:
@@ -134,22 +139,27 @@ class LeaseOwner(Protocol):
     """Optional interface for state machines with leases, which expire unless they are renewed."""
 
     def renewed(self) -> Sequence[tuple[bytes, int, Millis]]:
-        """Return (name, renewal number, time to live) of each lease renewed since the last call.
+        """Return the leases that were created or renewed since the last call.
 
-        New leases count as renewed.  The first call, also after `restore`, returns all leases.
+        Each is a tuple (name, renewal number, time to live).  The first call returns all leases,
+        and so does the first call after `restore`.
         """
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
         """Return the command that ends the lease `name`, whose time to live has run out.
 
-        `renewal` is the number of the renewal that timed out.  Returns None if the lease has been
-        renewed again since, or has ended.  The command has no effect if a renewal overtakes it.
+        A lease's renewals are numbered, and `renewal` is the last one that the caller's timer saw.
+        Returns None if the lease has been renewed again since, or has ended.  The returned command
+        has no effect if another renewal is applied before it.
         """
 
 
 @runtime_checkable
 class RenewalClassifier(Protocol):
-    """Optional interface for a `LeaseOwner` whose renewals have priority over other writes."""
+    """Optional interface for state machines with leases: tells lease renewals from other writes.
+
+    The node uses this to give the renewals priority.
+    """
 
     def renews(self, command: Command) -> bool:
         """Return whether `command` only keeps a session or lease alive.

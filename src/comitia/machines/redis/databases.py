@@ -1,4 +1,4 @@
-"""The replicated state of a Redis server: 16 databases, and the parts that they share."""
+"""The replicated state of a Redis server: 16 databases, plus users, scripts, locks and settings."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ class Databases:
 
     @property
     def count(self) -> int:
-        """The number of usable databases: only one at feature level 0."""
+        """The number of databases that clients may select: 16, but only 1 at feature level 0."""
         return COUNT if self.cluster.level else 1
 
     def advance(self, time_ms: int) -> None:
@@ -161,7 +161,10 @@ class Databases:
         return min(map(Keyspace.next_deadline, self._used.values()), default=math.inf)
 
     def raise_to(self, level: int) -> None:
-        """Raise the feature level.  Raises UnsupportedLevel if this version lacks `level`."""
+        """Increase the cluster's feature level, which enables newer commands, to `level`.
+
+        Raises UnsupportedLevel if this version of Comitia does not support that level.
+        """
         before = self.cluster.level
         self.cluster.raise_level(level)
         if before < 3 <= level:  # scripts get another global, whatever this member has run
@@ -169,9 +172,10 @@ class Databases:
             self.scripts.libraries.unload()
 
     def _wake(self, sessions: Sequence[bytes]) -> None:
-        """Wake the clients that are blocked waiting for locks in these `sessions`.
+        """Wake the clients that are blocked because one of `sessions` is waiting for a lock.
 
-        Each of them blocks on a dummy key, its `session_key`; this reports that key as changed.
+        Such a client blocks on a dummy key, `session_key(session)`.  This method wakes it by
+        reporting that key as changed.
         """
         for listener in self.listeners:
             for name in sessions:
@@ -222,7 +226,11 @@ class Databases:
         return as_chunk(head)
 
     def _settings(self) -> Settings:
-        """Return the replicated settings, as the last fields of a `SnapshotHeader`."""
+        """Return the replicated settings in the order in which `SnapshotHeader` stores them.
+
+        They are notify-keyspace-events, the ACL users, maxmemory with its policy, and
+        value-max-elements.
+        """
         users = tuple(user.row() for _, user in sorted(self.users.items()))
         return self.events, users, self.limit, self.most_elements
 
@@ -246,7 +254,11 @@ class Databases:
 
     @classmethod
     def of(cls, snapshot: Iterable[bytes]) -> Databases:
-        """Return the databases that `snapshot` describes.  Raises DecodeError, UnsupportedLevel."""
+        """Restore a `Databases` object from the chunks of `snapshot`.
+
+        Raises DecodeError if they are invalid, and UnsupportedLevel if their feature level is too
+        new for this version.
+        """
         made, rest = cls(), iter(snapshot)
         coordination: list[bytes] = []
         try:
@@ -299,9 +311,10 @@ def _chained(head: bytes, rest: Iterable[Iterator[bytes]]) -> Iterator[bytes]:
 
 
 def split_database(db: Keyspace, args: Sequence[bytes]) -> tuple[Keyspace, Sequence[bytes]]:
-    """Split off a command's database prefix; return that database (default `db`) and the rest.
+    """Return (the database that the command `args` addresses, the command without database prefix).
 
-    In the log, a command for a database other than 0 begins with its number.
+    In the log, a command for a database other than 0 is prefixed with that database's number.
+    Without such a prefix, the result is (`db`, `args`).
     """
     number = _NUMBERS.get(args[0])
     if number is None or len(args) == 1 or not db.databases.cluster.level:

@@ -1,4 +1,4 @@
-"""Enforces maxmemory: measures the stored data, and chooses keys to evict when they exceed it.
+"""Enforces maxmemory: measures the stored data, and picks keys to evict if the data are too large.
 
 The limit is replicated.  One member measures the stored data, a few shards at a time.  That member
 picks the keys, and evicts them by ordinary commands in the log, so all members evict the same keys.
@@ -44,7 +44,11 @@ def limit(db: Keyspace, args: Args) -> Reply:
 
 
 def used(db: Keyspace, args: Args) -> Reply:
-    """USED key ...: mark these keys as recently used, because clients of a member read them."""
+    """USED key ...: mark these keys as recently used, because clients of a member read them.
+
+    This internal command serves LRU eviction.  Reads bypass the log, so other members would not
+    learn of them otherwise.
+    """
     if (lru := db.databases.lru) is not None:
         for key in args[1:]:
             lru.on_touch((db.number, key))

@@ -44,7 +44,7 @@ KeyListeners = list[KeyListener]
 
 
 class Publication(NamedTuple):
-    """A published message."""
+    """A pub/sub message that a command has published."""
 
     channel: bytes
     message: bytes
@@ -105,5 +105,5 @@ class ChangedKeys:
             changed.append(self.by)
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
-        """Record that a database was flushed or swapped, which invalidates all cached keys."""
+        """Record that a database was flushed or swapped, which invalidates all client caches."""
         self.everything = True

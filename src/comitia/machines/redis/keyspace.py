@@ -151,7 +151,7 @@ class Keyspace:
         return list(self._deadlines.get(index, _NONE))
 
     def soonest(self, count: int) -> list[bytes]:
-        """Return the `count` keys with the earliest deadlines."""
+        """Return the `count` keys with the earliest expiry times."""
         return [key for _, key in self._queue[:count]]
 
     def weigh(self, index: int) -> tuple[int, int]:
@@ -211,7 +211,10 @@ class Keyspace:
         )
 
     def update(self, key: bytes, value: bytes) -> None:
-        """Set `key` to the string `value`, and keep its deadline unless that has passed."""
+        """Set `key` to the string `value`.
+
+        The key keeps its expiry time, unless that time has already passed.
+        """
         deadline = self.deadline(key)
         self.put(key, value)
         if deadline is not None and not self.passed(deadline):
@@ -281,7 +284,10 @@ class Keyspace:
             self._touch(key)
 
     def persist(self, key: bytes) -> bool:
-        """Remove the deadline of `key`, which must not have expired; return whether it had one."""
+        """Remove the expiry time of `key`; return whether it had one.
+
+        The key must not have expired.
+        """
         self._writable(crc32(key) & _MASK)
         had = self._clear_deadline(key)
         if had and self._listeners:
@@ -324,7 +330,10 @@ class Keyspace:
     # -- time --
 
     def advance(self, time_ms: int, most: int) -> int:
-        """Set the time, and remove at most `most` expired keys; return how many were removed."""
+        """Set the keyspace's clock to `time_ms`, and remove up to `most` expired keys.
+
+        Return the number of keys removed.
+        """
         self.time_ms = self.now_ms = time_ms
         removed = 0
         while removed < most and self.next_deadline() <= time_ms:
@@ -419,7 +428,7 @@ class Keyspace:
         return digest.digest()
 
     def _first_digest(self) -> bytes:
-        """Return a hash of the keyspace, computed as Comitia's first release did.
+        """Return a hash of the keyspace, computed by the algorithm of Comitia's first release.
 
         The result can be compared with the digests in that release's backups, and with those of
         members that still run it.

@@ -133,7 +133,10 @@ class KeyspaceNotifier:
             self._databases.publish(b"__keyevent@%d__:%b" % (number, event.encode()), key)
 
     def _events(self, args: Sequence[bytes], touched: list[DatabaseKey]) -> Iterator[Event]:
-        """Return the events that Redis reports for a command, in its order."""
+        """Yield the keyspace events of the command `args`, in the same order as Redis.
+
+        `touched` lists the (database number, key) pairs that the command has changed.
+        """
         name = args[0].upper()
         first, last = touched[0], touched[-1]
         match name:
@@ -170,11 +173,11 @@ class KeyspaceNotifier:
                         yield from self._with_end(kind, event, place)
 
     def _with_end(self, kind: str, event: str, place: DatabaseKey) -> Iterator[Event]:
-        """Yield the keyspace notifications for a command that has changed the key `place`.
+        """Yield the keyspace notification `event` for a key, then `del` if the key is now gone.
 
-        Normally that is `event`, followed by `del` if the key no longer exists.  If the key was
-        removed by a STORE command, a string command or a generic one (such as EXPIRE), only `del`
-        is yielded.
+        `place` is the pair (database number, key), and `kind` is the event's class letter.  If a
+        STORE command, a string command or a generic one (such as EXPIRE) has removed the key, only
+        `del` is yielded.
         """
         there = self._databases.exists(place)
         if there or not (event.endswith("store") or kind in "$g"):

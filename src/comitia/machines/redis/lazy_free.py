@@ -26,9 +26,9 @@ def free_later(parts: list[Any]) -> None:
 
 
 class LazilyFreed:
-    """A base class for containers whose memory is freed gradually after their deletion.
+    """A base class for Redis containers, such as hashes, that are freed gradually after deletion.
 
-    Its finalizer puts the container's chunks of elements (`_rows`) into the lazy-free queue.
+    `__del__` puts the container's storage chunks (`_rows`) into the lazy-free queue.
     """
 
     __slots__ = ()
@@ -40,6 +40,6 @@ class LazilyFreed:
 
 
 def free() -> None:
-    """Free some of the queued chunks of deleted values; more of them if the queue is long."""
+    """Free some chunks from the lazy-free queue of deleted values; more if the queue is long."""
     if _parts:
         del _parts[-max(FEW, len(_parts) >> 5) :]

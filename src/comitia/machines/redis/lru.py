@@ -27,7 +27,7 @@ REPORT_BYTES: Final = 64 << 10
 
 
 class LruTracker:
-    """The recently used keys of all databases."""
+    """Tracks which keys, in any database, were used recently, for LRU eviction."""
 
     def __init__(self) -> None:
         self._young: set[int] = set()
@@ -44,19 +44,22 @@ class LruTracker:
             self._old, self._young = self._young, set()
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
-        """Ignore a flush or swap of a database: its new keys are tracked once they are used."""
+        """Do nothing when a database is flushed or swapped; keys are tracked only on use."""
 
     def read(self, places: Iterable[DatabaseKey]) -> None:
-        """Note that a client of this member has read these keys."""
+        """Record that a client of this member has read some keys.
+
+        `places` lists them as (database number, key) pairs.
+        """
         if len(self._read) < REPORT_KEYS:
             self._read |= dict.fromkeys(each for each in places if hash(each) not in self._young)
 
     def take_unreported(self) -> list[DatabaseKey]:
-        """Return the keys that clients have read on this member since the last call.
+        """Return the keys that this member's clients have read since the last call.
 
-        The caller reports them to all members by a USED command in the log.  This member marks them
-        as recently used right away, because it may pick keys to evict before that command is
-        applied.
+        The caller reports them to all members by a USED command in the log.  This method also marks
+        the keys as recently used at once, so that this member does not pick them for eviction
+        before the USED command is applied.
         """
         found, size = [], 0
         for place in islice(self._read, REPORT_KEYS):

@@ -37,10 +37,10 @@ _name = itemgetter(0)
 
 
 def flush_interval(count: int) -> int:
-    """Return how many replies to send at a time while executing a batch of `count` commands.
+    """Return how many replies to collect before each send, in a batch of `count` commands.
 
-    Replies are sent in several portions, so that the first clients need not wait for the whole
-    batch.
+    Sending replies while the batch is still executing spares the first clients from waiting for the
+    whole batch.
     """
     return max(PIECE, count // PIECE)
 
@@ -63,7 +63,7 @@ _BOUNDS = [_bounds(level) for level in range(LEVEL + 1)]
 
 
 def only_reads(args: Sequence[bytes]) -> bool:
-    """Is `args` a command that changes nothing, whichever client sends it?"""
+    """Return whether `args` is a known command that never writes."""
     command = DATA.find(without_database(args)) if args else None
     return isinstance(command, Command) and not command.writes
 
@@ -100,14 +100,17 @@ class Redis:
 
     @property
     def level(self) -> int:
-        """The feature level in use; a member that does not support it cannot take part."""
+        """The cluster's current feature level: the version of the command set that is enabled.
+
+        A member whose software does not support this level cannot take part in the cluster.
+        """
         return self._databases.cluster.level
 
     def store_cluster_state(self, state: ClusterState) -> None:
-        """From now on, store the cluster's time and feature level in `state`, an object that is
-        shared with other state machines.
+        """Move the cluster time and feature level into `state`, which other state machines share.
 
-        This state machine's current time and level are copied into `state` first.
+        The current values are copied into `state`.  From then on, this state machine reads and
+        updates them there.
         """
         state.restore(self._databases.cluster)
         self._databases.cluster = state
@@ -156,7 +159,7 @@ class Redis:
         return self._run(commands, told)
 
     def _read_by(self, commands: Iterable[Sequence[bytes]]) -> Iterator[DatabaseKey]:
-        """Yield (database number, key) for the keys of those `commands` that are not writes."""
+        """Yield (database number, key) for each key that the non-writing `commands` access."""
         for args in commands:
             db, rest = split_database(self._db, without_restrictions(args))
             if rest[0] == b"EXEC":
@@ -275,7 +278,10 @@ class Redis:
         return len(self._databases.scripts)
 
     def facts(self) -> Mapping[str, str]:
-        """Return the number of keys of each database that has any, and how many have a deadline."""
+        """Return the key counts of each non-empty database, formatted as in the reply to INFO.
+
+        An example is `{"db0": "keys=5,expires=2,avg_ttl=0"}`.
+        """
         return {
             f"db{db.number}": f"keys={len(db)},expires={db.volatile_count},avg_ttl=0"
             for db in self._databases
@@ -303,8 +309,8 @@ class Redis:
     def expire(self, name: bytes, renewal: int) -> Sequence[bytes] | None:
         """Return the command that ends the lock session `name`, whose time to live has run out.
 
-        `renewal` is the number of the renewal that timed out.  Returns None if the session has been
-        renewed again since, or has ended.
+        A session's renewals are numbered, and `renewal` is the last one that the caller's timer
+        saw.  Returns None if the session has been renewed again since, or has ended.
         """
         words = self._databases.coordination.expire(name, renewal)
         return words and [b"COORDINATION.DO", *words]
@@ -346,9 +352,9 @@ class Redis:
 
     @property
     def is_heard(self) -> bool:
-        """Whether a callback is registered for key changes, published messages or invalidations.
+        """Whether a callback is registered for key changes, pub/sub or cache invalidations.
 
-        If so, clients may be waiting for such notifications, and the member must apply decided
+        If so, clients may be waiting for such notifications, and this member must apply committed
         commands without delay.
         """
         return any(
@@ -366,12 +372,12 @@ class Redis:
 
     @property
     def limit(self) -> tuple[int, str]:
-        """maxmemory in bytes, 0 for none, and the eviction policy."""
+        """The pair (maxmemory in bytes, eviction policy); 0 bytes means no limit."""
         return self._databases.limit
 
     @property
     def most_elements(self) -> int:
-        """The limit on a value's elements, 0 for none."""
+        """The maximum number of elements in one value, such as a list; 0 means no limit."""
         return self._databases.most_elements
 
     @property
@@ -380,7 +386,7 @@ class Redis:
         return self._databases.events
 
     def admit(self, users: Callable[[Users], None]) -> None:
-        """Register a callback that receives all ACL users, now and after each change."""
+        """Register the callback `users`, which gets all ACL users now and after each change."""
         self._on_users = users
         users(self._users)
 
@@ -402,9 +408,7 @@ class Redis:
     # -- snapshots and digests
 
     def resume(self) -> None:
-        """Prepare a state that was restored from a backup, so that the new cluster reuses no
-        fencing token.
-        """
+        """Advance the fencing tokens after a backup was restored, so that none is reissued."""
         self._databases.coordination.resume()
 
     def digest(self) -> bytes:

@@ -11,7 +11,10 @@ _MASK = (1 << 64) - 1
 
 
 class DeterministicRng:
-    """A random number generator that depends only on `time_ms` and the number of draws."""
+    """A random number generator that gives the same numbers on all replicas.
+
+    Each number depends only on the attribute `time_ms` and on how many were drawn before.
+    """
 
     def __init__(self, drawn: int = 0) -> None:
         self.drawn = drawn

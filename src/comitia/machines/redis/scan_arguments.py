@@ -18,7 +18,10 @@ _CURSOR = re.compile(rb"([+-]?)(\d+)|")
 
 
 def cursor_of(data: bytes, level: int = 1) -> int:
-    """Parse a cursor.  From feature `level` 1 on, it may be signed or empty, as in Redis."""
+    """Parse the cursor argument of SCAN or a related command.
+
+    If the feature `level` is 1 or higher, the cursor may also be empty or have a sign, as in Redis.
+    """
     match = _CURSOR.fullmatch(data)
     if match is not None and (level or data.isdigit()) and len(data) <= 40:
         cursor = int(match[2] or 0)

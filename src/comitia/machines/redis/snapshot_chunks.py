@@ -1,4 +1,4 @@
-"""Encodes keys as snapshot chunks of a few milliseconds' work each, and decodes them again.
+"""Encodes Redis keys as snapshot chunks, and decodes them; one chunk takes a few milliseconds.
 
 A chunk holds keys of one shard.  A string is never split.  A large container, such as a hash, is
 split by `Container.pieces` over several chunks.  Chunks and their keys have the order of the shard,
@@ -23,7 +23,7 @@ Deadlines = dict[bytes, int]
 
 
 class KeyChunk(msgspec.Struct, array_like=True, gc=False):
-    """A chunk: keys of one shard, with their deadlines in ms."""
+    """A snapshot chunk: some keys of one shard, with their values and their expiry times in ms."""
 
     values: dict[bytes, bytes | tuple[str, Any]]
     """By key: a string, or the kind of a container and one piece of it."""

@@ -98,7 +98,7 @@ def as_user(db: Keyspace, args: Args) -> Reply:
 def run_without_memory(db: Keyspace, args: Args) -> Reply:
     """TIGHT command ...: an internal prefix for a script that runs while maxmemory is reached.
 
-    The script's first write is refused if it is a command that could use more memory.
+    If the script's first write command could increase memory use, that command is refused.
     """
     db.databases.memory_full = True
     try:
@@ -108,9 +108,10 @@ def run_without_memory(db: Keyspace, args: Args) -> Reply:
 
 
 def _run_restricted(db: Keyspace, args: Args) -> Reply:
-    """Execute a command, obeying the internal prefixes that may restrict a script.
+    """Execute a command that may begin with the internal prefixes `TIGHT` and `AS name`.
 
-    These are `TIGHT` (maxmemory is reached) and `AS name` (apply this user's ACL).
+    These restrict what a script may do: `TIGHT` means that maxmemory is reached, and `AS name`
+    means that the ACL of the user `name` applies.
     """
     if args[0] == b"TIGHT":
         return run_without_memory(db, args)
@@ -118,10 +119,10 @@ def _run_restricted(db: Keyspace, args: Args) -> Reply:
 
 
 def without_restrictions(command: Args) -> Args:
-    """Return `command` without the internal prefixes that restrict a script.
+    """Strip the internal prefixes `TIGHT` and `AS name` from `command`, and return the rest.
 
-    The prefix `TIGHT` means that maxmemory is reached.  The prefix `AS name` means that the ACL of
-    the user `name` applies.
+    These prefixes restrict what a script may do.  `TIGHT` means that maxmemory is reached, and `AS
+    name` means that the ACL of the user `name` applies.
     """
     if command[0] == b"TIGHT" and len(command) > 1:
         command = command[1:]
@@ -138,7 +139,10 @@ def level(db: Keyspace, args: Args) -> Reply:
 
 
 def notify(db: Keyspace, args: Args) -> Reply:
-    """NOTIFY classes: set notify-keyspace-events, which selects the events to publish."""
+    """NOTIFY classes: set notify-keyspace-events, which selects the events to publish.
+
+    This is an internal command.  `classes` is the setting's new value, such as `KEA`.
+    """
     db.databases.events = flags_of(args[1])
     db.databases.update_notifier()
     return OK
@@ -147,10 +151,10 @@ def notify(db: Keyspace, args: Args) -> Reply:
 def await_(db: Keyspace, args: Args) -> Reply:
     """AWAIT blocked command ...: an internal query whether a blocking command could succeed now.
 
-    `command` is a blocking command such as BLPOP.  `blocked` is 1 if the client is already waiting,
-    else 0.  The reply is a list.  Its first item is the number of clients blocked on this command
-    that could be served now.  The other items are the command to retry, with arguments such as
-    XREAD's `$` replaced by their current values.
+    `command ...` is a blocking command, such as BLPOP, with its arguments.  `blocked` is 1 if the
+    client is already waiting, else 0.  The reply is a list.  Its first item says how many clients
+    blocked on this command could be served now.  The remaining items form the command to retry, in
+    which arguments such as XREAD's `$` are replaced by their current values.
     """
     command = DATA.find(args[2:])
     if isinstance(command, Failure) or command.waits is None:

@@ -52,7 +52,7 @@ class WatchedKeys:
         return self._places.get(watcher, [])
 
     def unwatch(self, watcher: Watcher) -> bool:
-        """Drop all watches of `watcher`; return whether none of its keys has changed."""
+        """Drop all WATCHes of the client `watcher`; return True if no watched key has changed."""
         clean = watcher not in self._touched
         self._touched.discard(watcher)
         for place in self._places.pop(watcher, []):
@@ -80,7 +80,7 @@ class WatchedKeys:
         ]
 
     def restore(self, rows: Iterable[WatchRecord]) -> None:
-        """Add the watches from a snapshot, in the format of the method `rows`."""
+        """Add the WATCHes from a snapshot; `rows` is a result of the method `rows()`."""
         for origin, client, touched, keys in rows:
             places = [(0, key) if isinstance(key, bytes) else key for key in keys]
             self.watch((origin, client), places)

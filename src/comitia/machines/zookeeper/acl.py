@@ -104,11 +104,12 @@ def _users(identities: Iterable[Identity]) -> list[bytes]:
 
 
 def _creators(client: bytes) -> list[Identity]:
-    """Return the identities of `client` that replace an ACL entry of the scheme `auth`.
+    """Return the identities of `client` to which an `auth` entry in a new ACL is expanded.
 
-    These are the client's `digest` and `sasl` identities.  Only if it has none, the user name with
-    which it logged in to the cluster is returned.  That name is the last resort because other
-    programs may log in as the same user.
+    In ZooKeeper, the scheme `auth` means "whoever sets this ACL".  The result is the client's
+    `digest` and `sasl` identities.  If it has none, the result is the user name with which it
+    logged in to the cluster.  That name is the last resort because other programs may log in as the
+    same user.
     """
     identities = decode_identities(client)
     own = [each for each in identities if each[0] in (b"digest", SASL)]
@@ -169,7 +170,7 @@ def _is_valid(scheme: bytes, name: bytes) -> bool:
 
 @lru_cache(maxsize=256)
 def permissions(acl: bytes, client: bytes) -> int:
-    """Return the permissions that a stored `acl` gives to `client`."""
+    """Return the bit mask of the permissions that the stored `acl` grants to `client`."""
     identities = decode_identities(client)
     if acl == OPEN or SUPER in identities:
         return ALL
@@ -193,10 +194,10 @@ def permissions(acl: bytes, client: bytes) -> int:
 
 
 def redact(acl: bytes, client: bytes) -> bytes:
-    """Return a stored `acl` as getACL shows it to `client`, with password digests masked.
+    """Return the stored `acl` as getACL shows it to `client`, with password hashes masked.
 
-    A client with the ADMIN permission sees the digests, except that of the cluster's password,
-    which only the identity `super` sees.
+    The hashes are not masked for a client with the ADMIN permission.  One exception is the hash of
+    the cluster's own password, which is shown only to the identity `super`.
     """
     identities = decode_identities(client)
     if acl == OPEN or SUPER in identities:

@@ -164,11 +164,11 @@ def _store(tree: DataTree, node: Znode) -> None:
 
 
 def _adopt(tree: DataTree, path: bytes) -> None:
-    """Add the newly imported znode `path` to the child count in its parent's Stat.
+    """Increment the child count in the Stat of the parent of `path`, a newly imported znode.
 
-    Unlike a normal create, this does not change the parent's pzxid, nor (normally) its counter for
-    sequential children.  The parent was imported with values that already include this child.
-    Raises KeeperError.
+    Unlike a normal create, this leaves the parent's pzxid unchanged, and normally also its counter
+    for sequential children: the parent's imported values already account for this child.  Raises
+    KeeperError if the child may not be created there.
     """
     above, slash, name = path.rpartition(b"/")
     if not slash or above == b"/" or not is_name(name):

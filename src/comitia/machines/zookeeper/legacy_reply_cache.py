@@ -35,7 +35,7 @@ SHORT: Final = 160
 
 
 class StoredReply(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A cached write: its request, its reply and its changes to the tree."""
+    """An entry of a session's reply cache: a write request, its reply and its tree changes."""
 
     zxid: int
     word: bytes
@@ -44,7 +44,7 @@ class StoredReply(msgspec.Struct, array_like=True, frozen=True, gc=False):
     changes: Sequence[Change]
 
     def is_current(self, tree: DataTree) -> bool:
-        """Return whether the znodes that this cached write changed are still as it left them."""
+        """Return whether the znodes changed by this cached write have not changed again since."""
         last = {each[2]: each for each in self.changes if each[1] != CHILDREN_CHANGED}
         for _, kind, path, acl in last.values():
             if (node := tree.get(path)) is None:
@@ -69,7 +69,7 @@ def _fingerprint(request: bytes) -> bytes:
 
 
 def reopen(session: SessionRecord, seen: int) -> None:
-    """After a client has reconnected, select the cached replies that may answer its retried writes.
+    """Select the cached replies that may answer the retried writes of a reconnected client.
 
     `seen` is the last zxid that the client saw.  The client may have missed the replies to writes
     after that zxid, so those replies are selected.  If `seen` is 0, no reply is selected.

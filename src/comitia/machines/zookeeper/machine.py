@@ -93,7 +93,7 @@ SESSIONS_A_CHUNK: Final = 32
 
 
 class _SnapshotHeader(msgspec.Struct, array_like=True):
-    """The first chunk of a snapshot; chunks of sessions follow, and then those of the tree."""
+    """The first chunk of a ZooKeeper snapshot, followed by chunks of sessions and of znodes."""
 
     zxid: int
     chunks_of_sessions: int
@@ -123,8 +123,8 @@ class ZooKeeper:
     ) -> list[Reply]:
         """Execute `commands` in order, and return their replies.
 
-        The callback `told` also receives each reply, after the changes of that command and all
-        earlier ones have been published.
+        The replies are also passed to the callback `told`.  Before `told` gets a command's reply,
+        the tree changes of that command and of all earlier ones are published for watches.
         """
         tree = self.tree
         tree.time_ms = max(time_ms, tree.zxid >> tree.time_bits)
@@ -155,9 +155,9 @@ class ZooKeeper:
         return replies
 
     def _execute(self, command: Command) -> tuple[bytes, bool]:
-        """Execute `command`; return (its encoded reply, prompt).
+        """Execute `command`; return its encoded reply, and a flag that marks an urgent reply.
 
-        If prompt is true, the reply must be delivered before the next command is executed.
+        If the flag is true, the reply must be delivered before the next command is executed.
         """
         tree, prompt = self.tree, True
         try:
@@ -346,14 +346,14 @@ class ZooKeeper:
         return [(name, each.renewal, each.timeout_ms) for name, each in found if each is not None]
 
     def renews(self, command: Command) -> bool:
-        """Return whether `command` only opens, reattaches or renews a session."""
+        """Return whether `command` only opens a session, reconnects to one or renews one."""
         return command[0] in (b"ALIVE", b"ATTACH", b"OPEN")
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
         """Return the EXPIRE command for the session `name`, which has timed out.
 
-        `renewal` is the number of the renewal that timed out.  Returns None if the session has been
-        renewed again since, or has ended.
+        A session's renewals are numbered, and `renewal` is the last one that the caller's timer
+        saw.  Returns None if the session has been renewed again since, or has ended.
         """
         session = self.sessions.get(name)
         if session is None or session.renewal != renewal:
@@ -401,7 +401,7 @@ class ZooKeeper:
 
     @property
     def footprint(self) -> int:
-        """The estimated bytes of memory of the nodes and the sessions."""
+        """The estimated memory use of all znodes and sessions, in bytes."""
         return self.tree.footprint + SESSION_BYTES * len(self.sessions)
 
     def facts(self) -> Mapping[str, str]:

@@ -1,7 +1,8 @@
-"""The read requests: each returns its encoded reply, or raises KeeperError.
+"""Executes ZooKeeper's read requests; each handler returns the encoded reply or raises KeeperError.
 
-A read with a large result returns a generator instead, which the caller runs in short time slices.
-The generator first copies what it needs of the tree, so later writes do not affect the reply.
+For a large result, a handler returns a generator instead, which the caller runs in short time
+slices.  The generator first copies what it needs of the tree, so later writes do not affect the
+reply.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ def _data(tree: DataTree, path: bytes, client: bytes) -> bytes:
 
 
 def _count(tree: DataTree, path: bytes) -> int:
-    """Return the number of children; a missing node has none."""
+    """Return the number of children of the znode at `path`; 0 if that znode does not exist."""
     count: int = 0 if (node := tree.get(path)) is None else STAT.unpack(stat_of(node))[CHILDREN]
     return count
 
@@ -78,7 +79,7 @@ def _many_children(
 
 
 def encoded(names: list[bytes]) -> SlicedWork[list[bytes]]:
-    """Encode `names` as a ZooKeeper vector of strings; return a list of parts to concatenate.
+    """Encode `names` as a ZooKeeper vector of strings; return byte strings for the caller to join.
 
     This generator yields after every `PAGE` names, so that other work can run.
     """
@@ -133,7 +134,7 @@ READS: Final[dict[int, Callable[[DataTree, bytes, bytes], Answer]]] = {
 
 
 def _steps(request: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the operations and paths of a multiRead."""
+    """Decode a multiRead `request`; yield (operation code, path) for each read in it."""
     at = 0
     for _ in range(MAX_MULTI_READS + 1):
         operation, ended, _ = STEP.unpack_from(request, at)
@@ -148,7 +149,10 @@ def _steps(request: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 def multi_read(tree: DataTree, request: bytes, client: bytes) -> Answer:
-    """Execute a multiRead on one state of the tree; each read succeeds or fails by itself."""
+    """Execute a multiRead request, whose reads all see the same state of the tree.
+
+    Unlike in a multi of writes, one failed operation does not make the others fail.
+    """
     steps = islice(_steps(request), PAGE)
     work = sum(1 + (kind == GET_CHILDREN and _count(tree, path)) for kind, path in steps)
     sliced = _multi_read(tree, request, client)

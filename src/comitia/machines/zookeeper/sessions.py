@@ -6,7 +6,10 @@ import msgspec
 
 
 class SessionRecord(msgspec.Struct, array_like=True, gc=False):
-    """The replicated state of one session, whose ID is the zxid that opened it."""
+    """The replicated state of one ZooKeeper session.
+
+    A session's ID is the zxid of the transaction that opened the session.
+    """
 
     password: bytes
     timeout_ms: int

@@ -137,12 +137,12 @@ def node_of(
 
 
 def parts_of(node: Node) -> ExtendedNode:
-    """Return `node` as an `ExtendedNode`, whichever way it is stored."""
+    """Convert a znode that is stored as bytes to an `ExtendedNode`; return any other unchanged."""
     return ExtendedNode(node[:-68], node[-68:]) if isinstance(node, bytes) else node
 
 
 def stat_of(node: Node) -> bytes:
-    """Return the Stat of a node."""
+    """Return the Stat (ZooKeeper's metadata record) of a znode, in its wire encoding."""
     return node[-68:] if isinstance(node, bytes) else node.stat
 
 
@@ -152,12 +152,12 @@ def acl_of(node: Node) -> bytes:
 
 
 def parent_of(path: bytes) -> bytes:
-    """Return the path of the parent; the root is its own parent."""
+    """Return the path of the parent znode of `path`; for the root, return the root."""
     return path.rpartition(b"/")[0] or b"/"
 
 
 def is_name(name: bytes) -> bool:
-    """Return whether a node may have this name."""
+    """Return whether `name` is a valid znode name, that is, one component of a path."""
     return _NAME.fullmatch(name.decode("utf-8", "replace")) is not None and name not in _DOTS
 
 
@@ -165,7 +165,7 @@ _DOTS: Final = (b".", b"..")
 
 
 def is_path(path: bytes) -> bool:
-    """Return whether a node may have this path."""
+    """Return whether `path` is a valid znode path."""
     return path == b"/" or (path[:1] == b"/" and all(map(is_name, path[1:].split(b"/"))))
 
 
@@ -232,7 +232,7 @@ class DataTree:
 
     @property
     def footprint(self) -> int:
-        """The estimated bytes of memory of all nodes."""
+        """The estimated memory use of all znodes, in bytes."""
         tables = NODE_BYTES * self._count + DIRECTORY_BYTES * len(self._directories)
         return self.size + self._extra + tables
 
@@ -245,7 +245,10 @@ class DataTree:
         return node
 
     def find(self, path: bytes, client: bytes, permission: int) -> Node:
-        """Return the node at `path` if `client` has the permission for it; raises KeeperError."""
+        """Return the znode at `path`, after checking that its ACL grants `permission` to `client`.
+
+        Raises KeeperError if the znode does not exist or the permission is denied.
+        """
         above, slash, name = path.rpartition(b"/")
         node = self._directories.get(above, _NO_CHILDREN).get(name)
         if node is None or not slash:
@@ -286,7 +289,7 @@ class DataTree:
     def create(
         self, path: bytes, data: bytes, acl: bytes, sequential: bool, owner: bytes, life: int
     ) -> bytes:
-        """Create a node; return its path."""
+        """Create a znode and return its path, with a counter appended if `sequential` is true."""
         above, slash, name = path.rpartition(b"/")
         if not slash or 0 in path:
             raise KeeperError(BAD_ARGUMENTS)
@@ -429,7 +432,7 @@ class DataTree:
         return len(self.changes)
 
     def commit(self) -> None:
-        """Keep the changes since `begin`."""
+        """Commit the transaction that `begin` started: keep its changes, and drop the undo log."""
         self._undo = None
 
     def roll_back(self, mark: int) -> None:
@@ -458,7 +461,10 @@ class DataTree:
         return directory
 
     def _put(self, path: bytes, node: Node | None) -> None:
-        """Store `node` at `path`, or delete that node if it is None; update sizes and indexes."""
+        """Store `node` at `path`; if `node` is None, delete the znode at `path` instead.
+
+        This also updates the tree's size statistics and indexes.
+        """
         above, _, name = path.rpartition(b"/")
         directory = self._writable(above, name)
         old = directory.get(name)
@@ -516,7 +522,10 @@ class DataTree:
         self._queue.add((end_ms, path))
 
     def overdue(self, now_ms: int) -> bytes | None:
-        """Return the path of the container or TTL node that expired first, if one has."""
+        """Return the path of the container or TTL znode that expired first.
+
+        Returns None if no znode has expired before `now_ms`.
+        """
         if not self._expiry_ms:
             return None
         first: tuple[int, bytes] = self._queue[0]
@@ -537,7 +546,10 @@ class DataTree:
         return _chunks(_draining(self._frozen))
 
     def restore(self, chunk: bytes, acls: dict[bytes, bytes]) -> None:
-        """Add the nodes of a snapshot chunk; `acls` interns their ACLs across chunks."""
+        """Add the znodes in one snapshot chunk to the tree.
+
+        Pass the same dict `acls` for all chunks.  It interns ACLs, so that equal ones share memory.
+        """
         for above, nodes in _decode(chunk):
             for name, node in nodes.items():
                 if isinstance(node, ExtendedNode):
@@ -546,7 +558,10 @@ class DataTree:
 
 
 def session_name(number: int) -> bytes:
-    """Return the name of a session: its ID in 8 bytes, as in the owner field of a Stat."""
+    """Encode the session ID `number` as 8 bytes, as in the ephemeralOwner field of a Stat.
+
+    The state machine uses these bytes as the session's name.
+    """
     return LONG.pack(number)
 
 

@@ -100,7 +100,10 @@ def code_of(fault: Exception) -> int:
 
 
 def read_string(data: bytes, at: int) -> tuple[bytes, int]:
-    """Read a string; a null string is returned as empty."""
+    """Decode the string at offset `at`; return it and the next offset.
+
+    A null string (length -1) is returned as b"".
+    """
     size: int = _unpack(data, at)[0]
     at += 4
     if size < 0:
@@ -140,7 +143,7 @@ def strings(texts: Collection[bytes]) -> bytes:
 
 
 def failed_step(code: int) -> bytes:
-    """Encode the result of one operation in a failed multi, with the error `code`."""
+    """Encode the error `code` as the result of one operation in a failed multi request."""
     return STEP.pack(-1, False, code) + _pack(code)
 
 

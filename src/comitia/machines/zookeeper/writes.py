@@ -1,7 +1,7 @@
-"""The write requests: decodes each, applies it to the tree, and encodes its reply.
+"""Decodes ZooKeeper's write requests, applies them to the tree, and encodes their replies.
 
-A request is decoded into its fields before it is executed: a multi must be decoded completely
-before its first step has any effect.
+Decoding and executing are separate phases, because all operations of a multi request must be
+decoded before the first one takes effect.
 """
 
 from __future__ import annotations

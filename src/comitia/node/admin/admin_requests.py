@@ -33,10 +33,10 @@ class OperationRefused(Exception):
 
 
 class AdminOperations:
-    """Sends the node the requests of operators, and waits for the answers.
+    """Sends operators' requests, such as membership changes, to the node and awaits the answers.
 
-    Each request has a token, by which its answer is matched to it.  These tokens are negative,
-    which distinguishes them from those of the application's requests.
+    An integer token matches each answer to its request.  These tokens are negative, so that they
+    cannot collide with the tokens of the application's requests.
     """
 
     def __init__(self, host: NodeState) -> None:
@@ -46,7 +46,11 @@ class AdminOperations:
         self._over = False
 
     async def reconfigure(self, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> None:
-        """Change the members.  Raises OperationRefused; if cancelled, the outcome is unknown."""
+        """Change the cluster's membership to `voters` and `learners`.
+
+        Raises OperationRefused if the node refuses.  If this call is cancelled, the change may
+        still happen.
+        """
         ring = self._host.links.keyring
         keys = () if ring is None else ring.keys_of(voters)
         await self._ask(lambda token: Reconfigure(token, voters, learners, keys))
@@ -80,10 +84,10 @@ class AdminOperations:
             raise
 
     def _check_addresses(self, newcomers: Mapping[NodeId, Address | None]) -> None:
-        """Check that no new member has the address of another node.  Raises OperationRefused.
+        """Raise OperationRefused if a node to be added has the same address as another node.
 
-        The address of a member that does not answer any more may be reused by the node that
-        replaces it.
+        The address of an unreachable member does not count as taken, so that a replacement can
+        reuse it.
         """
         host = self._host
         up = {host.id, *host.links.connected}
@@ -161,8 +165,10 @@ class AdminOperations:
         )
 
     async def transfer(self, to: NodeId) -> None:
-        """Hand leadership to `to`.  Raises OperationRefused; if cancelled, the outcome
-        is unknown.
+        """Transfer leadership to the member `to`.
+
+        Raises OperationRefused if the node refuses.  If this call is cancelled, the transfer may
+        still happen.
         """
         await self._ask(lambda token: Transfer(token, to))
 
@@ -199,13 +205,13 @@ class AdminOperations:
             del self._waiting[token]
 
     def answered(self, token: int, result: object) -> None:
-        """Complete the pending request that has this token with `result`."""
+        """Deliver the node's answer `result` to the pending request that `token` identifies."""
         done = self._waiting.get(token)
         if done is not None and not done.done():
             done.set_result(result)
 
     def refused(self, token: int, reason: str) -> None:
-        """Fail the pending request that has this token with OperationRefused."""
+        """Make the pending request that `token` identifies raise OperationRefused with `reason`."""
         done = self._waiting.get(token)
         if done is not None and not done.done():
             done.set_exception(OperationRefused(reason))

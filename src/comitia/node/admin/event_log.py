@@ -65,7 +65,7 @@ class EventLog:
         self._writer = Thread(target=self._write, name="events", daemon=True)
 
     def start(self) -> None:
-        """Log the node's start, and begin to poll."""
+        """Log that the node has started, and begin to poll the node's state for changes to log."""
         self._writer.start()
         self._note("start", f"started, version {__version__}")
         self._timer.start()
@@ -138,7 +138,7 @@ class EventLog:
 
 
 def read(path: Path) -> list[NodeEvent]:
-    """Return the events in the file at `path`, without damaged lines."""
+    """Return the events in the file at `path`, skipping damaged lines; none if it is unreadable."""
     found = []
     try:
         lines = path.read_bytes().splitlines()

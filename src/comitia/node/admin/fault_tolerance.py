@@ -89,9 +89,9 @@ def full_disk(host: Host) -> NodeId | None:
 
 
 def outside(host: Host) -> str | None:
-    """Return why the node does not participate in its cluster, or None if it does.
+    """Return why the node `host` is not participating in its cluster; None if it is participating.
 
-    It may have been removed, be refused by its peers, or still be waiting for admission.
+    The node may have been removed, its peers may refuse it, or it may still await admission.
     """
     links = host.links
     if any(place.id == host.id and place.gone for place in links.book.places):

@@ -53,7 +53,7 @@ LISTEN_BACKLOG = 32
 
 
 class MembersChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The body of `POST /members`: the wanted members, and new addresses."""
+    """The body of `POST /members`: the new voters and learners, and added nodes' addresses."""
 
     voters: frozenset[int]
     learners: frozenset[int] = frozenset()
@@ -142,13 +142,15 @@ class AdminApi:
         self._host.operations.give_up()
 
     async def livez(self, request: Request) -> Response:
-        """Answer whether the process is alive; if not, it should be restarted."""
+        """Answer a liveness probe: 200 while the node runs, 503 once it needs a restart."""
         alive = not self._host.failure.done()
         return PlainTextResponse("ok\n" if alive else "stopped\n", 200 if alive else 503)
 
     async def readyz(self, request: Request) -> Response:
-        """Answer whether this node is ready for clients; `?verbose` adds the reasons and unhealthy
-        members.
+        """Answer a readiness probe: 200 if this node is ready for clients, else 503.
+
+        With `?verbose`, the body says why the node is not ready; if it is ready, the body lists the
+        unhealthy members.
         """
         reasons = unready(self._host)
         text = "ok\n" if not reasons else "not ready\n"
@@ -341,7 +343,11 @@ async def _joined(head: bytes, pieces: AsyncGenerator[bytes]) -> AsyncIterator[b
 
 
 def _credentials(header: str) -> tuple[str, str]:
-    """Return the user and password in an Authorization header; ("default", "") without one."""
+    """Return (user, password) from a Basic or Bearer Authorization header.
+
+    A bearer token is the password of the user "default".  Without credentials, the result is
+    ("default", "").
+    """
     kind, _, text = header.partition(" ")
     if kind.lower() == "bearer":
         return "default", text.strip()
@@ -396,7 +402,7 @@ class _Server(uvicorn.Server):
                 self.servers.append(cast(asyncio.Server, entrance))
 
     def _served(self) -> asyncio.Protocol:
-        """Return the protocol object for a new connection."""
+        """Create the asyncio protocol that serves HTTP on one new connection."""
         return _HttpConnection(self.config, self.server_state, self.lifespan.state)
 
     async def main_loop(self) -> None:
@@ -407,7 +413,7 @@ class _Server(uvicorn.Server):
         await self._stopping.wait()
 
     def stop(self) -> None:
-        """Accept no new connections, and end when all requests are answered."""
+        """Ask the server to stop accepting connections, and to exit after its last response."""
         self.should_exit = True
         self._stopping.set()
 
@@ -451,8 +457,10 @@ class HttpServer:
         self._task = asyncio.create_task(self._server.serve([listen]))
 
     async def close(self) -> None:
-        """Stop the server in phases: let requests finish, then fail them, then abort their
-        connections.
+        """Stop the server, giving requests in flight a short time to finish.
+
+        Operators' requests that are still pending then fail.  After another short wait, the
+        remaining connections are aborted.
         """
         self._server.stop()
         for end in (self._api.give_up, self._cut_off, self._task.cancel):

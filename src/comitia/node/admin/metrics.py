@@ -37,7 +37,7 @@ class Metrics:
         ProcessCollector(registry=self._registry)  # memory, processor, files: only on Linux
 
     def text(self) -> bytes:
-        """Return everything in Prometheus' text format."""
+        """Return all metrics in Prometheus' text format."""
         return generate_latest(self._registry)
 
     def collect(self) -> Iterator[Metric]:

@@ -24,7 +24,9 @@ class ServiceSummary(msgspec.Struct, kw_only=True):
 
 
 def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[ServiceSummary]:
-    """Return a cluster-wide summary of each service that has a listener or an alarm.
+    """Return a cluster-wide summary of each service, such as Redis or etcd.
+
+    A service is left out if no member reports a listening address or an alarm for it.
 
     `found` maps each node's id to its status.  Client statistics are summed over the members.
     Statistics of the replicated data, such as key counts, are not summed: they are taken from

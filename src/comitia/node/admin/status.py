@@ -1,4 +1,4 @@
-"""The status of a node, as one record for people and for the `comitia` command."""
+"""Collects a node's status into one record, which operators and the `comitia` command read."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The data commands, about one module per type of value; every module in this package is loaded.
+"""The Redis commands that operate on data, with roughly one module per type of value.
 
-Each has a `CommandTable` called `commands`, and `DATA` combines them.
+Every module in this package is imported automatically.  Each defines a `CommandTable` named
+`commands`, and `DATA` merges all these tables.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Commands about whole databases: DBSIZE, FLUSHALL, MOVE and others; connections handle SELECT."""
+"""Commands about whole databases: DBSIZE, FLUSHALL, MOVE and others.
+
+SELECT is not here: the front end handles it for each connection.
+"""
 
 from __future__ import annotations
 

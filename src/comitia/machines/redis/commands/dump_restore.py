@@ -1,4 +1,4 @@
-"""DUMP and RESTORE: values as bytes, between this cluster and any Redis."""
+"""DUMP and RESTORE, which serialize and load values in the same format as Redis."""
 
 from __future__ import annotations
 

@@ -105,7 +105,10 @@ def persist(db: Keyspace, args: Args) -> Reply:
 
 
 def _left(db: Keyspace, key: bytes, start_ms: int) -> int:
-    """Return the ms from `start_ms` until `key` expires; -1 if it never does, -2 if missing."""
+    """Return the milliseconds from `start_ms` until `key` expires.
+
+    As in PTTL, the result is -1 if the key has no expiry time, and -2 if it does not exist.
+    """
     if db.value(key) is None:
         return -2
     deadline_ms = db.deadline(key)

@@ -56,7 +56,7 @@ def _shown(found: Coordinates) -> list[Reply]:
 
 
 def _unit(data: bytes) -> float:
-    """Return the length of the unit in meters."""
+    """Return the number of meters in the distance unit `data`: M, KM, FT or MI."""
     unit = _METERS.get(data.upper())
     if unit is None:
         raise CommandError(_NO_UNIT)
@@ -88,7 +88,10 @@ def geoadd(db: Keyspace, args: Args) -> Reply:
 
 
 def _places(db: Keyspace, args: Args) -> list[Coordinates | None]:
-    """Return the coordinates of the members named after the key; None for a missing one."""
+    """Return the coordinates of each member in `args[2:]` of the geo set at the key `args[1]`.
+
+    The result has None for a member that does not exist.
+    """
     members = db.look(args[1], SortedSet)
     scores = [None if members is None else members.get(member) for member in args[2:]]
     return [None if score is None else decode_score(score) for score in scores]
@@ -218,7 +221,7 @@ class GeoSearch:
             raise CommandError(_incompatible("STORE option in GEORADIUS"))
 
     def search_options(self, args: Args, name: str) -> None:
-        """Read the options of GEOSEARCH and GEOSEARCHSTORE."""
+        """Parse the options of GEOSEARCH or GEOSEARCHSTORE from `args` into this search."""
         where = how = b""  # the options for the center and the shape
         rest = args
         while rest:
@@ -251,7 +254,11 @@ class GeoSearch:
                 raise CommandError(Failure(text))
 
     def reply(self) -> Reply:
-        """Run the search; return the members found, or store them and return their number."""
+        """Run the geo search, and return the reply that lists the members found.
+
+        If the command has a destination key, store the members there and return their number
+        instead.
+        """
         if self._any and not self._count:
             return _ANY
         found = self._found()
@@ -324,7 +331,7 @@ def _radius_by_member(db: Keyspace, args: Args, *, stores: bool) -> Reply:
 
 
 def _with_target(args: Args) -> Args:
-    """Return the keys of GEORADIUS: its source, and the target of a STORE option."""
+    """Return the key arguments of GEORADIUS: the source key, and any STORE or STOREDIST key."""
     targets = [
         key
         for option, key in itertools.pairwise(args)

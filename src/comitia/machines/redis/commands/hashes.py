@@ -23,7 +23,7 @@ _NOT_FINITE = Failure("ERR value is NaN or Infinity")
 
 
 def _set(db: Keyspace, args: Args) -> int:
-    """Set the fields in `args`; return how many are new."""
+    """Store the field-value pairs of the HSET command `args`; return how many fields are new."""
     fields = db.writable(args[1], Hash)
     put = fields.put
     new = 0

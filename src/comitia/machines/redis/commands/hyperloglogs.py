@@ -59,7 +59,7 @@ def pfadd(db: Keyspace, args: Args) -> Reply:
 
 
 def _union(sketches: Sequence[DenseRegisters | SparseRegisters | None]) -> bytes:
-    """Return the highest value of each register in any of the sketches."""
+    """Merge HyperLogLog `sketches`: return one byte per register, its maximum over all sketches."""
     registers = [sketch.registers() for sketch in sketches if sketch is not None]
     if len(registers) < 2:
         return registers[0] if registers else bytes(REGISTERS)

@@ -81,7 +81,7 @@ def rpushx(db: Keyspace, args: Args) -> Reply:
 
 
 def take(db: Keyspace, key: bytes, count: int, left: bool) -> list[bytes]:
-    """Remove at most `count` elements from an end of the list at `key` and return them."""
+    """Pop up to `count` elements from the list at `key`: from its head if `left`, else its tail."""
     there = db.writable(key, List)
     taken = there.pop(count, left)
     db.wrote(key, there)

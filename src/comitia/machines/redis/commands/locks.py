@@ -1,6 +1,7 @@
-"""The COORDINATION commands, which give `comitia.coordination` access to `machines.locks`.
+"""The COORDINATION commands, by which the client library `comitia.coordination` uses locks.
 
-Locks are separate from the databases: FLUSHALL frees no lock and withdraws no fencing token.
+They pass requests to the lock state machine, `machines.locks`.  Locks are stored apart from the
+Redis databases, so FLUSHALL neither releases locks nor invalidates fencing tokens.
 """
 
 from __future__ import annotations

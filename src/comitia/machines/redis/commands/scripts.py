@@ -47,7 +47,7 @@ def engine_of(db: Keyspace) -> LuaEngine:
 
 
 def _evaluate(db: Keyspace, args: Args, name: bytes, text: bytes) -> Reply:
-    """Run a script that may write."""
+    """Run the script `text`, whose SHA-1 is `name`, for EVAL or EVALSHA; return its reply."""
     engine = db.databases.engine or engine_of(db)
     count = count_of_keys(args)
     script = engine.script(name, text)

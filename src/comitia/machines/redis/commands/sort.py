@@ -121,7 +121,7 @@ class SortOptions:
 
 
 def _with_target(args: Args) -> Args:
-    """Return the keys of SORT: its source, and the target of a STORE option."""
+    """Return the key arguments of a SORT command: the source key, and any STORE key."""
     targets = [key for option, key in itertools.pairwise(args) if option.upper() == b"STORE"]
     return [args[1], *targets[-1:]]
 

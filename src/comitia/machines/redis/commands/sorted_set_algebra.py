@@ -46,7 +46,10 @@ _AGGREGATES: dict[bytes, Aggregate] = {
 
 
 class WeightedInput:
-    """One input of ZUNION and related commands: a sorted set, a set or nothing, and its weight."""
+    """One input key of ZUNION or a related command, with the weight that multiplies its scores.
+
+    The key may hold a sorted set or a plain set, or be missing.
+    """
 
     __slots__ = ("_elements", "weight")
 
@@ -64,13 +67,13 @@ class WeightedInput:
         return self._elements is not None and member in self._elements
 
     def product(self, member: bytes) -> float:
-        """Return the score of a member times the weight; this is NaN for inf times 0."""
+        """Return the score of `member` times this input's weight; infinity times 0 gives NaN."""
         score = self._elements.get(member) if isinstance(self._elements, SortedSet) else 1.0
         assert score is not None
         return score * self.weight
 
     def weighted(self, member: bytes) -> float:
-        """Return the score of a member times the weight, with 0 instead of NaN."""
+        """Return the score of `member` times this input's weight; a NaN product becomes 0."""
         product = self.product(member)
         return 0.0 if isnan(product) else product
 
@@ -120,7 +123,7 @@ class CombineOptions:
         return (member for member in first.members() if all(member in other for other in others))
 
     def union(self) -> Scores:
-        """Return the members that any source has, with their aggregated scores."""
+        """Return the ZUNION result: the members of all input sets, with their aggregated scores."""
         scores: Scores = {}
         for source in sorted(self.sources, key=len):
             for member in source.members():
@@ -130,7 +133,7 @@ class CombineOptions:
         return scores
 
     def intersection(self) -> Scores:
-        """Return the members that all sources have, with their aggregated scores."""
+        """Return the members that are in every input set, with aggregated scores (ZINTER)."""
         first, *others = sorted(self.sources, key=len)
         scores: Scores = {}
         for member in self.common():
@@ -142,7 +145,7 @@ class CombineOptions:
         return scores
 
     def difference(self) -> Scores:
-        """Return the members of the first source that no other has."""
+        """Return the members of the first input set that are in no other input set (ZDIFF)."""
         first, *others = self.sources
         return {
             member: first.weighted(member)

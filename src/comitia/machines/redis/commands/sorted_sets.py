@@ -133,7 +133,10 @@ def zmscore(db: Keyspace, args: Args) -> Reply:
 
 
 def _rank(db: Keyspace, args: Args) -> tuple[int, int] | None:
-    """Return a member's index in score order and the set's size; None if the member is missing."""
+    """Return (rank of the member `args[2]`, size of the sorted set at `args[1]`).
+
+    Returns None if the set or the member does not exist.
+    """
     members = db.look(args[1], SortedSet)
     score = None if members is None else members.get(args[2])
     if members is None or score is None:
@@ -164,7 +167,10 @@ def zrevrank(db: Keyspace, args: Args) -> Reply:
 def pop_members(
     db: Keyspace, key: bytes, count: int, *, highest: bool
 ) -> list[tuple[bytes, float]]:
-    """Remove the lowest or highest members of the existing sorted set at `key`."""
+    """Remove up to `count` members from the sorted set at `key`; return (member, score) pairs.
+
+    It removes those with the lowest scores, or the highest if `highest`.  The key must exist.
+    """
     members = db.writable(key, SortedSet)
     size = len(members)
     found = members.cut(max(size - count, 0), size)[::-1] if highest else members.cut(0, count)

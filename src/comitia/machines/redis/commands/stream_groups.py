@@ -40,7 +40,10 @@ def _no_group(key: bytes, group: bytes) -> CommandError:
 
 
 def _group(db: Keyspace, key: bytes, name: bytes) -> tuple[Stream, ConsumerGroup]:
-    """Return a stream and one of its groups, for reading only; refuse if one is missing."""
+    """Return the stream at `key` and its consumer group `name`; the caller must not change them.
+
+    Raises CommandError (NOGROUP) if either does not exist.
+    """
     stream = db.look(key, Stream)
     if stream is None or name not in stream.groups:
         names = f"No such key '{text_of(key)}' or consumer group '{text_of(name)}'"
@@ -86,7 +89,10 @@ def _existing(db: Keyspace, args: Args) -> Stream:
 
 
 def _changed(db: Keyspace, args: Args) -> tuple[Stream, ConsumerGroup]:
-    """Return the stream and the group that XGROUP names, writable; raise if one is missing."""
+    """Return the stream and the consumer group named in an XGROUP command, ready to be changed.
+
+    Raises CommandError if either does not exist.
+    """
     if args[3] not in _existing(db, args).groups:
         raise _no_group(args[2], args[3])
     stream = db.writable(args[2], Stream)
@@ -251,7 +257,10 @@ class _Claim:
         self.claimed: list[Reply] = []
 
     def take(self, id: int, delivered_ms: int, times: int) -> None:
-        """Assign an existing entry to the consumer."""
+        """Make the stream entry `id` pending for the claiming consumer, and add it to the reply.
+
+        `delivered_ms` and `times` become the entry's delivery time and delivery count.
+        """
         if not self.claimed:
             touch_consumer(self._db, self._key, self.group, self._name)
         self.group.assign(id, (self._name, delivered_ms, times))
@@ -382,12 +391,15 @@ def _known(db: Keyspace, key: bytes) -> Stream:
 
 
 def _signed(count: int) -> int:
-    """Wrap a counter to a signed 64-bit integer for the reply; XSETID can make it overflow."""
+    """Wrap `count` around to a signed 64-bit integer, as a reply requires.
+
+    A stream's counters can exceed that range after XSETID has set them very high.
+    """
     return (count + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
 def _lag(stream: Stream, group: ConsumerGroup) -> int | None:
-    """Return how many entries the group has not received yet, if that is known."""
+    """Return how many entries the consumer `group` has yet to receive; None if unknown."""
     if not stream.added:
         return 0
     read = group.read

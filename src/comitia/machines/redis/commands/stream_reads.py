@@ -134,7 +134,7 @@ def _after(db: Keyspace, reading: ReadOptions) -> list[int]:
 
 
 def _found(db: Keyspace, reading: ReadOptions) -> list[tuple[bytes, Stream, int]]:
-    """Return the key, stream and requested ID of each stream that has newer entries."""
+    """Return (key, stream, requested ID) for each XREAD stream with entries after that ID."""
     return [
         (key, stream, id)
         for key, id in zip(reading.keys, _after(db, reading), strict=True)
@@ -143,7 +143,7 @@ def _found(db: Keyspace, reading: ReadOptions) -> list[tuple[bytes, Stream, int]
 
 
 def _resolve_last_ids(db: Keyspace, args: Args) -> Args:
-    """Return the command with each `$` replaced by the stream's current last ID."""
+    """Return the XREAD command `args` with each `$` replaced by that stream's current last ID."""
     after = _after(db, _parse_options(args))
     return [*args[: -len(after)], *map(format_id, after)]
 
@@ -176,10 +176,10 @@ def xread(db: Keyspace, args: Args) -> Reply:
 
 
 def _servable(db: Keyspace, args: Args) -> int:
-    """Return how many clients that are blocked on this XREADGROUP could be served now.
+    """Return how many clients blocked on the XREADGROUP command `args` could receive entries now.
 
-    If an ID is not `>`, the command rereads pending entries, so it never blocks.  In that case,
-    return `MANY`, the maximum number of clients that are served at once.
+    With an ID other than `>`, XREADGROUP rereads pending entries and never blocks.  The result is
+    then `MANY`, the maximum number of clients that are served at once.
     """
     reading = _parse_options(args)
     assert reading.group is not None
@@ -198,13 +198,16 @@ def _servable(db: Keyspace, args: Args) -> int:
 
 
 def _unblock_error(db: Keyspace, args: Args, failure: Failure) -> Failure:
-    """Return the error for a blocked client whose stream or group has been deleted."""
+    """Return the error for a client blocked in XREADGROUP whose stream or group was deleted."""
     there = all(isinstance(db.value(key), Stream) for key in _parse_options(args).keys)
     return _GROUP_GONE if there else _KEY_GONE
 
 
 def _new(db: Keyspace, stream: Stream, group: ConsumerGroup, reading: ReadOptions) -> list[Reply]:
-    """Give a consumer entries that no consumer of its group has received yet."""
+    """Deliver the stream entries that `group` has never received to a consumer, for XREADGROUP `>`.
+
+    Return them formatted for the reply.  Unless NOACK is set, they become pending.
+    """
     found = [*islice(stream.between(group.last + 1), reading.most)]
     for id, _ in found:
         if group.read != UNKNOWN and not stream.has_gap(id):

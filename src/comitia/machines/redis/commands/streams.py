@@ -40,7 +40,7 @@ _SEQUENCE = (1 << 64) - 1
 
 
 def entries(found: Iterable[tuple[int, Fields]]) -> list[Reply]:
-    """Format stream entries for a reply."""
+    """Convert the (ID, fields) pairs `found` to the form in which replies list stream entries."""
     return [[format_id(id), fields] for id, fields in found]
 
 

@@ -28,7 +28,7 @@ Args = Sequence[bytes]
 
 
 class SetOptions:
-    """The options of SET and GETEX; contradicting ones are refused."""
+    """The parsed options of SET or GETEX; the constructor rejects conflicting options."""
 
     __slots__ = ("_life", "flags")
 
@@ -50,7 +50,10 @@ class SetOptions:
             raise CommandError(SYNTAX_ERROR)
 
     def deadline_ms(self, db: Keyspace, command: str) -> int | None:
-        """Return the deadline that the options set, or None; refuse an impossible one."""
+        """Return the absolute expiry time in ms given by EX, PX, EXAT or PXAT; otherwise None.
+
+        Raises CommandError if the time is invalid.
+        """
         for unit, amount in self._life.items():
             return deadline(db.time_ms, unit, amount, command)
         return None
@@ -245,7 +248,7 @@ def strlen(db: Keyspace, args: Args) -> Reply:
 
 
 def _check(db: Keyspace, length: int) -> None:
-    """Refuse to build a string of `length` bytes if that is too long."""
+    """Raise CommandError if `length` bytes exceed the maximum length of a Redis string."""
     if length > (MAX_STRING if db.databases.cluster.level else FIRST_MAX_STRING):
         raise CommandError(TOO_LONG)
 

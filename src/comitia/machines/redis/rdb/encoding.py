@@ -62,7 +62,10 @@ def checksum(data: bytes, before: bytes = b"") -> bytes:
 
 
 def add_trailer(content: bytes, version: int = VERSION) -> bytes:
-    """Append the version and checksum of a DUMP payload.  Redis refuses versions above its own."""
+    """Make a DUMP payload of the encoded value `content`: append the RDB `version` and a CRC.
+
+    A Redis server refuses to restore a payload whose RDB version is newer than its own.
+    """
     content += version.to_bytes(2, "little")
     return content + checksum(content)
 
@@ -133,7 +136,11 @@ class RdbDecoder:
         return taken
 
     def _length(self) -> tuple[int, bool]:
-        """Read a length; return (length, False), or (encoding, True) for a special encoding."""
+        """Read an RDB length field, and return (length, False).
+
+        The field may instead announce a specially encoded string, such as an integer or LZF data.
+        The result is then (number of that encoding, True).
+        """
         (first,) = self.take(1)
         match first >> 6:
             case 0:
@@ -146,7 +153,7 @@ class RdbDecoder:
                 return first & 63, True
 
     def length(self) -> int:
-        """Return the next length or number."""
+        """Read and return the next integer in RDB's length encoding."""
         number, special = self._length()
         if special:
             raise ValueError("no number")

@@ -104,7 +104,7 @@ def _integer(data: bytes, at: int, width: int) -> tuple[bytes, int]:
 
 
 def _taken(data: bytes, at: int, size: int) -> tuple[bytes, int]:
-    """Return `size` bytes from `at` on, and the position after them."""
+    """Return the `size` bytes at offset `at` of `data`, and the offset after them."""
     if at + size > len(data):
         raise ValueError("an element reaches beyond the end")
     return data[at : at + size], at + size

@@ -55,7 +55,7 @@ _NUMBERS = {Opcode.SLOT: 3, Opcode.IDLE: 1, Opcode.SIZES: 2}
 
 
 class RdbEntry(NamedTuple):
-    """A key with its value."""
+    """One key of an RDB file, with its value."""
 
     database: int
     key: bytes
@@ -92,7 +92,7 @@ class RdbFile:
     """An RDB file; iterating over it yields its keys, function libraries and scripts."""
 
     def __init__(self, content: ByteSource) -> None:
-        """Raises CorruptRdb if `content` does not begin with an RDB header."""
+        """Prepare to read `content`; raise CorruptRdb if it does not begin with an RDB header."""
         if not is_rdb(content):
             raise CorruptRdb(0, "it does not begin as a file of Redis or Valkey does")
         self._content = content
@@ -102,7 +102,10 @@ class RdbFile:
         """The offset read so far; after the iteration, the end of the RDB data."""
 
     def __iter__(self) -> Iterator[RdbEntry | RdbLibrary | RdbScript]:
-        """Yield all entries and verify the checksum; works only once.  Raises CorruptRdb."""
+        """Yield the file's keys, function libraries and scripts, and then verify its checksum.
+
+        Raises CorruptRdb if the file is damaged.  An `RdbFile` can be iterated only once.
+        """
         reader, checked = self._reader, bytes(8)
         begin = 0
         try:
@@ -195,7 +198,7 @@ class RdbFile:
 
 
 def _skip_array(reader: RdbDecoder) -> None:
-    """Skip a value of the array type: its insert position, and each index with its element."""
+    """Skip over an RDB value of Redis' array type, without decoding its elements."""
     count = reader.length()
     if reader.length():
         reader.length()

@@ -37,7 +37,7 @@ EXPIRING_FIELDS = "a hash whose fields expire one by one"
 
 
 class UnsupportedValue(ValueError):
-    """A valid value that has no counterpart here; the text describes it."""
+    """An RDB value is valid, but Comitia cannot represent it; the message names the value."""
 
 
 def version_of(content: bytes) -> int:
@@ -89,7 +89,7 @@ def decode_value(content: bytes, level: int, most: int) -> Value:
 
 
 def is_readable(kind: int) -> bool:
-    """Return whether `value_of` knows this type."""
+    """Return whether values of the RDB type number `kind` can be decoded."""
     return kind in _READERS
 
 
@@ -102,7 +102,10 @@ def value_of(reader: RdbDecoder, kind: int) -> Value:
 
 
 def longest(value: Value) -> int:
-    """Return the length of the longest element of `value`, in bytes."""
+    """Return the length in bytes of the longest element of `value`.
+
+    A string counts as a single element, and so does a whole stream entry.
+    """
     match value:
         case bytes():
             return len(value)
@@ -213,7 +216,7 @@ _MODULE_STRING, _MODULE_SIZES = 5, {3: 4, 4: 8}
 
 
 def skip_module(reader: RdbDecoder) -> None:
-    """Skip the data that a module has written."""
+    """Skip over the data that a Redis module has written into the RDB file."""
     while part := reader.length():
         if part in _MODULE_SIZES:
             reader.take(_MODULE_SIZES[part])
@@ -266,7 +269,7 @@ def _stream(stream: Stream) -> Iterator[bytes]:
 
 
 def _node(entries: list[tuple[int, tuple[bytes, ...]]]) -> Iterator[bytes | int]:
-    """Yield the listpack elements of a stream node that holds `entries`."""
+    """Yield the listpack elements that encode the stream `entries` as one node of an RDB stream."""
     first, fields = entries[0]
     names = fields[::2]
     yield from (len(entries), 0, len(names))

@@ -15,7 +15,7 @@ Call = tuple[int, Sequence[bytes]]
 
 
 class ScriptCallStats:
-    """Counts the commands that the scripts of this member's clients have executed."""
+    """Counts the commands that Lua scripts call, for scripts sent by clients of this member."""
 
     __slots__ = ("_runs", "counts")
 
@@ -36,21 +36,25 @@ class ScriptCallStats:
             self._runs.append([])
 
     def watch(self, wanted: bool) -> None:
-        """Start or stop keeping each script's commands for MONITOR."""
+        """Start (if `wanted`) or stop recording the commands that scripts call, for MONITOR."""
         if not wanted:
             self._runs = None
         elif self._runs is None:
             self._runs = deque()
 
     def next_run(self) -> list[Call]:
-        """Dequeue the commands that one script run has executed, oldest run first, for MONITOR."""
+        """Remove the oldest recorded script run; return the commands that it called, for MONITOR.
+
+        Returns an empty list if no run is recorded.
+        """
         return self._runs.popleft() if self._runs else []
 
 
 def with_call_stats(command: Command) -> Function:
-    """Return the handler of `command`, wrapped for MONITOR if the command runs a script.
+    """Return the handler of `command`; if it runs a script, as EVAL does, wrap the handler first.
 
-    The wrapper first starts a new record of the commands that the script will call.
+    MONITOR shows the commands that each script calls.  The wrapper starts a new, empty list of
+    those calls before the script runs.
     """
     function = command.function
     if command.group != "scripting" or command.find is None:

@@ -38,7 +38,10 @@ class ReplyConverter:
         self._table = table
 
     def to_lua(self, reply: Reply, version: int) -> LuaValue:
-        """Return the value that `redis.call` returns, or would raise, for `reply`."""
+        """Convert a command's `reply` to a Lua value for `redis.call`, as RESP `version` demands.
+
+        An error or a status is converted to a pair: its text, and the code `FAILED` or `STATUS`.
+        """
         if isinstance(reply, Failure):
             return reply.text.encode("utf-8", "surrogateescape"), FAILED
         if isinstance(reply, str):

@@ -197,7 +197,8 @@ class LuaEngine:
     def function_of(self, command: Command) -> Callable[[Keyspace, Sequence[bytes]], Reply]:
         """Return the function that executes `command` when a script calls it.
 
-        It refuses the option BLOCK for the commands for which Redis refuses it in scripts.
+        For a command such as XREAD, that function rejects the BLOCK option, as Redis does in
+        scripts.
         """
         waits = command.waits
         if waits is None or waits.scripts:
@@ -298,7 +299,11 @@ class LuaEngine:
         args: Sequence[bytes],
         reads: bool,
     ) -> Reply:
-        """Return the result of a library's function; the arguments are as for `run`."""
+        """Call the function `name` of the Lua `library`, as FCALL does, and return its reply.
+
+        The first `keys` items of `args` are key names.  If `reads` is set, the function may not
+        write.
+        """
         given = self._lua.table_from(args)
         self._begin(db, reads, "allow-oom" in library.functions[name].flags)
         return self._finish(self._call(library.run, name, keys, given))
@@ -376,9 +381,10 @@ class LuaEngine:
         return self._converter.to_lua(reply, self._version)
 
     def _execute_other(self, args: tuple[bytes, ...]) -> Reply:
-        """Execute a script's command that the fast lookup did not find.
+        """Execute a command that a script has called, if the fast dispatch table lacks it.
 
-        That may be a subcommand, a name in mixed case, a front end's command, or an invalid one.
+        It may be a subcommand, a name in mixed case, a connection-level command such as PING, or an
+        invalid command.
         """
         db, name = self._db, args[0].upper()
         command = self._commands.get(name)
@@ -537,7 +543,7 @@ def _log(level: float, text: bytes) -> None:
 
 
 def _written(number: float) -> bytes:
-    """Return a number in the form in which redis-server passes it from a script to a command."""
+    """Format a Lua number as an argument of `redis.call`, with the same digits as redis-server."""
     return (
         b"%d" % number
         if -(10**17) < number < 10**17 and number == int(number)

@@ -39,7 +39,10 @@ class Library(NamedTuple):
 
 
 class LibraryRegistry:
-    """The function libraries by name: their replicated source code, loaded on demand."""
+    """Stores the source code of Redis function libraries by name, and compiles each on demand.
+
+    Only the source code is replicated.
+    """
 
     def __init__(self) -> None:
         self.texts: dict[bytes, bytes] = {}

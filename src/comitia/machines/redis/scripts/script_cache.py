@@ -18,7 +18,7 @@ EVALUATED = 500
 
 
 class ScriptCache:
-    """The source code of scripts by lower-case SHA-1, and the function libraries."""
+    """Stores the source code of Lua scripts by SHA-1, and also holds the function libraries."""
 
     def __init__(self) -> None:
         self._loaded: dict[bytes, bytes] = {}
@@ -34,12 +34,18 @@ class ScriptCache:
         return self._evaluated.get(name) if text is None else text
 
     def load(self, name: bytes, text: bytes) -> None:
-        """Cache a script from SCRIPT LOAD, until the next flush."""
+        """Cache the script `text`, sent by SCRIPT LOAD, under its SHA-1 `name`.
+
+        It is never evicted; only SCRIPT FLUSH removes it.
+        """
         self._evaluated.pop(name, None)
         self._loaded[name] = text
 
     def add(self, name: bytes, text: bytes) -> None:
-        """Cache a script from EVAL; if the cache is full, evict the least recently used."""
+        """Cache the script `text`, sent by EVAL, under its SHA-1 `name`.
+
+        If too many EVAL scripts are cached, the least recently used one is evicted.
+        """
         if self.use(name) is None:
             if len(self._evaluated) >= EVALUATED:
                 del self._evaluated[next(iter(self._evaluated))]
@@ -90,5 +96,5 @@ class ScriptCache:
 
 
 def name_of(text: bytes) -> bytes:
-    """Return the name of a script for clients: its SHA-1."""
+    """Return the SHA-1 of the script `text` in hex, by which clients name the script in EVALSHA."""
     return sha1(text, usedforsecurity=False).hexdigest().encode()

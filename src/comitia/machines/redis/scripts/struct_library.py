@@ -53,7 +53,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 def numbers(*values: float) -> bytes:
-    """Return the concatenated MessagePack encodings of at most 65,535 numbers."""
+    """Encode up to 65,535 numbers as MessagePack, concatenated without an array header."""
     items: Sequence[object] = values
     if float in set(map(type, values)):  # msgspec would give them all 8 bytes
         items = [
@@ -299,7 +299,10 @@ BITS = (*_VARIADIC, *_SHIFTS, *_UNARY, "tohex")
 
 
 def bits(name: bytes, *values: Any) -> Any:
-    """Call the function `name` of the library `bit`; numeric results are signed 32-bit."""
+    """Implement the function `name` of Lua's `bit` library, such as `band` or `lshift`.
+
+    Numeric results are signed 32-bit integers.
+    """
     operation = name.decode()
     first = _bits(values, 0, operation)
     if operation == "tohex":

@@ -1,8 +1,8 @@
-"""Rewrites bytecode so that `return f()` is an ordinary call.
+"""Rewrites Lua bytecode so that `return f()` is an ordinary call instead of a tail call.
 
-This keeps the line number in the error message of `return redis.call(...)`.  Lua 5.1 drops the
-caller's frame, and with it that number, when it makes a tail call of a Lua function.  Here
-`redis.call` is a Lua function; in redis-server it is a C function, for which Lua keeps the frame.
+The purpose is to keep the line number in the error message of `return redis.call(...)`.  On a tail
+call to a Lua function, Lua 5.1 drops the caller's frame, and so loses its line number.
+redis-server is not affected, because its `redis.call` is a C function; here it is written in Lua.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def _count(data: bytearray, at: int, size: int = 4) -> int:
 
 
 def _string(data: bytearray, at: int) -> int:
-    """Return the position after the string at `at`."""
+    """Return the offset just past the length-prefixed string at offset `at` of Lua bytecode."""
     return at + 8 + _count(data, at, 8)
 
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 
 def bit_range(data: bytes, first: int, last: int) -> tuple[int, int]:
-    """Return the bits from `first` to `last`, both included, as a number, and their count."""
+    """Extract bits `first` to `last` (inclusive) of `data`; return (value, number of bits)."""
     count = last - first + 1
     number = int.from_bytes(data[first >> 3 : (last >> 3) + 1])
     return number >> (7 - last % 8) & (1 << count) - 1, count
 
 
 def count_ones(data: bytes, first: int, last: int) -> int:
-    """Count the ones from bit `first` to bit `last`, both included."""
+    """Count the 1 bits of `data` from bit `first` to bit `last`, inclusive."""
     return bit_range(data, first, last)[0].bit_count() if first <= last else 0
 
 
@@ -51,7 +51,7 @@ class BitField:
         return self.wrapped(window >> (8 * stop - offset - self.bits))
 
     def write(self, data: bytearray, offset: int, number: int) -> None:
-        """Write an integer at bit `offset`, where `data` must be long enough."""
+        """Write the integer `number` at bit `offset` of `data`, which must be long enough."""
         start, stop = offset >> 3, (offset + self.bits + 7) >> 3
         shift = 8 * stop - offset - self.bits
         mask = (1 << self.bits) - 1

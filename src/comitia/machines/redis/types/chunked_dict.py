@@ -52,7 +52,7 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return name in self._row(name)  # type: ignore[arg-type]
 
     def get(self, name: bytes) -> V | None:
-        """Return the value of an element, or None."""
+        """Return the value for the key `name`, or None."""
         return self._row(name).get(name)
 
     def names(self) -> Iterator[bytes]:
@@ -60,11 +60,11 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return chain.from_iterable(self._each_row())
 
     def values(self) -> Iterator[V]:
-        """Yield all values, in the order of their names."""
+        """Yield all values, in the same order as `items`."""
         return chain.from_iterable(map(dict.values, self._each_row()))
 
     def items(self) -> Iterator[tuple[bytes, V]]:
-        """Yield all names and values, in order."""
+        """Yield all (key, value) pairs, in the dict's iteration order."""
         return chain.from_iterable(map(dict.items, self._each_row()))
 
     def _each_row(self) -> Iterable[dict[bytes, V]]:
@@ -77,7 +77,7 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return self._rows if len(self._rows) == 1 else (row for row in self._rows)
 
     def pick(self, rng: DeterministicRng) -> tuple[bytes, V]:
-        """Return a random element, each with the same probability."""
+        """Return a (key, value) pair, chosen uniformly at random with `rng`."""
         rows = self._rows
         for _ in range(TRIES if len(rows) > 1 else 0):
             row = rows[rng.below(len(rows))]
@@ -88,7 +88,7 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return self.at([rng.below(self._count)])[0]
 
     def at(self, positions: Sequence[int]) -> list[tuple[bytes, V]]:
-        """Return the elements at these indexes of the iteration order."""
+        """Return the (key, value) pairs at `positions`, counted in the dict's iteration order."""
         ends = [*accumulate(map(len, self._rows))]
         places = [(bisect_right(ends, position), position) for position in positions]
         if len(positions) > 8 * len(ends):  # then reading whole rows is faster
@@ -206,7 +206,7 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         self._count += len(elements)
 
     def _bytes(self, row: dict[bytes, V]) -> int:
-        """Return the approximate size of these elements in a snapshot, in bytes."""
+        """Estimate how many bytes the elements of the chunk `row` take in a snapshot."""
         return sum(map(len, row)) + 10 * len(row)
 
     def size(self) -> int:

@@ -1,8 +1,8 @@
-"""Decimal numbers in strings, as INCRBYFLOAT and HINCRBYFLOAT read, add and write them.
+"""Parses, adds and formats decimal numbers for INCRBYFLOAT and HINCRBYFLOAT.
 
-They compute as Redis does on x86-64: in the 80-bit format, whose mantissa has 64 bits, printed with
-17 decimals.  Exact fractions give that result on every computer.  **Differs**: no hexadecimal
-numbers, and none of 10**4000 or more.
+Redis on x86-64 computes in 80-bit floating point, whose mantissa has 64 bits, and prints 17
+decimals.  This module emulates that with exact fractions, to get the same result on every computer.
+**Differs**: hexadecimal numbers, and numbers of 10**4000 or more, are not accepted.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _DIGITS = 4000  # the format reaches 4932, but Python converts at most 4300 digi
 
 
 def _rounded(exact: Fraction) -> Fraction:
-    """Return the nearest number with a mantissa of 64 bits, ties to even."""
+    """Round `exact` to the nearest float with a 64-bit mantissa, with ties to even."""
     if not exact:
         return exact
     exponent = abs(exact.numerator).bit_length() - exact.denominator.bit_length()

@@ -1,4 +1,4 @@
-"""64-bit floating-point numbers, parsed from strings as Redis does: scores and coordinates."""
+"""Parses sorted-set scores and geo coordinates into 64-bit floats, by the same rules as Redis."""
 
 from __future__ import annotations
 
@@ -38,6 +38,10 @@ def double(data: bytes, failure: Failure = NOT_A_FLOAT) -> float:
 
 
 def lenient_double(data: bytes) -> float:
-    """Parse a bound of a score range, for which Redis is more lenient; NaN if it is invalid."""
+    """Parse a bound of a score range; return NaN if it is invalid.
+
+    Like Redis, this is more lenient than for a score: it skips leading spaces, and reads an empty
+    string as 0.
+    """
     text = data.partition(b"\0")[0]
     return _number(text.lstrip(_SPACES)) if text else 0.0

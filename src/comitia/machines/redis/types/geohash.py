@@ -42,7 +42,10 @@ def _gathered(number: int) -> int:
 
 
 def cell(longitude: float, latitude: float, step: int = FINEST, north: float = NORTH) -> int:
-    """Return the geohash of a location's cell in a grid of 2**step by 2**step cells."""
+    """Return the geohash of the grid cell that contains a location.
+
+    The grid has 2**step by 2**step cells, and covers the latitudes from -`north` to `north`.
+    """
     up = (latitude + north) / (north + north) * (1 << step)
     right = (longitude + EAST) / (EAST + EAST) * (1 << step)
     return _spread(int(up)) | _spread(int(right)) << 1
@@ -75,7 +78,10 @@ Coordinates = tuple[float, float]
 
 
 def decode_score(score: float) -> Coordinates:
-    """Decode a score into the coordinates of its cell's center; any score is accepted."""
+    """Decode the geohash `score` into (longitude, latitude) of its grid cell's center.
+
+    As in Redis, a score that is not a valid geohash gives some location too, not an error.
+    """
     if -(2.0**63) <= score < 2.0**64:
         bits = int(score) & (1 << 64) - 1
     else:  # not a valid geohash, but x86-64 converts it like this, and Redis accepts the result
@@ -113,7 +119,10 @@ class SearchShape:
     """Width and height."""
 
     def distance(self, other: Coordinates) -> float | None:
-        """Return the distance of `other` from the center, or None if it is outside the shape."""
+        """Return the distance in meters from the search area's center to the location `other`.
+
+        Returns None if `other` lies outside the area.
+        """
         if self.box is None:
             far = distance(self.center, other)
             return far if far <= self.radius else None
@@ -125,7 +134,7 @@ class SearchShape:
         return distance(self.center, other)
 
     def ranges(self) -> Iterator[tuple[int, int]]:
-        """Yield half-open ranges of scores that together cover the shape."""
+        """Yield half-open ranges of geohash scores that together cover the search area."""
         around = self._bounds()
         step = self._step()
         cells = _cells(cell(*self.center, step), step)

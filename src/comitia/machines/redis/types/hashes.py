@@ -16,7 +16,7 @@ class Hash(ChunkedDict[bytes]):
     kind = "hash"
 
     def put(self, name: bytes, value: bytes) -> bool:
-        """Give a field this value; return whether the field is new."""
+        """Set the field `name` to `value`; return whether the field is new."""
         new = super().put(name, value)
         if self.small and (len(name) > SHORT or len(value) > SHORT or self._count > SMALL):
             self.small = False

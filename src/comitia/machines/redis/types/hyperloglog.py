@@ -27,7 +27,7 @@ _RUN = re.compile(rb"[\x40-\x7f].|[^\x40-\x7f]", re.DOTALL)
 
 
 def murmur(data: bytes, seed: int = 0xADC83B19) -> int:
-    """Return the hash MurmurHash64A."""
+    """Return the MurmurHash64A hash of `data`."""
     multiplier = 0xC6A4A7935BD1E995
     mixed = seed ^ len(data) * multiplier & _MASK
     whole = len(data) & ~7
@@ -41,7 +41,10 @@ def murmur(data: bytes, seed: int = 0xADC83B19) -> int:
 
 
 def register_of(element: bytes) -> tuple[int, int]:
-    """Hash an element; return its register's index, and the value to raise that register to."""
+    """Hash `element` for a HyperLogLog; return (register index, candidate value for that register).
+
+    The value is the position of the lowest 1 among the hash bits that the index does not use.
+    """
     hashed = murmur(element)
     rest = hashed >> 14 | 1 << HASHED
     return hashed % REGISTERS, (rest & -rest).bit_length()
@@ -58,7 +61,7 @@ class DenseRegisters:
         self._data = bytearray(data)
 
     def raise_to(self, register: int, value: int) -> bool:
-        """Raise a register to `value`, if it is lower; return whether it was."""
+        """Set a register to `value` if its current value is lower; return True if it was set."""
         byte, shift = divmod(register * 6, 8)
         pair = int.from_bytes(self._data[byte : byte + 2], "little")
         if pair >> shift & 63 >= value:
@@ -68,7 +71,7 @@ class DenseRegisters:
         return True
 
     def registers(self) -> bytes:
-        """Return the value of each register."""
+        """Return the value of each HyperLogLog register, as one byte per register."""
         # Three bytes hold four registers: this unpacks all of them at once.
         first, second, third = (self._data[start::3] for start in range(3))
         found = bytearray(REGISTERS)
@@ -154,7 +157,7 @@ class SparseRegisters:
                 index += 1
 
     def registers(self) -> bytes:
-        """Return the value of each register."""
+        """Return the value of each HyperLogLog register, as one byte per register."""
         return b"".join([_SHORT.get(run) or bytes(_COUNTS[run]) for run in self._runs])
 
     def packed(self) -> bytes:
@@ -209,7 +212,10 @@ def is_sketch(data: bytes) -> bool:
 
 
 def decode_sketch(data: bytes | None) -> DenseRegisters | SparseRegisters:
-    """Decode the sketch in `data`; None gives an empty one.  Raises CorruptSketch."""
+    """Decode the HyperLogLog string `data`; if `data` is None, return an empty sketch.
+
+    Raises CorruptSketch if the registers in `data` are damaged.
+    """
     if data is None:
         return SparseRegisters()
     return SparseRegisters(data[16:]) if data[4] else DenseRegisters(data[16:])
@@ -218,7 +224,10 @@ def decode_sketch(data: bytes | None) -> DenseRegisters | SparseRegisters:
 def raise_register(
     sketch: DenseRegisters | SparseRegisters, register: int, value: int
 ) -> tuple[DenseRegisters | SparseRegisters, bool]:
-    """Raise a register; return the sketch, converted to dense if needed, and whether it changed."""
+    """Set a HyperLogLog register to `value` if it is lower; return (sketch, whether it changed).
+
+    If the sparse encoding cannot hold the new value, the returned sketch is a new, dense one.
+    """
     done = sketch.raise_to(register, value)
     if done is not None:
         return sketch, done
@@ -227,7 +236,7 @@ def raise_register(
 
 
 def dense_from(registers: bytes) -> DenseRegisters:
-    """Return a dense sketch with these registers."""
+    """Pack `registers`, given as one byte each, into the dense HyperLogLog encoding."""
     one, two, three, four = (registers[start::4] for start in range(4))
     data = bytearray(REGISTERS * 6 // 8)
     data[0::3] = _either(one, two.translate(_UP_6))

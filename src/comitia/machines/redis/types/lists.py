@@ -18,14 +18,17 @@ class List(ChunkedList[bytes], Container):
     kind = "list"
 
     def push(self, elements: Sequence[bytes], left: bool) -> None:
-        """Add `elements` at one end, one by one."""
+        """Push `elements` one by one onto the head of the list if `left`, else onto its tail."""
         if left:
             self.prepend(elements[::-1])
         else:
             self.append(elements)
 
     def pop(self, count: int, left: bool) -> list[bytes]:
-        """Remove at most `count` elements from one end and return them, outermost first."""
+        """Pop up to `count` elements from the head if `left`, else from the tail.
+
+        Return them in the order in which they were popped.
+        """
         size = len(self)
         start, stop = (0, min(count, size)) if left else (max(size - count, 0), size)
         taken = self.part(start, stop)
@@ -33,7 +36,10 @@ class List(ChunkedList[bytes], Container):
         return taken if left else taken[::-1]
 
     def discard(self, element: bytes, most: int, backwards: bool) -> None:
-        """Remove at most `most` elements equal to `element`, the first or the last ones."""
+        """Remove up to `most` occurrences of `element`.
+
+        The search starts at the head of the list, or at its tail if `backwards` is true.
+        """
         rows = range(len(self._rows))
         for position in reversed(rows) if backwards else rows:
             found = self._rows[position].count(element)

@@ -95,7 +95,7 @@ class ScoreIndex(LazilyFreed):
         return index, position - before
 
     def add(self, entry: Entry) -> None:
-        """Add a new entry."""
+        """Insert `entry`, a (score, name) pair that is not in the index yet."""
         self.count += 1
         if not self._rows:
             self._insert(0, [entry])

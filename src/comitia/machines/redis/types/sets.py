@@ -1,4 +1,4 @@
-"""Sets of strings."""
+"""The Redis set type."""
 
 from __future__ import annotations
 

@@ -51,8 +51,9 @@ def by_score(low: bytes, high: bytes) -> Range:
 def _score(data: bytes, *, above: bool) -> float | None:
     """Parse one end of a score range, such as `5` (inclusive) or `(5` (exclusive).
 
-    `above` is true for the upper end.  Return the equivalent bound of a half-open range [low,
-    high).  None stands for a bound that is greater than every score, even +inf.
+    `above` is true for the upper end.  The result is normalized for a half-open range [low, high):
+    an exclusive lower end or an inclusive upper end becomes the next larger float.  If that would
+    lie above +inf, the result is None.
     """
     open_ = data[:1] == b"("
     score = lenient_double(data[open_:])

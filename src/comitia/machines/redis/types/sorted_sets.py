@@ -1,4 +1,4 @@
-"""The Redis sorted set type: members with scores, indexed by both."""
+"""The Redis sorted set type: members with scores, indexed both by member and by score."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class SortedSet(ChunkedDict[float]):
         return made
 
     def put(self, name: bytes, value: float) -> bool:
-        """Give a member this score; return whether the member is new."""
+        """Set the score of the member `name` to `value`; return whether the member is new."""
         old = self.get(name)
         if old is None:
             if self.small and (len(name) > SHORT or self._count >= SMALL):

@@ -32,7 +32,10 @@ def format_id(id: int) -> bytes:
 
 
 def id_of(data: bytes, sequence: int = 0) -> int:
-    """Parse a stream ID; `sequence` is the default for a missing second part."""
+    """Parse a stream ID, `milliseconds-sequence`, into one integer.
+
+    If `data` gives only the milliseconds, the argument `sequence` supplies the sequence number.
+    """
     match = _ID.fullmatch(data.partition(b"\0")[0]) if len(data) < 128 else None
     if match is not None:
         ms = int(match[1])
@@ -63,7 +66,10 @@ def upper_end(data: bytes) -> int:
 
 
 def bound(data: bytes, sequence: int = 0) -> int:
-    """Parse a stream ID, or `-` and `+` for the lowest and the highest possible one."""
+    """Parse a stream ID, where `-` means the lowest possible ID and `+` the highest.
+
+    `sequence` is the sequence number to use if `data` gives only milliseconds.
+    """
     if data in (b"-", b"+"):
         return 0 if data == b"-" else HIGHEST
     return id_of(data, sequence)
@@ -88,7 +94,7 @@ class StreamIndex(LazilyFreed, Generic[V]):
         return index >= 0 and id in self._rows[index]
 
     def get(self, id: int) -> V | None:
-        """Return the value of an ID, or None."""
+        """Return the value stored under the stream ID `id`, or None."""
         index = bisect_right(self._starts, id) - 1
         return self._rows[index].get(id) if index >= 0 else None
 

@@ -84,7 +84,7 @@ class ConsumerGroup:
         return sorted(self._consumers.items(), key=lambda item: item[0])
 
     def consumer(self, name: bytes) -> Consumer | None:
-        """Return one consumer, for reading only."""
+        """Return the consumer `name`, or None; the caller must not change it."""
         return self._consumers.get(name)
 
     def delivery_of(self, id: int) -> Pending:
@@ -176,7 +176,7 @@ class Stream(StreamIndex[Fields], Container):
         return len(self._rows)
 
     def append(self, id: int, fields: Sequence[bytes]) -> None:
-        """Add an entry after all others."""
+        """Append an entry to the stream; `id` must be greater than all existing IDs."""
         last = next(reversed(self._rows[-1].values())) if self._rows else ()
         entry, stored = _sharing(tuple(fields), last)
         size = max(sum(map(len, stored)) + 2 * len(stored) + 6, LEAST)
@@ -232,7 +232,7 @@ class Stream(StreamIndex[Fields], Container):
     # -- groups --
 
     def has_gap(self, after: int) -> bool:
-        """Return whether XDEL may have removed an entry whose ID is `after` or higher."""
+        """Return whether XDEL may have removed an entry whose ID is at least `after`."""
         return len(self) > 0 and self.lowest <= self.deleted and after <= self.deleted
 
     def position(self, id: int) -> int:
