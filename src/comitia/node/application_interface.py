@@ -41,12 +41,17 @@ class Application:
 
     @property
     def supported_level(self) -> int:
-        """The newest feature level that this version supports; the host reports it to the peers."""
+        """Return the highest feature level (version of the replicated commands and data) that this
+        software supports.
+
+        The host reports this level to the peers.
+        """
         return 0
 
     @property
     def level(self) -> int:
-        """The feature level (protocol version) that a member needs to understand the stored data.
+        """Return the feature level (version of the replicated commands and data) that a member must
+        support to understand the stored data.
 
         Peers that support only a lower level are refused.
         """
@@ -112,7 +117,9 @@ class Application:
         return iter(())
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the whole state by the one that `snapshot` has cut into `chunks`."""
+        """Replace the application's whole state by the state in `chunks`, which an earlier call of
+        `snapshot` has produced.
+        """
 
     def digest(self) -> bytes:
         """Return a hash of the state, equal on replicas that have applied the same slots; computing
@@ -144,7 +151,9 @@ class HostAPI(Protocol):
 
     @property
     def node(self) -> Node:
-        """Return the node, which the service may read but never change."""
+        """Return the consensus protocol's node.  The application may read it, but must never change
+        it.
+        """
 
     @property
     def view(self) -> View:
@@ -158,13 +167,13 @@ class HostAPI(Protocol):
 
     @property
     def known(self) -> int:
-        """Return the highest feature level that all members support, according to their latest
-        reports.
+        """Return the highest feature level (version of the replicated commands and data) that all
+        members support, according to their latest status reports.
         """
 
     @property
     def memories(self) -> Sequence[MemoryReport]:
-        """Return what the other members have last reported about their memory."""
+        """Return the memory limits and storage quotas that the other members have last reported."""
 
     @property
     def cluster_name(self) -> str:
@@ -182,11 +191,13 @@ class HostAPI(Protocol):
 
     @property
     def connections_made(self) -> int:
-        """Return a count that grows whenever a peer connects, as it does after a restart."""
+        """Return a counter that grows each time a peer connects to this node, for instance after
+        the peer has restarted.
+        """
 
     @property
     def round_trip_ms(self) -> float:
-        """Return the round-trip time to the nearest peer; 0 without any."""
+        """Return the shortest round-trip time to any peer, in ms; 0 if none has been measured."""
 
     @property
     def has_reserve(self) -> bool:
@@ -197,7 +208,9 @@ class HostAPI(Protocol):
         """
 
     def wake(self) -> None:
-        """Schedule a turn, in which the host collects `Application.requests`."""
+        """Ask the host to process its pending input soon; it then fetches new requests by calling
+        `Application.requests`.
+        """
 
     def send_application(self, to: NodeId, payload: bytes) -> None:
         """Send `payload` to the application on member `to`; it may be lost."""

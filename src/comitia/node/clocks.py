@@ -82,7 +82,9 @@ def wall_ms() -> int:
 
 
 class Clocks:
-    """Feeds a `ClusterClock` with the times of this machine and of the peers of `host`."""
+    """Maintains cluster time, the clock that all members share, from this machine's clocks and the
+    times that peers report.
+    """
 
     def __init__(self, host: ClockOwner, directory: Path) -> None:
         self._host, self._path = host, directory / datadir.CLOCK
@@ -99,22 +101,28 @@ class Clocks:
         self._timer = PeriodicTimer(lambda: REPORT_INTERVAL_MS / 1000, self._check)
 
     def now_ms(self) -> int:
-        """Return cluster time; before it is known, this machine's estimate."""
+        """Return cluster time, the clock that all members share, in ms.  Until this member knows
+        cluster time, return a local estimate.
+        """
         elapsed = elapsed_ms()
         if self.clock.known:
             return self.clock.now(elapsed)
         return max(self._seen(), self.clock.counted(elapsed) or self.wall_ms())
 
     def errors(self) -> dict[NodeId, int]:
-        """Return how many ms the wall clock of each member is ahead of cluster time.
+        """Return, for each member, how many ms its wall clock is ahead of cluster time (the clock
+        that all members share).
 
-        A clock that is off by more than `AGREE_MS` is wrong.  Empty while cluster time is unknown.
+        The result is empty while cluster time is unknown.  A clock that is off by more than
+        `AGREE_MS` counts as wrong.
         """
         return self.clock.errors(elapsed_ms(), self.wall_ms())
 
     @property
     def error_ms(self) -> int:
-        """Return how far this machine's clock is ahead of cluster time; 0 while that is unknown."""
+        """Return how many ms this machine's clock is ahead of cluster time, the clock that all
+        members share; 0 while cluster time is unknown.
+        """
         return self.wall_ms() - self.clock.now(elapsed_ms()) if self.clock.known else 0
 
     def start(self) -> None:
@@ -123,12 +131,16 @@ class Clocks:
         self._check()
 
     def close(self) -> None:
-        """Stop checking, and save cluster time."""
+        """Stop the periodic check of the clocks, and save cluster time (the clock that all members
+        share) to disk.
+        """
         if self._timer.stop() and self.clock.known:
             self._keep()
 
     def heard(self, peer: NodeId, report: PeerReport) -> None:
-        """Update cluster time from the report of `peer`."""
+        """Update cluster time, the clock that all members share, from the times in the status
+        `report` of `peer`.
+        """
         time_ms = report.time_ms if self._trusting else 0
         self._become(self.clock.heard(peer, elapsed_ms(), report.now_ms, time_ms))
         self._without_leader()
@@ -189,7 +201,9 @@ class Clocks:
             self._host.wake()
 
     def _seen(self) -> int:
-        """Return the latest timestamp in the application's state."""
+        """Return the latest timestamp in the application's state, in ms; 0 if the application keeps
+        no time.
+        """
         seen: int = getattr(self._host.application, "time_ms", 0)  # absent if it needs no time
         return seen
 

@@ -140,13 +140,16 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The least important messages that are logged."""
 
     def founders(self) -> dict[int, Address]:
-        """Return the initial members; without any, this node forms a cluster of one."""
+        """Return the peer address of each initial member, by id.
+
+        If no members are configured, this node is the only one.
+        """
         if not self.members:
             return {self.node: Address.parse(self.advertise or self.peer)}
         return {_number(name): self.address("members", at) for name, at in self.members.items()}
 
     def address(self, setting: str, text: str) -> Address:
-        """Return `text` as an address.  Raises ConfigError, naming the setting."""
+        """Parse `text` as a network address.  Raises ConfigError, whose message names `setting`."""
         try:
             return Address.parse(text)
         except ValueError as error:
@@ -160,8 +163,8 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     def asked_at(self) -> Address | None:
         """Return the address at which other machines can reach this node's admin HTTP server.
 
-        Return None if they cannot: the node's peer address is a network address, but the HTTP
-        server listens only on loopback.
+        Return None if the HTTP server listens only on loopback, although peers reach this node over
+        the network.
         """
         http, peer = self.address("http", self.http), self.reached_at()
         if http.everywhere:
@@ -175,9 +178,11 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         return found | {n: self.address("doors", at) for n, at in self.doors.items() if at != OFF}
 
     def opened(self, offered: Collection[str]) -> dict[str, Address]:
-        """Return the listen address of each configured front end that the protocol offers, by name.
+        """Return a map from front end name to listen address, for the configured front ends that
+        are in `offered`.
 
-        Raises ConfigError if the configuration names a front end that is not in `offered`.
+        `offered` names the front ends that the protocol supports.  Raises ConfigError if the
+        configuration asks for any other.
         """
         listens = self.listens()
         misspelt = [name for name in self.doors if name not in DOORS]  # even if they are off
@@ -193,7 +198,7 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         """Return the address that this node advertises to clients of the front end `door`.
 
         Return None if that front end is off.  Also return None if the front end listens only on
-        loopback although the node's peer address is a network address.
+        loopback, although peers reach this node over the network.
         """
         if (at := self.listens().get(door)) is None:
             return None
@@ -209,8 +214,8 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     def etcd_retention(self) -> tuple[int, int] | None:
         """Return how much of etcd's history to keep, as (milliseconds, revisions).
 
-        At most one of the two is not 0.  None means that the setting is not given.  Raises
-        ConfigError.
+        The limit is either a time or a number of revisions; the other value is 0.  None means that
+        the setting is not given.  Raises ConfigError.
         """
         if not (text := str(self.etcd_auto_compaction_retention)):
             return None
@@ -224,7 +229,9 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         return math.ceil(sum(float(n) * _UNITS_MS[unit] for n, unit in re.findall(part, text))), 0
 
     def _check_reach(self) -> None:
-        """Raise ConfigError if this node announces an address that the others cannot reach."""
+        """Raise ConfigError if the other members could not reach this node at the peer address that
+        it advertises.
+        """
         others = [at for id, at in self.founders().items() if id != self.node]
         own = self.reached_at()
         if not others:
@@ -320,9 +327,11 @@ def gathered(
 
 
 def load(path: Path | None, environment: Mapping[str, str], flags: Mapping[str, Any]) -> Config:
-    """Return the settings of the file at `path`, overridden by variables, then by flags.
+    """Load a node's configuration from the TOML file at `path`, the environment variables and the
+    command-line flags.
 
-    A flag that is None was not given.  Raises ConfigError, which names the line.
+    Variables override the file, and flags override both.  A flag whose value is None is ignored.
+    Raises ConfigError, with the line number if the faulty setting is in the file.
     """
     found = gathered(path, environment, flags)
     try:
@@ -339,7 +348,10 @@ def load(path: Path | None, environment: Mapping[str, str], flags: Mapping[str, 
 
 
 def _settings(text: str) -> dict[str, Any]:
-    """Parse the TOML `text`.  Raises TextError for bytes that are not UTF-8, except in comments."""
+    """Parse the TOML `text`, and return its settings.
+
+    Raises TextError if it has invalid UTF-8 outside of comments.
+    """
     for number, line in enumerate(text.split("\n"), 1):
         if why := undecoded(line.partition("#")[0]):
             raise TextError(f"line {number}: {why}")
@@ -351,7 +363,9 @@ def _settings(text: str) -> dict[str, Any]:
 
 
 def _line(text: str, name: str) -> int:
-    """Return the line at which a TOML file sets `name`."""
+    """Return the number of the line that sets `name` in the TOML `text`; 1 if there is no such
+    line.
+    """
     begins = re.compile(rf"""\s*\[?\s*["']?{re.escape(name)}["']?\s*[].=]""")
     return next((n for n, line in enumerate(text.splitlines(), 1) if begins.match(line)), 1)
 
@@ -403,7 +417,7 @@ def password_in(path: str | Path, environment: Mapping[str, str]) -> str | None:
 
 
 def pairs(text: str) -> dict[str, str]:
-    """Return the settings in `name=value,name=value`.  Raises ConfigError."""
+    """Parse a list of the form `name=value,name=value` into a dict.  Raises ConfigError."""
     found: dict[str, str] = {}
     for pair in filter(None, text.split(",")):
         name, equals, value = pair.partition("=")

@@ -31,7 +31,9 @@ log = Logger("comitia.host")
 
 
 class Delivery(NodeState):
-    """The part of `Host` that passes the node's outputs to peers, the application and operators."""
+    """The part of `Host` that routes a consensus node's outputs: messages to peers, decided values
+    to the application, and answers to whoever made the request.
+    """
 
     timers: Timers
     transfers: SnapshotTransfers
@@ -78,18 +80,18 @@ class Delivery(NodeState):
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
         """Let the application execute `value` speculatively, before consensus has decided it.
 
-        This does nothing if the node cannot restart, because only a restart can undo the execution.
-        It also does nothing while a caller of `settled` is waiting for all executed values to be
-        decided.
+        A wrong speculation is undone by restarting the node, so this does nothing if the node
+        cannot restart.  It also does nothing while a caller of `settled` waits for the earlier
+        speculation to end.
         """
         if self.restarts and not self._settle_waiters:
             self.application.execute_tentatively(slot, value, vote)
 
     def roll_back(self) -> None:
-        """Undo the values that the application has executed before they were decided, if there are
-        any.
+        """Undo any speculative execution of values that consensus has not decided.
 
-        This requests a restart of the node, which rebuilds the state from the disk.
+        To do so, request a restart of the node; the restart rebuilds the application's state from
+        disk.
         """
         if self.application.ahead:
             log.info("starting again", reason="what was executed early was not decided")
@@ -116,14 +118,18 @@ class Delivery(NodeState):
         self.applied = slot
 
     def answered(self, request: Request, result: object) -> None:
-        """Pass an answer on to the application or operator that asked."""
+        """Pass the node's `result` for `request` to whoever made the request: the application or an
+        operator.
+        """
         if (token := getattr(request, "token", 0)) < 0:
             self.operations.answered(token, result)
         else:
             self.application.answered(request, result)
 
     def refused(self, request: Request, reason: str) -> None:
-        """Pass a refusal on to the application or operator that asked."""
+        """Report that the node has refused `request` to whoever made the request: the application
+        or an operator.
+        """
         if (token := getattr(request, "token", 0)) < 0:
             self.operations.refused(token, reason)
         elif isinstance(request, Compact):

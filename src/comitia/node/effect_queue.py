@@ -24,8 +24,9 @@ class EffectQueue(deque[Effect]):
     """
 
     def add(self, held: list[Effect]) -> None:
-        """Append `held`, a batch of (function, arguments) pairs; if the queue was empty, start to
-        run them at once.
+        """Append the callbacks in `held`, which are (function, arguments) pairs.
+
+        If the queue was empty, begin to run them at once.
         """
         free = not self
         self.extend(held)

@@ -49,7 +49,11 @@ class FlowControl:
         """
 
     def came(self, commands: int, size: int) -> None:
-        """Count `commands` newly arrived commands, of `size` bytes in all."""
+        """Add newly arrived client commands to those in flight; start backpressure if a limit is
+        exceeded.
+
+        `commands` is their number, and `size` their total size in bytes.
+        """
         self.waiting += commands
         self.commands += commands
         self.size += size
@@ -59,7 +63,10 @@ class FlowControl:
             self._tick_later()
 
     def answered(self, commands: int, size: int) -> None:
-        """Count `commands` commands, of `size` bytes in all, as answered."""
+        """Remove answered client commands from those in flight.
+
+        `commands` is their number, and `size` their total size in bytes.
+        """
         self.commands -= commands
         self.total += commands
         self.awaited = max(self.awaited, self.waiting) + commands

@@ -211,8 +211,10 @@ class Host(Delivery):
         )
 
     def _check_disk_skew(self, skew: DiskSkewDetector, peer: NodeId, report: PeerReport) -> None:
-        """Stop the node if the members' disks were copied at different times:
-        see `disk_skew.py`.
+        """Stop the node if the status `report` of `peer` reveals that the members were started from
+        disk copies taken at different times.
+
+        Such members could decide conflicting values; see `disk_skew.py`.
         """
         gate = self.links.gate
         if self.id in report.ahead_of and self.view.committed <= (self._last_slot_at_start or 0):
@@ -379,8 +381,9 @@ class Host(Delivery):
     def _may_have_missed(self, due_s: float) -> bool:
         """Return whether this process may have been stalled at or after the time `due_s`.
 
-        If so, messages from peers may be waiting unread.  A leader detects a stall because its
-        frequent heartbeat timer fires late.  A follower has no such timer, and always returns True.
+        If so, messages from peers may be waiting unread.  On a leader, a stall shows as a late
+        heartbeat timer.  A follower has no such frequent timer, so on a follower the result is
+        always True.
         """
         return self._leader != self.id or self.timers.stood_still(due_s)
 
@@ -401,10 +404,10 @@ class Host(Delivery):
         return max(self.applied, self.snapshot_slot)
 
     def _needless(self, src: NodeId, message: bytes) -> None:
-        """Handle a snapshot that the peer `src` has offered, but that this node does not need.
+        """Pass the node the protocol `message` that came with a declined snapshot offer from the
+        peer `src`.
 
-        The offer included a protocol `message`.  That message is still passed to the node, so that
-        the node can answer it.
+        This node does not need the snapshot itself, but may still have to answer the message.
         """
         with contextlib.suppress(DecodeError):
             self._hear(src, self.protocol.codec.decode(message))
@@ -524,8 +527,8 @@ class Host(Delivery):
         """Shed load while the disk is stuck: drop the queued messages of peers, and refuse the
         queued requests with `reason`.
 
-        Input that would never be sent again is not dropped.  That is the start event, expired
-        timers, and `Clients` requests (which give the node the clients' public keys).
+        Input that nobody would resend stays in the queue: the node's start event, expired timers,
+        and `Clients` requests (which give the node the clients' public keys).
         """
         inbox, self._inbox = self._inbox, []
         self.links.pause(False)

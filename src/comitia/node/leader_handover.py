@@ -41,7 +41,9 @@ log = Logger("comitia.host")
 
 
 class LeaderHandover:
-    """Monitors a member's disk while it leads, and transfers leadership if a peer's is better."""
+    """Monitors the leader's disk.  If that disk is full or slow, transfers leadership to a peer
+    with a better one.
+    """
 
     def __init__(self, host: Delivery) -> None:
         self._host = host
@@ -149,7 +151,7 @@ class LeaderHandover:
     def kept_up(self, report: PeerReport) -> bool:
         """Return whether the peer that sent the status `report` keeps up with the log.
 
-        A peer keeps up if its commit index has reached the value that this member's commit index
-        had two calls of the periodic `check` ago.
+        This member samples its own commit index at each periodic `check`.  A peer keeps up if it
+        has committed at least as much as this member had two samples ago.
         """
         return report.committed >= self._committed[0]

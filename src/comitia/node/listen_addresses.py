@@ -20,7 +20,11 @@ class PortTaken(Error, OSError):
 
 
 def listening(setting: str, text: str) -> socket.socket:
-    """Return a socket bound to the address in `text`, the value of `setting`.  Raises PortTaken."""
+    """Return a TCP socket that listens on the address `text`.
+
+    Raises PortTaken; its message names `setting`, the configuration key from which the address
+    came.
+    """
     address = Address.parse(text)
     try:
         found = socket.getaddrinfo(

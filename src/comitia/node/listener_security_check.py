@@ -1,4 +1,6 @@
-"""Refuses to start a node whose listeners other machines could reach without TLS or a password."""
+"""Refuses to start a node if other machines could connect to it without TLS or without a
+password.
+"""
 
 from __future__ import annotations
 
@@ -15,8 +17,8 @@ class Unprotected(Error, ValueError):
 def check_protected(config: Config, password: str | None, signed: bool = False) -> None:
     """Raise Unprotected if a port that is open to other machines lacks encryption or a password.
 
-    With `signed`, peers authenticate with signing keys, as in PBFT, so the peer port needs no TLS
-    certificates.
+    `signed` means that peers authenticate with signing keys, as in PBFT.  The peer port then needs
+    no TLS certificates.
     """
     if config.unprotected:
         return

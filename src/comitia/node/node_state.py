@@ -76,7 +76,7 @@ class NodeState:
         raise NotImplementedError
 
     def request(self, request: Request) -> None:
-        """Queue `request`, such as a proposal or a read, for the protocol's node to handle."""
+        """Queue `request`, such as a proposal or a read, as input for the consensus node."""
         raise NotImplementedError
 
     def fail(self, error: BaseException) -> None:
@@ -93,10 +93,10 @@ class NodeState:
 
     @property
     def caught_up(self) -> bool:
-        """Whether the node has caught up at least once since its start: it had applied everything
-        that its peers had committed.
+        """Whether the node has caught up with its peers at some point since it started.
 
-        This stays true if the node lags again later, like any follower under load.
+        Caught up means that it has applied everything that they have committed.  The result stays
+        true if the node lags again later, as any follower does under load.
         """
         if self._caught_up or not isinstance(self.node, Replica):
             return True  # registers are read from a quorum, whatever this member has missed
@@ -159,14 +159,16 @@ class NodeState:
 
     @property
     def sync_ms(self) -> float:
-        """The 90th percentile of recent sync times; 0 if there were too few."""
+        """The 90th percentile of the recent fsync latencies of the write-ahead log, in ms; 0 if
+        there are too few samples.
+        """
         syncs = self.storage.syncs
         return syncs.percentile_ms(90, newest=100) or 0.0 if syncs.count >= SYNCS else 0.0
 
     @property
     def known(self) -> int:
-        """Return the highest feature level that all members support, according to their latest
-        reports.
+        """Return the highest feature level (version of the replicated commands and data) that all
+        members support, according to their latest status reports.
         """
         view, reports = self.view, self.links.reports
         others = {*view.voters, *view.learners} - {self.id}
@@ -175,7 +177,7 @@ class NodeState:
 
     @property
     def memories(self) -> list[MemoryReport]:
-        """Return what the other members have last reported about their memory."""
+        """Return the memory limits and storage quotas that the other members have last reported."""
         view, reports = self.view, self.links.reports
         told = [reports[id].memory for id in (*view.voters, *view.learners) if id in reports]
         return [each for each in told if each is not None]
@@ -202,17 +204,21 @@ class NodeState:
 
     @property
     def connections_made(self) -> int:
-        """Return a count that grows whenever a peer connects, as it does after a restart."""
+        """Return a counter that grows each time a peer connects to this node, for instance after
+        the peer has restarted.
+        """
         return self.links.arrivals
 
     @property
     def round_trip_ms(self) -> float:
-        """Return the round-trip time to the nearest peer; 0 without any."""
+        """Return the shortest round-trip time to any peer, in ms; 0 if none has been measured."""
         return min(self.links.rtt_ms.values(), default=0.0)
 
     def served_by(self, door: str) -> dict[NodeId, Address | None]:
-        """Return the client address of the front end `door` at this node and at each reachable
-        peer.
+        """Return, by node id, the address at which each node serves clients of the front end named
+        `door`.
+
+        The result covers this node and all reachable peers.
         """
         told = {id: self.links.reports[id] for id in self.reachable}
         doors = {
@@ -223,11 +229,14 @@ class NodeState:
 
     @property
     def timed(self) -> bool:
-        """Return whether cluster time is known; before, `now_ms` is this machine's estimate."""
+        """Return whether this member knows cluster time, the clock that all members share.
+
+        Until it does, `now_ms` is only a local estimate.
+        """
         return self.clocks.known.is_set()
 
     def now_ms(self) -> int:
-        """Return cluster time, in ms since 1970."""
+        """Return cluster time, the clock that all members share, in ms since 1970."""
         return self.clocks.now_ms()
 
     @property
@@ -261,8 +270,8 @@ class NodeState:
         """Return whether the write-ahead log has space left for essential writes when the disk is
         full.
 
-        It has if the disk is not stuck, and the current segment has more free bytes than the
-        `ELECTION_BYTES` that are kept for leader elections.
+        This requires that the disk is not stuck, and that the current log segment has more than
+        `ELECTION_BYTES` free.  Those last bytes are kept for leader elections.
         """
         return self.storage.stuck is None and self.storage.wal.free_bytes > ELECTION_BYTES
 

@@ -164,7 +164,9 @@ def _after(attributes: Attributes, step: Attributes) -> Attributes:
 
 
 class TracedStep(NamedTuple):
-    """A recorded step whose state became durable."""
+    """One step (handler call) of a node, as read from a trace file; the state after this step had
+    reached the disk.
+    """
 
     at_ns: int
     path: Path
@@ -185,7 +187,8 @@ class TraceReader:
         """The name of the protocol that the nodes ran."""
 
     def nodes(self, protocol: Protocol) -> dict[NodeId, Node]:
-        """Return each initial member's node, by id, in its state before its first step.
+        """Return a map from the id of each initial member to a node object in its initial state,
+        before any recorded step.
 
         Raises TraceError.
         """
@@ -214,9 +217,10 @@ class TraceReader:
         return {id: _node(kind, id, _after({}, starts[id].attributes)) for id in founders}
 
     def steps(self, first: Node) -> Iterator[TracedStep]:
-        """Yield the durable steps of one node, in order.  Raises TraceError.
+        """Yield, in order, the recorded steps (handler calls) of one node whose resulting state
+        reached the disk.  Raises TraceError.
 
-        `first` is that node in its initial state, as `nodes` returns it.
+        `first` is that node in its initial state, as the method `nodes` returns it.
         """
         kind, id = type(first), first.id
         durable: Attributes = {}

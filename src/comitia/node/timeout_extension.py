@@ -40,10 +40,10 @@ MAX_RETRY_DELAY_S: Final = 3.0
 
 
 def waits(host: NodeState, timer: str, late_s: float = 0.0) -> bool:
-    """Return whether to postpone the expired `timer`, because this node's disk or a peer is busy
-    but alive.
+    """Return whether to postpone the expired `timer` instead of firing it.
 
-    `late_s` is the number of seconds since the timer first expired.
+    A failure-detection timer is postponed while this node's disk is slow, or while a peer is busy
+    but alive.  `late_s` is the number of seconds since the timer first expired.
     """
     node, links = host.node, host.links
     if timer not in host.protocol.patient or not isinstance(node, Replica):

@@ -1,5 +1,5 @@
-"""A node's named timers on the event loop.  Restarting a timer, which happens very often, usually
-only updates a dict entry.
+"""A node's named timers on the event loop.  Timers are restarted very often, so a restart is cheap:
+usually it only updates a dict entry.
 
 Due times are rounded to whole milliseconds, the resolution of uvloop.  Without that, uvloop would
 fire a timer up to half a millisecond early, and then repeatedly until the timer is due.
@@ -26,8 +26,9 @@ ROUNDING_S: Final = 0.0001
 class Timers:
     """A set of named timers on the event loop.
 
-    `on_due(name)` is called when a timer expires.  The timer may be restarted or cancelled before
-    the owner handles that, so the owner first calls `take` to check that it is still due.
+    `on_due(name)` is called when a timer expires.  If the caller defers its reaction, the timer may
+    be restarted or cancelled in between.  So the caller must use `take` to check that the timer is
+    still due.
     """
 
     def __init__(self, on_due: Callable[[str], None]) -> None:
@@ -41,8 +42,9 @@ class Timers:
         self._stood_s = -math.inf  # when the last stall of the process ended
 
     def set(self, name: str, after_ms: tuple[int, int]) -> float:
-        """Start or restart the timer `name` with a random delay within `after_ms`; return its due
-        time.
+        """Start or restart the timer `name`; return the event-loop time at which it expires.
+
+        The delay is chosen at random from the range `after_ms`, which is (minimum, maximum).
         """
         low, high = after_ms
         wait_ms = low if low == high else math.ceil(self._uniform(low, high))
@@ -74,7 +76,7 @@ class Timers:
         self._handles[name] = due, self._loop.call_at(due, self._wake, name)
 
     def cancel(self, name: str) -> None:
-        """Disarm `name`, if it is armed."""
+        """Cancel the timer `name`, if it is running."""
         self._due.pop(name, None)
 
     def _wake(self, name: str) -> None:
@@ -104,7 +106,7 @@ class Timers:
         return max(self._stood_s, self._loop.time() - STILL_S) >= at - ROUNDING_S
 
     def close(self) -> None:
-        """Disarm everything."""
+        """Cancel all timers."""
         self._due.clear()
         for _, handle in self._handles.values():
             handle.cancel()

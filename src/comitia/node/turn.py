@@ -38,7 +38,10 @@ if TYPE_CHECKING:
 
 
 class Turn(Out):
-    """Collects the outputs of a node's steps, and holds them back until their state is durable."""
+    """Collects the messages and other outputs that a node produces from one batch of input.
+
+    It holds them back until the node's state changes from that batch are on disk.
+    """
 
     __slots__ = ("_held", "_host", "_messages", "_now", "offered")
 
@@ -51,8 +54,8 @@ class Turn(Out):
         """The sender and the slot of the snapshot that came with the present message."""
 
     def step(self) -> None:
-        """Clear the cached time before the next call of a node's handler, so that `now` reads the
-        clock again.
+        """Reset the cached value of `now`, so that the node's next handler call sees the current
+        time.
         """
         self._now = 0
 

@@ -41,7 +41,7 @@ class BackupFailed(OperationError):
 
 
 class DownloadFailed(Exception):
-    """One node has sent no backup, or an incomplete one."""
+    """A node that was asked for a backup has sent none, or an incomplete one."""
 
     def __init__(self, reason: str, retryable: bool = False) -> None:
         super().__init__(reason)
@@ -111,16 +111,19 @@ def take_backup(nodes: tuple[str, ...], file: Path) -> BackupSummary:
 
 
 def _candidates(nodes: tuple[str, ...]) -> list[str]:
-    """Return the addresses to try: the most up-to-date follower first, the leader last."""
+    """Return the HTTP addresses of the nodes to ask for a backup, in order: the most up-to-date
+    follower first, the leader last.
+    """
     found, _, where = cluster_status(nodes)
     ordered = sorted(found.values(), key=lambda s: (s.leader == s.node, -s.applied, s.node))
     return [where[status.node] for status in ordered]
 
 
 def _download(candidates: list[str], part: Path) -> None:
-    """Write a backup to `part`, from the first of the `candidates` that can stream one.
+    """Download a backup into the temporary file `part`, trying the HTTP addresses in `candidates`
+    in order.
 
-    Raises BackupFailed if none can, and OSError if `part` cannot be written.
+    Raises BackupFailed if no node sends a backup, and OSError if `part` cannot be written.
     """
     deadline_s, retry = time.monotonic() + RETRY_TIMEOUT_S, True
     while retry:

@@ -65,21 +65,26 @@ class BootstrapApplication(Application):
         self.refusals += 1
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Handle a snapshot from another member: ignore its contents, and set the flag `marked`.
+        """Treat a snapshot from another member as proof that the bootstrap's one log entry is
+        committed, and set `marked`.
 
-        The flag means that the one log entry which the bootstrap proposes is committed.  Any
-        snapshot proves that, since none is taken earlier.
+        No member takes a snapshot before that entry is committed.  The contents, `chunks`, are
+        ignored.
         """
         self.marked = True
 
 
 class Bootstrap:
-    """Runs the initial members of a new cluster in this process to create their data."""
+    """Creates the data directories of a new cluster, by running its initial members briefly in this
+    process.
+    """
 
     def __init__(
         self, protocol: Protocol, cluster: str, ids: tuple[NodeId, ...], directory: Path
     ) -> None:
-        """Member 1 gets the data directory `directory`/n1, and so on."""
+        """Prepare to bootstrap the members `ids`.  Their data directories will be `directory`/n1,
+        `directory`/n2, and so on.
+        """
         self._protocol, self._cluster = protocol, cluster
         self._ids, self._directory = ids, directory
         self._hosts: dict[NodeId, Host] = {}
@@ -163,11 +168,11 @@ class Bootstrap:
             await self._pause()
 
     def _marker_lost(self, leader: Host, asked: int) -> bool:
-        """Return whether the bootstrap's log entry (the marker), proposed in epoch `asked`, can no
-        longer be committed.
+        """Return whether the log entry that the bootstrap proposed in the epoch `asked` is lost,
+        and can no longer be committed.
 
-        That is certain once `leader` is in a later epoch, and has applied its whole log without
-        finding the entry.
+        The entry is lost if `leader` is in a later epoch, and has applied its whole log without
+        finding it.
         """
         view, application = leader.view, leader.application
         marked = isinstance(application, BootstrapApplication) and application.marked
@@ -184,7 +189,8 @@ class Bootstrap:
         """Return the host of the leader, if all voters name the same leader and it runs in this
         process; otherwise None.
 
-        Only the latest set of voters counts, because a removed member never learns of a new leader.
+        Members that were removed from the cluster are not consulted, because they never learn of a
+        new leader.
         """
         views = [host.view for host in self._hosts.values()]
         members = max(views, key=lambda view: (view.epoch, view.committed)).voters
@@ -203,8 +209,10 @@ class Bootstrap:
         return Compact(slot, trailing=False, digest=writer.digest)
 
     async def _adopt_snapshot(self, host: Host, written: Compact) -> None:
-        """Make `host` compact its log up to the snapshot that was just `written`, and wait until
-        that is on disk.
+        """Submit the compaction request `written` to `host`, and wait until the compacted log is on
+        disk.
+
+        The request names the snapshot file that has just been written for `host`.
         """
         host.request(written)
         while host.snapshot_slot < written.slot or host.storage.rewriting or host.storage.in_flight:
@@ -255,11 +263,11 @@ async def bootstrap_registers(
 
 
 def _partial_states(values: Values) -> Iterator[Values]:
-    """Yield ever larger subsets of a node's durable attributes `values`, to be written one log
-    record each.
+    """Yield a node's durable state `values` in growing stages, so that it can be written to the
+    write-ahead log in small records.
 
-    In the first, all tables are empty.  Each further one adds at most `KEYS_PER_RECORD` keys, and
-    the last equals `values`.
+    In the first stage all tables are empty.  Each further stage adds at most `KEYS_PER_RECORD`
+    keys, and the last equals `values`.
     """
     state: Values = tuple(Table() if isinstance(value, Table) else value for value in values)
     yield state

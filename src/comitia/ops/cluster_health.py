@@ -51,7 +51,9 @@ class ClusterHealth:
 
     @property
     def healthy(self) -> bool:
-        """Whether the cluster serves, no member is in trouble, and there are no `stale_nodes`."""
+        """Whether the cluster serves clients, no member has a problem, and `stale_nodes`
+        is empty.
+        """
         return self.serves and not self.troubles and not self.stale_nodes
 
 
@@ -88,7 +90,11 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
 
 
 def _alarms(served: Iterable[ServiceSummary]) -> Iterator[str]:
-    """Yield a warning for each alarm of a service, and for data near a quota or memory limit."""
+    """Yield a warning for each active alarm of the services in `served`.
+
+    Also warn if a service's data are close to its quota, or exceed what the members' memory can
+    safely hold.
+    """
     for service in served:
         for name, advice in service.alarms.items():
             yield f"{service.name} has the alarm {name}: {advice}"
@@ -122,11 +128,10 @@ def _unreached(
 
 
 def _reference_node(found: Mapping[int, NodeStatus]) -> NodeStatus:
-    """Return the status by which the cluster is judged: that of the leader which most nodes follow,
-    or else that of the node with the highest epoch.
+    """Return the node status that best represents the whole cluster.
 
-    One node's opinion is not enough, because a partitioned node knows no leader, or an outdated
-    one.
+    That is the status of the leader which most nodes follow, or else of the node with the highest
+    epoch.  An arbitrary node would not do: a partitioned node knows no leader, or an outdated one.
     """
     inside = [status for status in found.values() if status.outside is None]
     following = Counter((status.epoch, status.leader) for status in inside if status.leader)
@@ -192,9 +197,10 @@ def _non_members(
 def _warnings(
     reference: NodeStatus, troubles: Collection[int], found: Mapping[int, NodeStatus]
 ) -> Iterator[str]:
-    """Yield the certificate and password warnings that members report.
+    """Yield the warnings that members report about their TLS certificates and passwords.
 
-    The members in `troubles` are skipped, since they have a more serious problem.
+    The members in `troubles` are skipped, because a more serious problem is already reported for
+    them.
     """
     certificates = {peer.node: peer.certificate for peer in reference.peers}
     certificates |= {id: status.certificate for id, status in found.items()}
@@ -207,7 +213,7 @@ def _warnings(
 
 
 def _budgets(found: Mapping[int, NodeStatus]) -> Iterator[str]:
-    """Yield a warning for each resource budget that the clients of a node have almost used up."""
+    """Yield a warning for each per-node resource limit that clients have almost reached."""
     for id, status in sorted(found.items()):
         for name, usage in status.budget.items():
             if usage.used > WARNING_RATIO * usage.limit:
@@ -254,7 +260,9 @@ def different_levels(found: Mapping[int, NodeStatus], members: Collection[int]) 
 
 
 def slow_disks(syncs: Mapping[str, float]) -> list[str]:
-    """Return a warning for each slow disk; `syncs` has each member's sync time in ms."""
+    """Return a warning for each member with a slow disk.  `syncs` has each member's fsync latency
+    in ms.
+    """
     return [
         f"{name}: its disk is slow, one sync of ten takes {sync_ms:.0f} ms or more: does another "
         "program use it? `comitia doctor` there measures it"

@@ -23,7 +23,7 @@ MAX_IN_FLIGHT = 16
 
 
 class ClusterUnreachable(OperationError):
-    """No node answers, or no leader does."""
+    """No node of the cluster answers, or no leader can be reached."""
 
 
 class ClusterStatus(NamedTuple):
@@ -38,7 +38,10 @@ class ClusterStatus(NamedTuple):
 
 
 def cluster_status(nodes: tuple[str, ...]) -> ClusterStatus:
-    """Like `poll_nodes`, but `nodes` defaults to `DEFAULT_NODES`.  Raises ClusterUnreachable."""
+    """Return the status of every node of a cluster, given the HTTP addresses `nodes` of some.
+
+    If `nodes` is empty, use `DEFAULT_NODES`.  Raises ClusterUnreachable if no node answers.
+    """
     try:
         return poll_nodes(nodes or DEFAULT_NODES)
     except ConnectionError as error:

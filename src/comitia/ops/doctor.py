@@ -69,7 +69,10 @@ def sync_ms(where: Path) -> tuple[float, float]:
 
 
 def describe_voters(status: NodeStatus) -> str:
-    """Describe how many voters may be faulty, and whether fewer voters would tolerate as many."""
+    """Return a line that says how many voters the cluster has, and how many of them may fail.
+
+    If a smaller cluster would tolerate as many failures, the line says so too.
+    """
     voters = len(status.voters)
     tolerated = tolerated_faults(status, voters)
     enough = next(n for n in range(voters + 1) if tolerated_faults(status, n) == tolerated)
@@ -78,7 +81,11 @@ def describe_voters(status: NodeStatus) -> str:
 
 
 def check_cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
-    """Check a running cluster; if none answers, check the limits that a new node would inherit."""
+    """Check the health of a running cluster, and yield the findings.
+
+    If no node answers, check instead the open-file limit and the C extension that a node started on
+    this machine would have.
+    """
     try:
         found, failed, _ = cluster_status(nodes)
     except ClusterUnreachable:

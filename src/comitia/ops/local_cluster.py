@@ -55,9 +55,10 @@ class LocalCluster:
     def __init__(
         self, data: Path, ports: Mapping[int, Ports], settings: Mapping[str, str] | None = None
     ) -> None:
-        """`settings` are flags of `comitia serve` for all nodes.
+        """Describe a local cluster, without starting it.
 
-        The setting `tls` names a directory with one subdirectory per node.
+        `settings` are flags of `comitia serve`, passed to every node.  The setting `tls` is
+        special: it names a directory with one subdirectory of certificates per node.
         """
         self.data, self.ports, self.settings = data, dict(ports), dict(settings or {})
         self.ids = tuple(self.ports)
@@ -77,7 +78,7 @@ class LocalCluster:
 
     @property
     def serves_redis(self) -> bool:
-        """Whether the nodes open their Redis ports: not with the setting `redis` = `off`."""
+        """Whether the nodes serve Redis clients; they do unless the setting `redis` is `off`."""
         return self.settings.get("redis") != OFF
 
     def start(self, id: int) -> None:
@@ -119,7 +120,9 @@ class LocalCluster:
         return self.doors[name] + sorted(self.ports).index(id)
 
     def log(self, id: int) -> Path:
-        """Return the file that node `id` writes its log to."""
+        """Return the path of the file that receives the log output (stdout and stderr) of node
+        `id`.
+        """
         return self.data / f"n{id}" / "log"
 
     def tail(self, id: int, lines: int = 8) -> str:

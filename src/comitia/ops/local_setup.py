@@ -79,9 +79,10 @@ def prepare_cluster(
 
 
 def parse_frontend_ports(text: str, offered: Collection[str]) -> dict[str, int | None]:
-    """Parse `name=port,name=off`; None stands for off.
+    """Parse a list of front end ports, such as `name=port,name=off`, into a map from name to port;
+    `off` becomes None.
 
-    Raises ConfigError for an invalid port, or for a front end that is not `offered`.
+    Raises ConfigError for an invalid port, or for a front end that is not in `offered`.
     """
     found: dict[str, int | None] = {}
     for name, port in pairs(text).items():
@@ -106,10 +107,11 @@ def parse_frontend_ports(text: str, offered: Collection[str]) -> dict[str, int |
 def default_frontend_ports(
     names: Iterable[str], port: int, size: int, used: Sequence[int], warn: Callable[[str], None]
 ) -> dict[str, int]:
-    """Return the default port of each front end in `names` on the first of `size` nodes.
+    """Choose the default ports of the front ends in `names`, for a local cluster of `size` nodes.
 
-    If a front end's port is taken for any node, `warn` is called and that front end is left out.
-    This is no error, because the user did not ask for these front ends.
+    Return each front end's port on the first node; the other nodes use the ports that follow.  If
+    one of those ports is taken, call `warn` and leave that front end out.  This is no error,
+    because the user did not ask for these front ends.
     """
     found = {}
     for name in (name for name in names if name in FRONTEND_PORT_OFFSETS):
@@ -139,9 +141,10 @@ def trust_certificates(directory: Path, names: Sequence[str]) -> None:
 
 
 def stored_identities(data: Path) -> dict[int, Identity]:
-    """Return the identity in the log of each node directory (n1, n2, ...) below `data`.
+    """Return the cluster name, node id and protocol stored in each node directory (n1, n2, ...)
+    below `data`.
 
-    The keys are the numbers of the directories.  Raises SetupError if a log is damaged.
+    The result is keyed by directory number.  Raises SetupError if a write-ahead log is damaged.
     """
     try:
         found = {
@@ -158,8 +161,8 @@ def cluster_size(data: Path, nodes: int | None, stored: dict[int, Identity]) -> 
     """Return the number of nodes of the existing cluster in `data`.
 
     Nodes whose data directory is missing are counted too.  Such a node is started, but its peers
-    refuse it until the operator replaces it.  Raises SetupError if no majority of the directories
-    is left, or if the requested size `nodes` differs from the existing size.
+    refuse it until the operator replaces it.  Raises SetupError if half or more of the directories
+    are missing, or if the requested size `nodes` differs from the existing size.
     """
     try:
         known = [identity_file.read(data / f"n{id}") for id in stored]

@@ -87,8 +87,8 @@ def plan_replacement(
 ) -> Replacement:
     """Find the node that is to replace `member`, and choose its ID.  Raises OperationError.
 
-    The caller may name that node by `successor_id` or by its HTTP `address`.  By default it is
-    the node that runs where `member` was.
+    The caller may name that node by `successor_id` or by its HTTP `address`.  By default it is the
+    node that was started with the ID or at the address of `member`.
     """
     coordinator, _ = find_coordinator(nodes, leaving=member)
     check_changeable(nodes, member)

@@ -35,7 +35,9 @@ OnProgress = Callable[[str], None]
 
 
 class MembershipError(OperationError):
-    """A membership change is impossible, or has stopped halfway and can be repeated."""
+    """A membership change is impossible, or has stopped halfway.  In the latter case it can be run
+    again.
+    """
 
 
 class LearnersUnsupported(MembershipError):
@@ -207,7 +209,7 @@ def tolerated_faults(status: NodeStatus, voters: int) -> int:
 def check_changeable(nodes: tuple[str, ...], leaving: int = 0) -> None:
     """Raise OperationError if the cluster cannot change its membership at present.
 
-    This is tested with a no-op change, which requests exactly the current members.
+    To find out, request a membership change that keeps all members as they are.
     """
     status, _ = find_coordinator(nodes, leaving)
     change_members(nodes, status.voters, status.learners, leaving=leaving)

@@ -28,7 +28,7 @@ STAGING = ".restoring"
 
 
 class RestoreFailed(OperationError):
-    """The data directories of the new cluster were not created."""
+    """The restore has failed; the data directories of the new cluster were not created."""
 
 
 class NewCluster(NamedTuple):
@@ -42,7 +42,9 @@ class NewCluster(NamedTuple):
 
 
 def new_cluster(name: str, protocol: Protocol, size: int, data: Path) -> NewCluster:
-    """Describe a cluster of `size` nodes; a new random suffix makes its `name` unique."""
+    """Return the description of a new cluster of `size` nodes.  A random suffix is added to `name`
+    to make it unique.
+    """
     unique = f"{re.sub(r'[+][0-9a-f]{8}$', '', name)[:55]}+{secrets.token_hex(4)}"
     return NewCluster(unique, protocol, tuple(range(1, size + 1)), data)
 
@@ -73,7 +75,10 @@ def verify_restorable(backup: Backup, protocol: Protocol) -> BackupSummary:
 
 
 def check_empty(data: Path) -> None:
-    """Raise RestoreFailed if `data` contains anything but `lost+found` and `STAGING`."""
+    """Raise RestoreFailed unless the directory `data` is empty or missing.
+
+    `lost+found` and the restore's own staging directory are ignored.
+    """
     try:
         names = sorted(
             path.name for path in data.iterdir() if path.name not in (STAGING, "lost+found")
@@ -90,11 +95,12 @@ def check_empty(data: Path) -> None:
 
 
 def origins_of(backup: Backup, lost: bool) -> tuple[SourceCluster, ...]:
-    """Return the source clusters to record in a new cluster that is restored from `backup`.
+    """Return a record of the cluster from which `backup` was taken, to be stored in the restored
+    cluster.
 
-    The result holds only the cluster that was backed up, and is empty if the backup lacks its ID.
-    If `lost` is true, that old cluster is marked as lost: an old node that contacts the new cluster
-    then stops serving.
+    The result has one element, or none if the backup lacks the cluster's ID.  If `lost` is true,
+    the record marks the old cluster as lost; an old node that contacts the new cluster then stops
+    serving.
     """
     header = backup.header
     return (SourceCluster(header.cluster_id, header.cluster, lost),) if header.cluster_id else ()

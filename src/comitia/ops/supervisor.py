@@ -1,4 +1,6 @@
-"""Supervises the processes of a local cluster: waits for their start, and restarts failed ones."""
+"""Supervises the processes of a local cluster: waits until they have started, and restarts those
+that fail.
+"""
 
 from __future__ import annotations
 
@@ -48,10 +50,14 @@ def _refused(cluster: LocalCluster, id: int) -> NodeStatus | None:
 
 
 class Supervisor:
-    """Restarts the nodes of a local cluster with exponential backoff, and its gateway."""
+    """Restarts the nodes and the gateway of a local cluster when they exit.  Nodes are restarted
+    with exponential backoff.
+    """
 
     def __init__(self, cluster: LocalCluster, notify: Callable[[str], None]) -> None:
-        """`notify` is called with a line of text whenever a process exits or is restarted."""
+        """Supervise `cluster`.  `notify` is called with a line of text whenever a process exits or
+        is restarted.
+        """
         self._cluster, self._notify = cluster, notify
         self._backoff_s: dict[int, float] = {}
         self._restart_at_s: dict[int, float] = {}

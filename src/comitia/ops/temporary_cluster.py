@@ -14,10 +14,11 @@ from comitia.service.member import options
 
 
 def protocol_options(protocol: Protocol, given: str) -> str:
-    """Check the `given` value of `--options`, and return it with defaults for a local cluster.
+    """Validate `given`, the value of `--options` for `protocol`; return it with the defaults for a
+    local cluster added.
 
-    The only such default is `members_ask=false` for a Byzantine protocol: only clients may submit
-    writes, and members may not.  Raises ConfigError.
+    The only such default is `members_ask=false` for a Byzantine protocol, which lets only clients
+    submit writes.  Raises ConfigError.
     """
     chosen = pairs(given)
     if protocol.lies is not None:

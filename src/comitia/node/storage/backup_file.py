@@ -39,7 +39,9 @@ class BackupError(SnapshotError):
 
 
 class BackupHeader(Record):
-    """The origin and the time of a backup."""
+    """The header of a backup file, which says when and from which cluster and member the backup was
+    taken.
+    """
 
     cluster: str
     protocol: str
@@ -119,7 +121,9 @@ def write(path: Path, header: BackupHeader, chunks: Iterable[bytes]) -> None:
 
 
 class _IndependentReader(io.RawIOBase):
-    """An open file with a position of its own: several readers may share one descriptor."""
+    """A reader of a file descriptor that keeps its own offset, so that several readers can share
+    the descriptor.
+    """
 
     def __init__(self, fd: int) -> None:
         self._fd, self._place = fd, 0
@@ -172,7 +176,9 @@ class Backup:
 
     @contextmanager
     def _frames(self) -> Iterator[tuple[BackupHeader, FrameFileReader]]:
-        """Read the file from its start; yield its header and a reader for the frames after it."""
+        """Read the header of the backup file, and yield it together with a reader for the
+        checksummed frames that follow.
+        """
         file = io.BufferedReader(_IndependentReader(self._file.fileno()))
         try:
             head = file.read(len(MAGIC) + 1)

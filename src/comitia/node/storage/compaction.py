@@ -123,14 +123,17 @@ class CpuTimer:
         self.spent_s = 0.0
 
     def of(self, work: Callable[..., T], *arguments: object) -> T:
-        """Do `work`, in any thread, and count its processor time."""
+        """Call `work` and return its result; add the CPU time that the call takes to `spent_s`.
+
+        This may be called from any thread.
+        """
         before_s = time.thread_time()
         result = work(*arguments)
         self.spent_s += time.thread_time() - before_s
         return result
 
     def making(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
-        """Yield `chunks`, and add the processor time that producing each one takes to the total."""
+        """Yield `chunks` unchanged, and add the CPU time spent on producing them to `spent_s`."""
         while (chunk := self.of(next, chunks, None)) is not None:
             yield chunk
 
@@ -193,8 +196,9 @@ class Compaction:
         return self._task is not None
 
     def consider(self) -> None:
-        """Begin a snapshot if the log has grown enough; the host calls this after each batch of
-        input.
+        """Begin a snapshot if the log has grown enough.
+
+        The host calls this each time the node has processed a batch of input.
         """
         host = self._host
         if self._taken is not None:
@@ -218,8 +222,8 @@ class Compaction:
             self.begin(brisk=early or (self.early and not self.taken))
 
     def _fills(self, part: float) -> bool:
-        """Return whether the applied entries use more than the fraction `part` of the log's memory
-        budget.
+        """Return whether the log entries that are already applied take up more than the fraction
+        `part` of the memory allowed for the log.
         """
         return self.applied_bytes + self._uncut_bytes > part * self.room
 
@@ -278,9 +282,9 @@ class Compaction:
     def begin(self, kept: tuple[Slot, Iterator[bytes]] | None = None, brisk: bool = False) -> None:
         """Begin to write a snapshot in the background.
 
-        By default it is a snapshot of the current state.  If `kept` is given, that earlier captured
-        (slot, chunks) pair is written instead.  With `brisk`, the work gets a fixed share of the
-        event loop's time, even under load.
+        By default it is a snapshot of the current state.  To write a state that was captured
+        earlier, pass it in `kept`, as (slot, chunks).  If `brisk` is true, writing gets a fixed
+        share of the event loop's time, even under load.
         """
         assert self._task is None
         self._copying = None
@@ -397,7 +401,7 @@ class Compaction:
         """Finish a compaction: delete the snapshots older than `slot`, and begin to rewrite the
         write-ahead log so that its old segments can be removed.
 
-        Call this once it is durable that the log starts after `slot`.
+        Call this only after the truncation of the log up to `slot` has reached the disk.
         """
         self.durable = slot
         self._forget(slot)

@@ -176,8 +176,8 @@ class Storage:
     def rewriting(self) -> bool:
         """Return whether a rewrite of the node's full state to the write-ahead log is in progress.
 
-        The rewrite advances only while `commit` is called regularly, because commits write the
-        state's chunks along with their own changes.
+        The state is written in chunks that are piggybacked on commits, so the rewrite advances only
+        when `commit` is called.
         """
         return self._state is not None
 
@@ -219,9 +219,9 @@ class Storage:
     def _takes_part(self) -> bool:
         """Return whether the next commit should also write a chunk of the node's full state.
 
-        After a compaction, the full state is rewritten to the log in chunks, at a limited rate.
-        The next chunk is written if the rate limit allows it, and less than `WAITING_BYTES` of
-        earlier chunks are still queued.
+        After a compaction, the full state is rewritten to the write-ahead log in chunks.  A chunk
+        is due when the rate limit allows it and the chunks still queued total less than
+        `WAITING_BYTES`.
         """
         waiting = (len(data) for items, _ in self._queue for kind, data in items if kind != CHANGE)
         return time.monotonic() >= self._part_due_s and sum(waiting) < WAITING_BYTES
@@ -253,7 +253,9 @@ class Storage:
             self._loop.call_soon_threadsafe(call, job)
 
     def _report_busy(self) -> None:
-        """Report that the current write is slow but not stuck, and schedule the next report."""
+        """Notify the host that the current disk write is slow but still in progress; repeat this
+        every `LATE_S` seconds.
+        """
         if self.stuck is None:
             self.works = True
             self.on_works()
@@ -386,11 +388,11 @@ class Storage:
             self.on_space()
 
     def watch(self, others: Callable[[], list[Path]]) -> None:
-        """Start a periodic check that nobody has deleted the log's segments, or the files that the
-        callback `others` lists.
+        """Start to check periodically that no file which the node needs has been deleted.
 
-        Writes alone would not reveal that: a process can write and sync a deleted file without an
-        error.
+        The check covers the segments of the write-ahead log, and the files that the callback
+        `others` returns.  Write errors would not reveal a deletion, because a process can still
+        write and sync a deleted file.
         """
 
         def needed() -> list[Path]:
@@ -423,9 +425,8 @@ class Storage:
     def close(self, *others: IOThread) -> None:
         """Close the write-ahead log and unlock the data directory.
 
-        Queued writes may be lost, but none of them was acknowledged.  The arguments are other I/O
-        threads that use the directory.  The directory stays locked until those threads have
-        finished.
+        Queued writes may be lost, but none of them was acknowledged.  Pass in `others` any other
+        I/O threads that use the directory; it stays locked until they have finished.
         """
         self._closed = True
         for timer in (self._retrying, self._watching):

@@ -1,4 +1,5 @@
-"""Refuses a data directory that contains another user's files which the node cannot access.
+"""Refuses a data directory that contains files which belong to another user, and which the node
+cannot access.
 
 A typical cause is `sudo comitia restore`, which creates files owned by root.
 """

@@ -109,9 +109,9 @@ class AdmissionGate:
     ) -> None:
         """Load the disk identity in `directory`, or create one.  Raises SnapshotError, OSError.
 
-        `founders` are the initial members.  `proved` is true if peers authenticate with signing
-        keys; up to `liars` of them may then be Byzantine.  With such keys, a new cluster starts
-        without waiting for all its initial members, and a peer's claims about third members are
+        `founders` are the initial members.  `liars` is the number of Byzantine peers to tolerate.
+        `proved` is true if peers authenticate with signing keys.  In that case a new cluster starts
+        without waiting for all its initial members, and what one peer says about another is
         ignored.
         """
         self._directory, self._proved = directory, proved
@@ -158,7 +158,9 @@ class AdmissionGate:
 
     @property
     def rejoins(self) -> bool:
-        """Whether this member has lost an earlier disk, and with it its votes and promises."""
+        """Whether this member is rejoining its cluster after it has lost its disk, and so has
+        forgotten its votes and Paxos promises.
+        """
         return bool(self.admission.identity.after)
 
     def start(self, mark: int, new: bool = False) -> None:
@@ -246,11 +248,11 @@ class AdmissionGate:
         return None
 
     def _note_life(self, peer: NodeId, disk: Disk) -> None:
-        """Update the stored record of the disk of `peer`, in the case that the peer has restarted
-        without adding to its log.
+        """Record that `peer` has restarted, if it still has the same disk and its write-ahead log
+        has not grown.
 
-        The only field that changes in this case is the random id of the peer's process
-        (`Incarnation`).
+        `disk` is the peer's current description of its disk.  It differs from the stored one only
+        in the random id of the peer's process (`Incarnation`).
         """
         disk_identity = self.admission.identity
         known = dict(disk_identity.known)
@@ -259,12 +261,12 @@ class AdmissionGate:
             self.admission.identity = replace(disk_identity, known=tuple(sorted(known.items())))
 
     def forget_lives(self) -> None:
-        """Discard what this process has learned about its peers' disks, and stop saving such
-        records.
+        """Reset the stored records of the peers' disks to what they were when this process started,
+        and stop saving changes.
 
         Call this on detecting that the members were started from disk copies of different ages.
-        After a restart, the node then has the same records as at this start, and detects the
-        problem again.
+        The detection relies on the old records, so keeping them makes the node detect the problem
+        again after a restart.
         """
         self.admission.identity = replace(self.admission.identity, known=self.known_before)
         self.save()
@@ -333,7 +335,7 @@ class AdmissionGate:
         """Give this node a new disk identity with the node id `number`, and signal that it must
         restart.
 
-        It then runs as a new member without data.  Raises OSError.
+        After the restart, the node runs as a new member without data.  Raises OSError.
         """
         instead_of = self.admission.identity.instead_of or self.admission.id
         disk_identity = DiskIdentity(os.urandom(16), number=number, instead_of=instead_of)
@@ -345,8 +347,10 @@ class AdmissionGate:
             self.admitted.set()
 
     def save(self) -> str | None:
-        """Write the identity to disk; if that fails, undo its unsaved changes and return the
-        reason.
+        """Write the identity file of this node's data directory, if its contents have changed;
+        return None on success.
+
+        If the write fails, undo the unsaved changes in memory, and return the error message.
         """
         disk_identity = self.admission.identity
         if disk_identity != self._saved and not self.renumbered.is_set() and not self._closed:
@@ -360,7 +364,10 @@ class AdmissionGate:
         return None
 
     def save_later(self) -> None:
-        """Write the identity in the background, for changes that need not be durable at once."""
+        """Write the identity file of this node's data directory in the background.
+
+        Use this for changes that need not be durable at once.
+        """
         disk_identity, before = self.admission.identity, self._saved
 
         def noted() -> None:
@@ -376,7 +383,9 @@ class AdmissionGate:
             self.io_thread.submit(noted)
 
     def close(self) -> None:
-        """Save the peers' latest reports, and wait briefly for the write."""
+        """Save the latest known state of the peers' disks in this node's identity file, and wait
+        briefly for the write.
+        """
         self.save_later()
         self.io_thread.drain()
 
@@ -403,10 +412,10 @@ def _other_disk(id: NodeId) -> str:
 
 
 def _lasting(said: Introduction) -> tuple[object, ...]:
-    """Return those fields of a node's handshake message `said` that describe its cluster and the
-    progress of the bootstrap.
+    """Return the fields of a node's handshake message `said` whose changes must be announced to
+    peers at once.
 
-    When one of these fields changes, peers must be notified at once.  The remaining fields change
-    with every write, and need no notification.
+    They describe the node's cluster and the progress of its bootstrap.  The other fields change
+    with every disk write, and need no announcement.
     """
     return said.cluster, said.settled, said.founding, said.founders, said.ready

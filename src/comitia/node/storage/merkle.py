@@ -48,8 +48,8 @@ class MerkleTree:
         return _root(size, level[0])
 
     def path(self, offset: int) -> tuple[bytes, ...]:
-        """Return the Merkle proof for the piece at `offset`: the sibling hashes on the path from
-        its leaf to the root.
+        """Return the Merkle proof for the block of the file that begins at `offset`: the sibling
+        hashes on the path from its leaf to the root.
         """
         index, found = offset // PIECE_BYTES, []
         for level in self._levels:

@@ -23,9 +23,9 @@ from comitia.node.storage.wal import identity_in
 
 
 def renumbered(config: Config) -> Config:
-    """Return `config` with the id that was assigned to its node after a lost disk, if any.
+    """Return `config` with the new node id that an operator assigned after the node lost its disk.
 
-    Raises SnapshotError, OSError.
+    If no new id was assigned, return `config` unchanged.  Raises SnapshotError, OSError.
     """
     disk_identity = read(Path(config.data))
     if disk_identity is None or config.node != disk_identity.instead_of:
@@ -61,7 +61,8 @@ def forget_old_number(directory: Path, number: NodeId) -> None:
     """Remove the write-ahead log and the address book that this node wrote under its old id, before
     it was assigned the id `number`.
 
-    This is safe: the node belonged to no cluster then, so that log holds no votes.  Raises OSError.
+    This is safe: no cluster had admitted the node when it wrote those files, so the log holds no
+    votes.  Raises OSError.
     """
     disk_identity, wal = read(directory), directory / datadir.WAL
     if disk_identity is None or disk_identity.number != number or disk_identity.cluster:

@@ -43,7 +43,9 @@ class SnapshotError(Exception):
 
 
 class SnapshotId(Record):
-    """Identifies a snapshot; equal ones hold the same bytes."""
+    """Identifies a snapshot file by its slot, size and checksum.  Files with equal ids have the
+    same contents.
+    """
 
     slot: Slot
     size: int
@@ -118,8 +120,8 @@ class SnapshotWriter:
     def abandon(self) -> None:
         """Abort the snapshot: close and remove its temporary file.
 
-        If `finish` has already renamed the file to its final name, the file is not removed.  It may
-        have replaced an identical snapshot file to which the write-ahead log still refers.
+        If `finish` has already given the file its final name, the file is kept, because the
+        write-ahead log may refer to a snapshot of that name.
         """
         self._close()
         self._path.unlink(missing_ok=True)
@@ -151,8 +153,10 @@ def snapshot_path(directory: Path, slot: Slot) -> Path:
 
 
 def framed(chunk: bytes, crc: int) -> tuple[bytes, int]:
-    """Return the frame for `chunk` and the new running checksum; `crc` is the checksum of all
-    earlier data.
+    """Wrap `chunk` in a frame with its length and checksum; return the frame and the new running
+    checksum.
+
+    `crc` is the running checksum of all earlier data in the file.
     """
     crc = google_crc32c.extend(crc, chunk)
     return _HEAD.pack(len(chunk), crc) + chunk, crc
@@ -162,7 +166,11 @@ class FrameFileReader:
     """Reads checksummed frames from an open file, and verifies each."""
 
     def __init__(self, file: BinaryIO, path: Path, crc: int) -> None:
-        """`crc` is the checksum of the bytes before the file's current position."""
+        """Prepare to read frames from the current position of `file`.
+
+        Each frame's checksum continues the previous one, so `crc` must be the checksum of all bytes
+        before that position.
+        """
         self._file, self._path, self.crc = file, path, crc
         self.left = os.fstat(file.fileno()).st_size - file.tell()
 
@@ -219,7 +227,9 @@ def identify(path: Path, slot: Slot) -> SnapshotId:
 
 
 def tidy(directory: Path, keep: Slot) -> None:
-    """Remove snapshots of other slots than `keep`, and files left incomplete by a crash."""
+    """Remove all snapshots in `directory` except the one for the slot `keep`.  Also remove
+    incomplete files that a crash has left.
+    """
     directory.mkdir(parents=True, exist_ok=True)
     sync_directory(directory.parent)
     for path in directory.iterdir():

@@ -4,10 +4,10 @@ A segment is fully prepared before it is used: zeroed to its full size (so that 
 metadata to write), given its header, synced, renamed, and the directory synced.  A file that is
 shorter than its header says has lost its end and is refused.
 
-Data that recovery reads may exist only in the page cache: a killed process leaves them there, and
-after a failed sync the kernel marks the unwritten pages as clean.  Only the last frame can be
-affected.  So `recover` writes that frame again, and syncs it and the directories before the node
-relies on it.
+Recovery may read data that exist only in the page cache, and not on disk.  This happens if the
+process was killed before a sync, or if a sync failed: the kernel then marks the unwritten pages as
+clean.  Only the last frame can be affected.  So `recover` writes that frame again, and syncs it and
+the directories before the node relies on it.
 """
 
 from __future__ import annotations
@@ -146,12 +146,16 @@ class Wal:
 
     @property
     def spare(self) -> Path:
-        """Return the path at which `prepare` leaves the next segment."""
+        """Return the path of the spare file, which `prepare` preallocates to become the log's next
+        segment.
+        """
         return self.directory / datadir.SPARE
 
     @property
     def _forgotten(self) -> Path:
-        """Return the path at which `forget_before` leaves a segment's file for reuse."""
+        """Return the path at which `forget_before` keeps the file of a removed log segment, to be
+        recycled.
+        """
         return self.directory / f"{datadir.SPARE}.forgotten"
 
     @property
@@ -159,7 +163,11 @@ class Wal:
         return min(max(2 * self._size, BEGIN_BYTES), self._segment_bytes)
 
     def prepare(self) -> None:
-        """Prepare the next segment's file, zeroed and synced.  Raises OSError for a full disk."""
+        """Preallocate a spare file to become the log's next segment: recycle an old segment, or
+        create a zeroed and synced file.
+
+        Raises OSError if the disk is full.
+        """
         with self._preparing:
             if self.spare.exists():
                 return
@@ -196,7 +204,9 @@ class Wal:
         self._open(id, FIRST, size)
 
     def roll(self, room: int = 0) -> None:
-        """Continue in a new segment with room for a frame of `room` bytes or more."""
+        """Start a new segment file, large enough for a frame of `room` bytes; later appends go to
+        that file.
+        """
         self._large = self.end >= self._frames * LARGE_BYTES > 0
         self._begin(self.segment + 1, room, previous_end=self.end)
         self._frames = 0
@@ -210,7 +220,10 @@ class Wal:
         return self._append(items, STOP_BYTES)
 
     def stop(self) -> None:
-        """Append the record of a clean stop; every segment keeps room for it.  Raises OSError."""
+        """Append a record that marks a clean shutdown.  Raises OSError.
+
+        Every segment reserves space for this record.
+        """
         self._append([(STOP, b"")], 0)
 
     def _append(self, items: list[Item], leaving: int) -> int:
@@ -235,9 +248,10 @@ class Wal:
                 rest, offset = rest[written:], offset + written
 
     def forget_before(self, segment: int) -> None:
-        """Drop the segments before `segment`, oldest first; one file is kept for reuse.
+        """Remove the log's segment files whose ids are below `segment`, oldest first.  One of the
+        files is kept to be recycled.
 
-        Raises OSError; the next call then removes the rest.
+        Raises OSError; the next call then removes the remaining files.
         """
         while self.oldest < min(segment, self.segment):
             path = self.path(self.oldest)
@@ -252,7 +266,10 @@ class Wal:
 
     @property
     def mark(self) -> int:
-        """The position of the log's end, which only grows.  Do not read it during an append."""
+        """The end position of the log, as a number that never decreases.
+
+        Do not read this property while an append is in progress.
+        """
         return self.segment << 40 | self.end
 
     @property
@@ -283,7 +300,9 @@ def identity_in(directory: Path) -> Identity | None:
 
 
 def _segments(directory: Path) -> list[Path]:
-    """Return the segments in `directory`, oldest first, without the files of other programs."""
+    """Return the paths of the log's segment files in `directory`, oldest first.  Unrelated files
+    are ignored.
+    """
     if not directory.is_dir():
         return []
     return sorted(path for path in directory.iterdir() if _NAME.fullmatch(path.name))
@@ -292,8 +311,8 @@ def _segments(directory: Path) -> list[Path]:
 def _zeroed(path: Path, size: int, written: bool) -> Iterator[None]:
     """Create a file of `size` zero bytes in small synced steps, and yield after each step.
 
-    If `written` is false, the file is only preallocated, provided that the file system supports
-    that.
+    If `written` is false and the file system supports preallocation, only reserve the space, and
+    write no zeros.
     """
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
     try:
@@ -329,9 +348,10 @@ def _reserve(fd: int, size: int) -> bool:
 
 
 def _settings(held: Identity, given: Identity) -> str:
-    """Return advice that names the flags with which the node would match the log on disk.
+    """Return advice for a node whose configuration does not match its write-ahead log: the
+    command-line flags that would fix the mismatch.
 
-    `held` is the identity in the log, and `given` the configured one.
+    `held` is the cluster, node id and protocol stored in the log, and `given` the configured ones.
     """
     flags = [
         f"--{name} {getattr(held, name)}"

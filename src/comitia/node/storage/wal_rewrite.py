@@ -5,8 +5,8 @@ replays the log.  The state is written in parts, interleaved with new changes:
 
 A replay first assembles the parts.  At STATE_END it applies the CHANGE records logged since
 STATE_BEGIN on top.  A part may already contain the effect of such a change on a key of a `Table`;
-that is harmless, because the change sets the key again.  So the writer can read each table's
-current version, and avoids the cost of reading an old one.
+that is harmless, because the change sets the key again.  The writer therefore needs no frozen copy
+of a table, which would be costly to read: each part is taken from the table's current contents.
 
 Once STATE_END is written, all segments before its STATE_BEGIN may be removed.  The remaining log
 may therefore start in the middle of an earlier rewrite.  A replay ignores all records before the
@@ -80,10 +80,10 @@ def _parts_of_table(
 
 
 def _weight(item: object) -> int:
-    """Return the size in bytes with which `item` counts when the state is split into chunks of
+    """Return the size of `item` in bytes, as counted when a node's state is split into chunks of
     about `PART_BYTES`.
 
-    A small item is rounded up to a minimum size, so that no chunk has more than `PART_ITEMS` items.
+    Small items count as a minimum size, so that no chunk has more than `PART_ITEMS` items.
     """
     return max(_size(item), PART_BYTES // PART_ITEMS)
 

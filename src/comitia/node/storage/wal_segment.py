@@ -42,7 +42,7 @@ _decode_items = msgspec.msgpack.Decoder(tuple[Item, ...]).decode
 
 
 class CorruptLog(Exception):
-    """The log on disk differs from the data written; the text names the file and the offset."""
+    """The write-ahead log on disk is damaged; the message names the file and the offset."""
 
     def __init__(self, path: Path, offset: int, reason: str) -> None:
         super().__init__(f"{path}, offset {offset}: {reason}")
@@ -131,9 +131,10 @@ def encode_header(header: SegmentHeader) -> bytes:
 
 
 def read_header(path: Path, data: bytes, size: int) -> SegmentHeader:
-    """Return the header of the segment of `size` bytes that begins with `data`.
+    """Decode and return the header of a log segment file.  `data` is the start of the file, and
+    `size` is the file's length.
 
-    Raises CorruptLog if it is damaged, or the file does not have its original length.
+    Raises CorruptLog if the header is damaged, or records a different length.
     """
     if len(data) < FIRST:
         raise CorruptLog(path, len(data), "the file ends inside its header")

@@ -83,7 +83,11 @@ class CertificateAuthority:
         return dict(sorted(found.items()))
 
     def certify(self, nodes: Mapping[NodeId, Collection[str]], days: int) -> None:
-        """Create a new key and certificate for each of `nodes`, with its hosts."""
+        """Issue a new key and certificate for each node.
+
+        `nodes` maps each node id to the host names and IP addresses for which its certificate is to
+        be valid.
+        """
         for id, hosts in nodes.items():
             self._issue(name_of(id), (*HERE, *hosts), days)
 

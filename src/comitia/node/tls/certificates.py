@@ -64,9 +64,9 @@ class Certificates:
 
         If `optional` is true, connections without TLS are accepted as well.
 
-        Raises CertificateError, also for a certificate that strict TLS clients would reject.  But
-        if the node's data directory `data` is already in use, such a certificate only sets
-        `warning`, so that a node still starts after an upgrade.
+        Raises CertificateError if the files are invalid.  A certificate that only strict TLS
+        clients would reject is an error for a new node.  For an existing node (one with data in the
+        directory `data`) it only sets `warning`, so that the node still starts after an upgrade.
         """
         self._folder, self._ids, self.optional = folder, ids, optional
         self._peers = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -92,7 +92,9 @@ class Certificates:
 
     @property
     def clients(self) -> ssl.SSLContext:
-        """Return the TLS context for clients, which need no certificate."""
+        """Return the server-side TLS context for client connections.  It does not ask clients for a
+        certificate.
+        """
         return self._clients
 
     def asking(self, protocols: list[str]) -> ssl.SSLContext:
@@ -144,7 +146,9 @@ class Certificates:
             self.renew()
 
     def keys_of(self, ids: Collection[NodeId]) -> tuple[tuple[NodeId, bytes], ...]:
-        """Return no keys, because members with certificates do not sign their messages."""
+        """Return an empty tuple: members that authenticate with TLS certificates have no keys for
+        signing messages.
+        """
         return ()
 
     @property
@@ -154,14 +158,18 @@ class Certificates:
 
     @property
     def warning(self) -> str | None:
-        """Return a present or coming problem with the certificate, with advice."""
+        """Return a warning, with advice, about a current or upcoming TLS problem, such as a
+        certificate that expires soon; None if there is none.
+        """
         found = (
             self.trouble or self._broken or expiry_advice(self.end_s, self._folder) or self._flaw
         )
         return found or (OPTIONAL if self.optional else None)
 
     def _file_stamps(self) -> list[tuple[int, int]]:
-        """Return a value that changes when a file is replaced."""
+        """Return the modification time and inode of each certificate and key file, to detect when
+        one is replaced.
+        """
         found = []
         for name in (AUTHORITY, CERTIFICATE, KEY):
             try:
@@ -172,7 +180,10 @@ class Certificates:
         return found
 
     def _take(self) -> None:
-        """Load the files into the TLS contexts; if they are invalid, raise and change nothing."""
+        """Load the certificate and key files into the TLS contexts.
+
+        If the files are invalid, raise CertificateError and change nothing.
+        """
         end_s = self._checked()
         flaw = self.refusal()
         if flaw is not None and not self._forgives:
@@ -182,8 +193,10 @@ class Certificates:
         self.end_s, self._flaw, self._forgives = end_s, flaw, flaw is not None
 
     def refusal(self, host: str = "") -> str | None:
-        """Return why some clients would refuse the certificate, optionally for `host`;
-        else None.
+        """Return the reason why some TLS clients would reject this node's certificate; None if all
+        accept it.
+
+        If `host` is given, the certificate must also be valid for that host.
         """
         authority, certificate, key = (
             self._folder / name for name in (AUTHORITY, CERTIFICATE, KEY)
@@ -191,7 +204,9 @@ class Certificates:
         return refusal(authority, certificate, key, max(self._ids) > 0, host)
 
     def _checked(self) -> float:
-        """Validate the files, and return when the certificate expires.  Raises CertificateError."""
+        """Validate the certificate and key files, and return the certificate's expiry time in
+        seconds since 1970.  Raises CertificateError.
+        """
         from cryptography import x509
 
         folder = self._folder
@@ -223,7 +238,7 @@ class Certificates:
 
 
 def _common_name(certificate: Certificate) -> str:
-    """Return the name in the certificate; empty if there is none."""
+    """Return the common name (CN) of the certificate's subject; empty if there is none."""
     from cryptography.x509.oid import NameOID
 
     found = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
@@ -278,7 +293,9 @@ def _day(moment_s: float) -> str:
 
 
 def authority_in(path: Path) -> Path:
-    """Return the path of an authority's certificate: `path`, or ca.crt in that directory."""
+    """Return the path of the CA certificate: `path`/ca.crt if `path` is a directory, otherwise
+    `path` itself.
+    """
     return path / AUTHORITY if path.is_dir() else path
 
 

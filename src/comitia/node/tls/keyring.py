@@ -69,7 +69,7 @@ class PeerCredentials(Protocol):
 
     @property
     def byzantine(self) -> bool:
-        """Whether an authenticated peer may be Byzantine, so that its reports about others are
+        """Whether authenticated peers may be Byzantine.  If so, what one peer says about another is
         ignored.
         """
 
@@ -83,7 +83,9 @@ class PeerCredentials(Protocol):
         """
 
     def peer_id(self, tls: ssl.SSLObject) -> NodeId | None:
-        """Return the identity of the other end of a connection."""
+        """Return the id of the node at the other end of a TLS connection, from its certificate;
+        None if the certificate identifies no node.
+        """
 
     def renew(self) -> None:
         """Reload the files of the credentials if they have changed on disk."""
@@ -138,8 +140,9 @@ class Keyring:
         return context
 
     def learn(self, certificates: Mapping[NodeId, bytes]) -> None:
-        """Add `certificates` or replace the known ones by them, and call `on_change` if
-        any differ.
+        """Add `certificates` to the keyring, replacing any earlier certificate of the same node.
+
+        Call `on_change` if this changes the keyring.
         """
         new = {id: der for id, der in certificates.items() if self.certificates.get(id) != der}
         if not new:
@@ -151,7 +154,9 @@ class Keyring:
         self.on_change(changed)
 
     def renew(self) -> None:
-        """Load `members.pem` if it was replaced."""
+        """Reload `members.pem`, the file with all trusted certificates, if it has changed
+        on disk.
+        """
         stamp = _stamp(self._members)
         if stamp != self._stamp:
             self._stamp = stamp
@@ -173,7 +178,9 @@ class Keyring:
         return tuple((id, key) for id, key in sorted(self.public.items()) if id in ids)
 
     def peer_id(self, tls: ssl.SSLObject) -> NodeId | None:
-        """Return the identity of the other end of a connection."""
+        """Return the id of the node at the other end of a TLS connection, from its certificate;
+        None if the certificate identifies no node.
+        """
         return self._ids.get(tls.getpeercert(binary_form=True) or b"")
 
 
@@ -201,9 +208,10 @@ def generate(directory: Path, ids: Iterable[NodeId], anew: bool = False) -> list
 
 
 def keyring(config: Config) -> Keyring:
-    """Return the keys of a node; a cluster on a single machine creates its own at its first start.
+    """Load and return the keyring of the node that `config` describes.
 
-    Raises KeysError, OSError.
+    If all members run on this machine and no key directory is configured, missing keys are
+    generated first.  Raises KeysError, OSError.
     """
     directory = Path(config.keys) if config.keys else Path(config.data).parent / "keys"
     founders = config.founders()
@@ -215,7 +223,7 @@ def keyring(config: Config) -> Keyring:
 
 
 def _stamp(path: Path) -> tuple[int, int]:
-    """Return a value that changes when a file is replaced."""
+    """Return the modification time and inode of `path`, to detect when the file is replaced."""
     try:
         at = path.stat()
     except OSError:
@@ -247,7 +255,9 @@ def generate_at_once(directory: Path, ids: Iterable[NodeId]) -> None:
 
 
 def certificates_in(path: Path) -> dict[NodeId, bytes]:
-    """Return the certificates in a file, by their owners.  Raises KeysError."""
+    """Read the PEM file at `path`, and return a map from node id to certificate.  Raises
+    KeysError.
+    """
     try:
         text = path.read_text(encoding="utf-8")
     except OSError as error:
@@ -268,7 +278,10 @@ def certificates_in(path: Path) -> dict[NodeId, bytes]:
 
 
 def _seed_in(path: Path) -> bytes:
-    """Return the private key in a file that no other user may read.  Raises KeysError."""
+    """Read an Ed25519 private key from the file at `path`, and return its 32-byte seed.
+
+    Raises KeysError if the file is invalid, or if other users can access it.
+    """
     try:
         if stat.S_IMODE(path.stat().st_mode) & 0o077:
             raise KeysError(f"{path}: others may read this private key; chmod 600 {path}")
@@ -302,7 +315,10 @@ def _signing_key(seed: bytes) -> SigningKey:
 
 
 def _certificate(name: str, seed: bytes) -> bytes:
-    """Return a self-signed certificate (RFC 5280) of `name` for the key of `seed`."""
+    """Return a self-signed X.509 certificate (RFC 5280) with the subject `name`.
+
+    `seed` is the Ed25519 private key.
+    """
     key = _signing_key(seed)
     whom = _der(0x30, _der(0x31, _der(0x30, _NAME + _der(0x0C, name.encode()))))
     public = _PUBLIC + bytes(key.verify_key)

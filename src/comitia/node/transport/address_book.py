@@ -77,7 +77,7 @@ class AddressBook:
         return None if place is None or place.gone else place
 
     def configures(self, id: NodeId) -> bool:
-        """Return whether the configuration names `id`."""
+        """Return whether this node's configuration lists an address for the node `id`."""
         return id in self._configured
 
     def addresses(self, id: NodeId) -> tuple[Address, ...]:
@@ -96,8 +96,8 @@ class AddressBook:
     def note(self, places: Iterable[AddressEntry], now_ms: int) -> None:
         """Store the address entries `places`, with `now_ms` as their timestamp.
 
-        A new entry must win over the node's previous entry, even if clocks differ.  So its
-        timestamp is raised above the previous entry's where necessary.
+        If the book already has an entry for the same node with an equal or later timestamp, the new
+        entry gets a timestamp just above that one.  The new entry thus wins despite clock skew.
         """
         known = self._places
         self.learn(
@@ -106,7 +106,8 @@ class AddressBook:
         )
 
     def learn(self, places: Iterable[AddressEntry]) -> None:
-        """Adopt those of `places` that are newer than the known entries, and try to save the book.
+        """Merge the address entries `places` into the book, and try to save it.  For each node, the
+        newer entry wins.
 
         An entry may lack the HTTP address, because an operator who adds a node gives only its peer
         address.  If the peer address is unchanged, the known HTTP address is then kept.  Each node
@@ -148,7 +149,7 @@ class AddressBook:
 
 
 def encode(places: tuple[AddressEntry, ...]) -> bytes:
-    """Return `places` as bytes, for the wire and the disk."""
+    """Serialize the address book entries `places`, to be sent to peers or stored on disk."""
     return _encode(places)
 
 

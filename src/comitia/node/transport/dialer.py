@@ -79,9 +79,10 @@ class Dialer:
                     late.close()
 
     async def _find(self, host: str, port: int) -> list[AddressInfo]:
-        """Return the addresses of a host, given by IP address or name.
+        """Resolve `host`, a name or an IP address, and return its socket addresses.
 
-        A caller that times out and calls again joins the lookup that is still running.
+        If an earlier call has timed out and its DNS lookup is still running, wait for that lookup
+        instead of starting another.
         """
         asked = self._asked.get((host, port))
         if asked is None:

@@ -76,7 +76,9 @@ class FrameReader:
 
 
 def slow_checksums() -> str | None:
-    """Return advice if checksums are not computed in C; None if they are."""
+    """Return a warning if the CRC32C library runs as slow pure Python; None if it uses its C
+    extension.
+    """
     if google_crc32c.implementation == "c":
         return None
     return (

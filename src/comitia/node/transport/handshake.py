@@ -42,7 +42,7 @@ _decode = msgspec.msgpack.Decoder(Handshake).decode
 
 
 def encode(greeting: Handshake) -> bytes:
-    """Return the payload of a HELLO or WELCOME."""
+    """Serialize the handshake `greeting` as the payload of a HELLO or WELCOME frame."""
     return _encode(greeting)
 
 
@@ -55,7 +55,9 @@ def decode(payload: bytes) -> Handshake:
 
 
 def disk_of(said: Handshake) -> bytes | None:
-    """Return the id of the sender's disk; None from a version without such ids."""
+    """Return the id of the sender's disk from the handshake `said`; None if the sender runs an
+    older version that sends no such id.
+    """
     report = said.report
     return None if report is None or report.introduction is None else report.introduction.disk.id
 

@@ -176,11 +176,11 @@ class PeerLinks:
 
     @property
     def connected(self) -> list[NodeId]:
-        """Return the peers that accept frames at present."""
+        """Return the ids of the peers to which this node has an established outbound connection."""
         return sorted(peer for peer, outbound in self._outbound.items() if outbound.ready)
 
     def silence_s(self, peer: NodeId) -> float:
-        """Return how long `peer`, which is connected, has given no sign of life."""
+        """Return the seconds since this node last heard from `peer`, which must be connected."""
         return asyncio.get_running_loop().time() - self._outbound[peer].heard_s
 
     def send(self, to: NodeId, kind: int, payload: bytes) -> bool:
@@ -197,7 +197,7 @@ class PeerLinks:
         return True
 
     def flush(self) -> None:
-        """Write the queued frames, once per connection."""
+        """Send the queued frames, with one write call per connection."""
         for sending in self._dirty:
             sending.flush()
         self._dirty.clear()
@@ -210,7 +210,9 @@ class PeerLinks:
         return inbound is not None and lately(inbound.arriving_s)
 
     def taking(self, peer: NodeId) -> bool:
-        """Return whether `peer` was still receiving a large message from this node a moment ago."""
+        """Return whether `peer` has shown, within the last `LATELY_S` seconds, that it is still
+        receiving a large message from this node.
+        """
         outbound = self._outbound.get(peer)
         return outbound is not None and lately(outbound.taking_s)
 
@@ -499,8 +501,8 @@ class PeerLinks:
             self._disconnect(src)
 
     def _forget_keys(self, ids: Iterable[NodeId]) -> None:
-        """Disconnect the nodes `ids`, whose keys were replaced, and accept the new keys from now
-        on.
+        """Handle a change of the keyring: disconnect the nodes `ids`, whose keys were replaced, and
+        accept the new keys from now on.
         """
         if isinstance(self._server, TlsListener) and self.keyring is not None:
             self._server.tls = self.keyring.context(serving=True)
@@ -539,7 +541,9 @@ class PeerLinks:
         self._complain("refused by peer", peer, reason)
 
     def _complain(self, event: str, node: NodeId, reason: str, **more: object) -> None:
-        """Log a problem with `node` once, and not at each of its attempts."""
+        """Log a warning about `node`, unless the last warning for this `event` and node had the
+        same `reason`.
+        """
         if self._complaints.get((event, node)) != reason:
             self._complaints[event, node] = reason
             log.warning(event, node=node, reason=reason, **more)
@@ -550,19 +554,24 @@ class PeerLinks:
 
 
 def lately(moment_s: float) -> bool:
-    """Return whether the loop time `moment_s` lies within the last `LATELY_S`."""
+    """Return whether `moment_s`, a time on the event loop's clock, is less than `LATELY_S` seconds
+    ago.
+    """
     return asyncio.get_running_loop().time() - moment_s < LATELY_S
 
 
 def runs_already(id: NodeId) -> str:
-    """Return why a second process that claims to be `id` is refused."""
+    """Return the error message for a process that connects as node `id` while another process
+    already runs as that node.
+    """
     return f"{name_of(id)} runs already, in another process: stop one of the two"
 
 
 def predecessor_advice(node: str, origin: SourceCluster, successor: str) -> str:
-    """Return the error message that refuses `node` because it belongs to an earlier cluster.
+    """Return the error message for refusing `node`, a member of the old cluster from whose data
+    this cluster was restored.
 
-    `origin` is that cluster, and `successor` names the cluster that was restored from its data.
+    `origin` is the old cluster, and `successor` is the name of this one.
     """
     if origin.lost:
         return (
@@ -576,7 +585,9 @@ def predecessor_advice(node: str, origin: SourceCluster, successor: str) -> str:
 
 
 def unknown_key_advice(peer: NodeId) -> str:
-    """Return the message for a peer whose key is not in this node's members.pem."""
+    """Return the error message for a peer whose public key is missing from this node's list of
+    trusted certificates, `members.pem`.
+    """
     return (
         f"n{peer} has a key that is not in members.pem here: generate the keys of newcomers beside "
         "those that there are, and copy members.pem to every machine"
@@ -597,7 +608,7 @@ def unknown(client: NodeId, peer: NodeId) -> str:
 
 
 def tls_advice(peer: NodeId, error: ssl.SSLError) -> str:
-    """Return why a connection with `peer` cannot be encrypted, with advice."""
+    """Return an error message, with advice, for the TLS `error` on a connection with `peer`."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return (
             f"n{peer} shows a certificate that is not accepted ({error.verify_message}): "

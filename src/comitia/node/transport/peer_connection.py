@@ -48,10 +48,9 @@ class ConnectionOwner(Protocol):
         """Check whether the handshake `hello` comes from a node of the old cluster from which this
         cluster was restored.
 
-        Return None if it does not.  Otherwise return (reason for refusing the node, successor
-        name).  If the operator has declared the old cluster lost, the successor name is the name of
-        this cluster; it is sent to the old node to make it stop serving.  Otherwise the name is
-        empty.
+        If so, return (reason for refusing the node, name); otherwise return None.  The name is
+        normally empty.  If the operator has declared the old cluster lost, it is this cluster's
+        name, which is sent to the old node to make it stop serving.
         """
 
     def on_successor(self, peer: NodeId, name: str) -> None:
@@ -60,12 +59,16 @@ class ConnectionOwner(Protocol):
         """
 
     def unproved(self, said: Handshake, transport: asyncio.Transport) -> str | None:
-        """Return why the other end is not authenticated as the node that it claims to be; else
-        None.
+        """Check that the other end of `transport` is authenticated as the node that its handshake
+        `said` claims to be.
+
+        Return None if it is, and otherwise the reason to refuse it.
         """
 
     def on_inbound(self, src: NodeId, inbound: InboundConnection, hello: Handshake) -> None:
-        """Called when `src` has dialled this node, and its handshake is accepted."""
+        """Called when the peer `src` has connected to this node, and this node has accepted its
+        handshake `hello`.
+        """
 
     def on_inbound_lost(self, src: NodeId, inbound: InboundConnection) -> None:
         """Called when a connection that `src` had dialled is closed."""
@@ -74,7 +77,9 @@ class ConnectionOwner(Protocol):
         """Handle a frame from `src`."""
 
     def on_welcome(self, peer: NodeId, welcome: Handshake) -> None:
-        """Called when `peer` has accepted this node's handshake, and takes frames."""
+        """Called when `peer` has accepted this node's handshake, so that frames can now be sent to
+        it.
+        """
 
     def on_refusing(self, src: NodeId, address: object, reason: str) -> None:
         """Called when this node has refused a connection that claims to come from `src`."""
@@ -100,8 +105,9 @@ class PeerConnection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
 
     def queued(self) -> int:
-        """Return the bytes in the transport's write buffer, without the frames that
-        await `flush`.
+        """Return the number of bytes in the asyncio transport's write buffer.
+
+        Frames that have not been passed to the transport by `flush` yet are not counted.
         """
         return 0 if self.transport is None else self.transport.get_write_buffer_size()
 
@@ -197,7 +203,7 @@ class InboundConnection(PeerConnection):
             self.transport.write(self._pong)
 
     def pause(self, paused: bool) -> None:
-        """Stop or continue reading."""
+        """Pause reading from the connection if `paused` is true; otherwise resume it."""
         assert self.transport is not None
         if paused and self.transport.is_reading():
             self.transport.pause_reading()
@@ -315,8 +321,9 @@ class OutboundConnection(PeerConnection):
         return self.lost.done() and not self.answered and silent_s < SILENCE_S
 
     def ping(self, report: bytes) -> None:
-        """Send a ping with `report`, or abort the connection if the peer was silent for
-        `SILENCE_S`.
+        """Send the peer a ping, together with this node's status `report`.
+
+        If the peer has been silent for `SILENCE_S` seconds, abort the connection instead.
         """
         assert self.transport is not None
         now_s = self._loop.time()

@@ -1,4 +1,6 @@
-"""The report that every node sends its peers when they meet and once a second."""
+"""The status report that every node sends to its peers, when it connects to them and then once a
+second.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sends snapshots to peers that are too far behind: in pieces, resumed where they stopped.
+"""Sends snapshots to peers that lag far behind.  Transfers are chunked, and can be resumed.
 
 sender                              receiver
   OFFER(which, message)       ->
@@ -160,9 +160,11 @@ class SnapshotTransfers:
         return bool(self._receiving)
 
     def send(self, to: NodeId, message: bytes, slot: Slot) -> None:
-        """Send the snapshot of `slot` with `message` to `to`; resume it if it is in flight.
+        """Begin to send the snapshot of `slot` to the peer `to`, together with the protocol's
+        `message`.
 
-        Raises SnapshotError, OSError.
+        If a transfer to that peer is already in flight, it normally continues instead.  Raises
+        SnapshotError, OSError.
         """
         now_s = asyncio.get_running_loop().time()
         sending = self._sending.get(to)
@@ -219,7 +221,11 @@ class SnapshotTransfers:
             self._links.flush()
 
     def on_linked(self, peer: NodeId) -> None:
-        """Offer the snapshot again on the new connection to `peer`: earlier frames may be lost."""
+        """Handle a new connection to `peer`: if a snapshot is being sent to that peer, offer it
+        again.
+
+        Frames on the old connection may have been lost.
+        """
         if (sending := self._sending.get(peer)) is not None:
             self._send_offer(peer, sending)
 
@@ -285,8 +291,8 @@ class SnapshotTransfers:
         del self._sending[to]
 
     def _decline(self, src: NodeId, offer: Offer) -> None:
-        """Notify `src` that this node does not need the offered snapshot, and abort
-        its transfer.
+        """Notify the peer `src` that this node does not need the snapshot in `offer`, and abort any
+        download from that peer.
         """
         receiving = self._receiving.get(src)
         if receiving is not None and not receiving.checking:
@@ -374,7 +380,8 @@ class SnapshotTransfers:
         self._send_progress(src, offer.which, begun.here)
 
     def _has_room(self, which: SnapshotId, src: NodeId) -> bool:
-        """Return whether the snapshot fits into half of the free disk space.
+        """Return whether the snapshot `which`, offered by the peer `src`, fits into half of the
+        free disk space.
 
         This is checked only if the sender may be Byzantine, and so could try to fill the disk.
         """
@@ -472,7 +479,8 @@ class SnapshotTransfers:
     def _close(self, fd: int) -> None:
         """Close `fd` on the I/O thread, after the work that is already queued there.
 
-        If it were closed earlier, its number could be reused, and that work would hit another file.
+        Closing it at once would let the operating system reuse the descriptor number, and the
+        queued reads or writes could then go to another file.
         """
         self.files.submit(partial(os.close, fd))
 

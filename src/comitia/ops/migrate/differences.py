@@ -1,4 +1,4 @@
-"""The result of comparing the source of a migration with its target."""
+"""The differences that a migration finds when it compares its source with its target."""
 
 from __future__ import annotations
 
@@ -37,7 +37,9 @@ class Differences:
         return bool(self.missing or self.different or (self.extra and not first))
 
     def without(self, names: Container[str]) -> Differences:
-        """Return a copy that does not list `names` as missing or different."""
+        """Return a copy of these differences in which the entries `names` are no longer listed as
+        missing or different.
+        """
         missing, different = (
             {name: remark for name, remark in entries.items() if name not in names}
             for entries in (self.missing, self.different)

@@ -22,10 +22,10 @@ class ClusterEndpoints(NamedTuple):
     """A directory whose client certificate identifies the migration to the etcd front end."""
 
     def of(self, frontend: str) -> Sequence[str]:
-        """Return the addresses that the user gave.
+        """Return the addresses at which to reach the cluster's front end `frontend`.
 
-        If the user gave none, return the default addresses of `frontend` in a local cluster of
-        three nodes.
+        These are the addresses that the user gave, or else the defaults of a local cluster of three
+        nodes.
         """
         return self.addresses or [f"127.0.0.1:{FIRST_PORTS[frontend] + n}" for n in range(3)]
 

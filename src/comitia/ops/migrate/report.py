@@ -84,7 +84,9 @@ class MigrationReport:
         return f"equal {self.unit}: {self.differences.equal:,}"
 
     def count_lines(self) -> list[str]:
-        """Return the main count, and one line for each other count that is not zero."""
+        """Return the report's totals as lines of text: a summary line, then one line for each
+        further count that is not zero.
+        """
         counts = self.counts
         others = (f"{text}: {counts[key]:,}" for key, text in COUNT_LABELS.items() if counts[key])
         return [str(self), *others]

@@ -33,7 +33,9 @@ from comitia.system.fsync import sync
 
 
 class SurvivorApplication(BootstrapApplication):
-    """The application of the surviving node: it applies committed entries to `service`."""
+    """Applies the committed log entries of a surviving node to the state machine `service`, while a
+    lost cluster is being rescued.
+    """
 
     def __init__(self, mark: bytes, service: Application) -> None:
         super().__init__(mark)
@@ -50,15 +52,15 @@ class SurvivorApplication(BootstrapApplication):
             self._service.apply(slot, value)
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return a snapshot of the service."""
+        """Return a snapshot of the state machine that is being recovered."""
         return self._service.snapshot()
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Restore the service from a snapshot."""
+        """Restore the state machine that is being recovered from the snapshot `chunks`."""
         self._service.restore(chunks)
 
     def digest(self) -> bytes:
-        """Return the digest of the service's state."""
+        """Return the digest of the state machine that is being recovered."""
         return self._service.digest()
 
 
@@ -77,9 +79,9 @@ class LogRecovery(Bootstrap):
         directory: Path,
         service: Callable[[], Application],
     ) -> None:
-        """`survivor` is the node whose log is recovered; copies of it will act as the lost voters
-        `stand_ins`.
+        """Prepare to recover the log of the node `survivor`.
 
+        `stand_ins` are the ids of lost voters; a copy of the survivor will run under each of them.
         The caller must have copied the survivor's snapshots to `directory`/n<ID>/snapshots.
         """
         super().__init__(protocol, cluster, tuple(sorted({survivor.id, *stand_ins})), directory)
@@ -114,7 +116,9 @@ class LogRecovery(Bootstrap):
             await self._close()
 
     async def _write_nodes(self) -> None:
-        """Write the data directories of the survivor and of its stand-ins."""
+        """Write the data directory of the surviving node, and a copy of it for each lost voter that
+        is needed to form a majority.
+        """
         survivor = self._survivor
         codec = StableCodec(type(survivor))
         nodes = [self._protocol.make(id, self._initial_members) for id in self._stand_ins]

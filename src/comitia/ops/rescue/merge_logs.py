@@ -1,9 +1,9 @@
 """Merges the logs of several surviving nodes into one node.
 
-The copies may date from different moments, for instance if disks were copied one after another
-while the cluster ran.  If they all ran as members, the older ones could outvote the newest.  So
-they are compared here, by the rule with which each protocol chooses the log of a new leader; that
-rule keeps every entry that was committed in any copy.  The acceptors of MultiPaxos cannot be
+The surviving disks may date from different moments, for instance if disks were copied one after
+another while the cluster ran.  If they all ran as members, the older ones could outvote the newest.
+So this module compares the logs itself, by the protocol's own rule for choosing a new leader's log.
+That rule keeps every entry that was committed in any copy.  The acceptors of MultiPaxos cannot be
 ranked, since each may know slots that another lacks, so their logs are merged slot by slot.
 """
 
@@ -53,8 +53,8 @@ def merge_logs(protocol: Protocol, nodes: Mapping[NodeId, Node]) -> Node:
 def count_overwritten(protocol: Protocol, newest: Node, node: Node) -> int:
     """Return how many values in the log of `node` are lost if only the log of `newest` is kept.
 
-    These are values that a later leader has overwritten.  Entries that either log has compacted are
-    not compared.
+    The two logs differ at these values because a later leader has overwritten them.  Entries that
+    one of the nodes has compacted away are not compared.
     """
     ours, theirs = _log_of(newest), _log_of(node)
     if ours is None or theirs is None:

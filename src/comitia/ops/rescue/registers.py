@@ -53,8 +53,8 @@ async def bootstrap_with_values(
 
 
 def _initial_register(protocol: str, value: bytes) -> Register | Tagged:
-    """Return the record in which CASPaxos or ABD, as `protocol` says, would store `value` after the
-    first write of a key.
+    """Return the register record that holds `value` as the first write of a key, in the format of
+    `protocol` (CASPaxos or ABD).
     """
     if protocol == "caspaxos":
         return Register(INITIAL_BALLOT, INITIAL_BALLOT, State(value))

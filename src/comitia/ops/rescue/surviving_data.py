@@ -48,7 +48,11 @@ def read_surviving_data(
     scratch_parent: Path,
     load_protocol: Callable[[str], Protocol] = protocols.load,
 ) -> Iterator[SurvivingData]:
-    """Read `directories` through temporary copies in `scratch_parent`.  Raises OperationError."""
+    """Recover a cluster's state from its surviving data `directories`, for use in a `with` block.
+
+    The work is done on temporary copies, which are created in `scratch_parent`.  Raises
+    OperationError.
+    """
     scratch_parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".rescue-", dir=scratch_parent) as scratch:
         yield SurvivingData(directories, Path(scratch), load_protocol)
@@ -143,10 +147,10 @@ class SurvivingData:
             )
 
     def _assess(self, nodes: dict[int, Node]) -> None:
-        """Work out how complete the recovered data in `nodes` are.
+        """Determine how much data may be lost, given the surviving `nodes` of a cluster.
 
-        Record which members have survived, whose disks are stale copies, and whether the up-to-date
-        ones form a quorum.
+        Record which members have survived, which of their disks are stale copies, and whether the
+        up-to-date members form a quorum.
         """
         view = self.protocol.view
         newest = started_copy(merge_logs(self.protocol, nodes))
@@ -204,7 +208,10 @@ class SurvivingData:
         return nodes
 
     def _recover_log(self, nodes: dict[int, Node]) -> None:
-        """Merge the logs of `nodes`, apply the result, and store the state in `backup`."""
+        """Merge the logs of the surviving `nodes`, and apply the merged log to a state machine.
+
+        The resulting state is written to a backup file, which is opened as `self.backup`.
+        """
         newest = merge_logs(self.protocol, nodes)
         self.overwritten = {
             other: count
@@ -370,7 +377,10 @@ def _nodes_that_saw_newer(id: NodeId, admissions: Mapping[NodeId, Admission]) ->
 
 
 def _data_directories(directories: tuple[Path, ...]) -> list[Path]:
-    """Return the data directories of single nodes; a directory of `comitia up` holds several."""
+    """Expand `directories` into a list with one data directory per node.
+
+    A directory that `comitia up` created is replaced by its subdirectories n1, n2, and so on.
+    """
     found = []
     for directory in directories:
         several = sorted(path.parent for path in directory.glob(f"n*/{datadir.WAL}"))

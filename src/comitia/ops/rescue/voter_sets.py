@@ -1,6 +1,7 @@
-"""Finds the voters that a stored node knows, and those that are missing for a majority.
+"""Determines the voters of a cluster from a node's stored state, and which lost voters are needed
+to form a majority.
 
-During a membership change a node knows several sets of voters, and needs a majority of each.
+During a membership change there are several sets of voters, and a majority of each is needed.
 """
 
 from __future__ import annotations
@@ -78,10 +79,10 @@ def electorates(protocol: Protocol, node: Any) -> tuple[tuple[NodeId, ...], ...]
 def missing_voters(
     electorates: Iterable[tuple[NodeId, ...]], left: Collection[NodeId]
 ) -> tuple[NodeId, ...]:
-    """Return the lost voters that are needed to make up a majority.
+    """Return the ids of just enough lost voters to form a majority together with the surviving
+    nodes `left`.
 
-    `left` are the surviving nodes.  Together with the result, they form a majority of each set of
-    voters in `electorates`.
+    `electorates` holds one or more sets of voters; a majority is formed in each set.
     """
     present = set(left)
     for voters in electorates:

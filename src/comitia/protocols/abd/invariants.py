@@ -1,4 +1,6 @@
-"""ABD's guarantees other than linearizability, which is checked on histories."""
+"""The invariants of the ABD register.  Linearizability is not among them: it is checked separately,
+on the clients' histories.
+"""
 
 from __future__ import annotations
 

@@ -77,8 +77,11 @@ class Abd(Node):
         system: QuorumSystem | None = None,
         retry_ms: tuple[int, int] = (200, 400),
     ) -> None:
-        """`system`: phase 1 waits for its read quorums, phase 2 for its write quorums; the default
-        is majorities.  `retry_ms`: when to ask silent replicas again.
+        """Create an ABD member.
+
+        `system` is the quorum system, by default majorities of `voters`.  Phase 1 waits for a read
+        quorum, and phase 2 for a write quorum.  A request is resent to replicas that have not
+        answered within `retry_ms`.
         """
         super().__init__(id)
         self.system: QuorumSystem = Majority(voters) if system is None else system
@@ -128,7 +131,9 @@ class Abd(Node):
         out.set_timer(_timer(key), after=self.retry_ms)
 
     def on_timer(self, timer: Timer, out: Out) -> None:
-        """Ask the silent replicas again; a repeated message does no harm."""
+        """Resend the current phase's request to the replicas that have not answered.  Duplicates
+        are harmless.
+        """
         key = _key(timer)
         operation = self.operations.get(key)
         if operation is None:
@@ -157,7 +162,10 @@ class Abd(Node):
     def on_held(
         self, src: NodeId, key: Key, operation: Operation, tagged: Tagged, out: Out
     ) -> None:
-        """Count an answer of phase 1."""
+        """Record the reply of the replica `src` to the phase 1 query.
+
+        Once a read quorum has replied, begin phase 2 with the newest value that was reported.
+        """
         if operation.storing:
             return
         operation = replace(operation, held=operation.held | {(src, tagged)})
@@ -167,10 +175,11 @@ class Abd(Node):
             self.store(key, operation, latest, out)
 
     def store(self, key: Key, operation: Operation, latest: Tagged, out: Out) -> None:
-        """Phase 2: store the value, whether written or read, at a write quorum.
+        """Begin phase 2: ask the replicas to store the value that this operation writes or has
+        read.
 
-        A read writes back: until a quorum holds the value it returns, a later read could miss it
-        and return an older one.
+        A read also stores its value (write-back).  Until a write quorum holds that value, a later
+        read could miss it and return an older one.
         """
         value: Value = latest.value
         results: list[Value] = []
@@ -191,7 +200,11 @@ class Abd(Node):
         out.set_timer(_timer(key), after=self.retry_ms)
 
     def on_stored(self, src: NodeId, key: Key, operation: Operation, out: Out) -> None:
-        """Count an answer of phase 2."""
+        """Record that the replica `src` has acknowledged the phase 2 store.
+
+        Once a write quorum has done so, answer the clients, and start any requests that are queued
+        for `key`.
+        """
         if not operation.storing:
             return
         operation = replace(operation, stored=operation.stored | {src})

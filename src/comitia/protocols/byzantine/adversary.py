@@ -274,9 +274,9 @@ def _commands(general: General) -> bool:
 def _heard(lieutenants: list[list[_Way]], chosen: dict[NodeId, _Way]) -> Heard:
     """Return all messages that the loyal lieutenants receive in one round of a counterexample.
 
-    `lieutenants` has, for each lieutenant, a list of his possible outcomes of the round; an outcome
-    includes the messages that he received.  `chosen` selects the outcome for some lieutenants, by
-    id.  For the others, the first outcome in the list is used.
+    `lieutenants` holds one list of possible outcomes per lieutenant, and each outcome includes the
+    messages received.  `chosen` maps a lieutenant's id to the outcome to use; the default is the
+    first in his list.
     """
     taken = (chosen.get(some[0].general.id, some[0]) for some in lieutenants)
     return tuple(sent for way in taken for sent in way.heard)

@@ -32,9 +32,11 @@ class General(Node):
         command: str = RETREAT,
         round_ms: int = 1_000,
     ) -> None:
-        """The first of `generals` is the commander and orders `command`; `m` is the paper's m.
+        """Create a general who tolerates `m` traitors.
 
-        A round lasts `round_ms`: longer than any message takes, with the drift of all clocks.
+        The general with the lowest id in `generals` is the commander, and gives the order
+        `command`.  A round lasts `round_ms`, which must exceed the longest message delay plus the
+        clock drift.
         """
         super().__init__(id)
         if id not in generals or m < 0:
@@ -53,8 +55,10 @@ class General(Node):
 
     @property
     def last_round(self) -> int:
-        """The number of the last round, m + 1: with m traitors, any chain of m + 1 senders includes
-        a loyal general.
+        """The number of the last round, m + 1.
+
+        With at most m traitors, a message that has passed through m + 1 generals has passed through
+        a loyal one.
         """
         return self.m + 1
 

@@ -1,4 +1,4 @@
-"""The numbers of messages that the algorithms need."""
+"""Counts the messages that the Byzantine Generals algorithms OM(m) and SM(m) send."""
 
 from __future__ import annotations
 

@@ -24,9 +24,11 @@ class Oral(Message):
 
 
 class Signed(Message):
-    """`value` with the signatures of all who passed it on, in order (SM, section 4).
+    """A message of the signed-messages algorithm SM (section 4): an order `value`, with the
+    signatures of all generals who have passed it on.
 
-    The paper writes v:0:j1:...:jk.  A signature is the name of its signer; see assumption A4.
+    The paper writes v:0:j1:...:jk.  A signature is modelled as the signer's id, and assumed to be
+    unforgeable (assumption A4).
     """
 
     value: str

@@ -51,7 +51,10 @@ class Traitor(Node):
 
 
 def oral(generals: int = 4, m: int = 1, traitor: int = 4, command: str = ATTACK) -> Model:
-    """OM(m) with one traitor, who may be the commander (1)."""
+    """Return a model of the oral-messages algorithm OM(m) with one traitor.
+
+    `traitor` is the traitor's id; 1 makes the commander the traitor.
+    """
     ids = tuple(range(1, generals + 1))
     nodes = {id: partial(_general, id, ids, m, command) for id in ids if id != traitor}
     return Model(
@@ -70,7 +73,7 @@ def three_generals() -> Model:
 
 
 def all_decide(nodes: Nodes) -> bool:
-    """Has every loyal general an order to obey?"""
+    """Return whether every loyal general has decided which order to obey."""
     return all(node.order is not None for node in nodes.values() if isinstance(node, General))
 
 

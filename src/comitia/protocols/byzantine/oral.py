@@ -77,7 +77,9 @@ class OralGeneral(General):
         )
 
     def _all_spoke(self) -> bool:
-        """Have all messages of this round come?"""
+        """Return whether all messages that this general expects in the current round have
+        arrived.
+        """
         return all(path in self.said for path in self.due(self.round))
 
     def due(self, round: int) -> list[Path]:
@@ -90,9 +92,7 @@ class OralGeneral(General):
         return paths
 
     def others(self, path: Path) -> tuple[NodeId, ...]:
-        """Return the lieutenants, other than this one, that are not among the relaying generals in
-        `path`.
-        """
+        """Return the lieutenants that are not on the relay path `path`, excluding this general."""
         return tuple(j for j in self.lieutenants if j != self.id and j not in path)
 
     def pass_on(self, out: Out) -> None:
@@ -107,11 +107,13 @@ class OralGeneral(General):
         return self.used((self.commander,))
 
     def used(self, path: Path) -> str:
-        """Return the value that this general obtains from the recursive call that `path`
-        identifies, whose commander is the last general on `path`.
+        """Return the result, for this general, of one recursive call of the oral-messages algorithm
+        OM.
 
-        On a path of the full length this is the value received (step 2 of OM(0)).  Otherwise it is
-        the majority of that value and the results of the nested calls (step 3 of OM(m)).
+        `path` identifies the call: it lists the generals who relayed the order, and the last of
+        them is the call's commander.  If `path` has the maximum length, the result is the value
+        received (step 2 of OM(0)).  Otherwise it is the majority of that value and the results of
+        the nested calls (step 3 of OM(m)).
         """
         own = self.said.get(path, RETREAT)
         if len(path) == self.last_round:

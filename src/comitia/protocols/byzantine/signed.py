@@ -1,4 +1,4 @@
-"""SM(m): signed messages (section 4)."""
+"""SM(m), the Byzantine Generals algorithm with signed messages (section 4)."""
 
 from __future__ import annotations
 

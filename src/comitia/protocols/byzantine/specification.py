@@ -1,4 +1,6 @@
-"""The refinement mappings from loyal generals to OralMessages.tla and SignedMessages.tla."""
+"""The refinement mappings from the state of the loyal generals to the variables of OralMessages.tla
+and SignedMessages.tla.
+"""
 
 from __future__ import annotations
 

@@ -74,8 +74,11 @@ class Chain(Invariant):
             self.last = self.last.set(key, ballot)
 
     def descends(self, key: Key, ballot: Ballot, ancestor: Ballot) -> bool:
-        """Return whether the state of `key` proposed in `ballot` is the one proposed in the ballot
-        `ancestor`, or derives from it by a chain of changes.
+        """Return whether one state of `key` equals another, or derives from it by a chain of
+        changes.
+
+        The states are identified by the ballots in which they were proposed: `ballot` for the later
+        state, and `ancestor` for the earlier.
         """
         while ballot > ancestor:
             ballot = self.parents[key, ballot]

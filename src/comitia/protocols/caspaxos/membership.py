@@ -1,4 +1,4 @@
-"""Changes of membership, one node at a time (section 2.3).
+"""CASPaxos membership changes, which add or remove one node at a time (section 2.3).
 
 The members agree on the next configuration through a dedicated register, so that two operators
 cannot make conflicting changes.  Every proposer must learn that configuration before the change
@@ -67,10 +67,11 @@ class Membership(Section):
             out.set_timer(STEP, after=self.step_ms)
 
     def fences(self, now: Configuration) -> bool:
-        """Return whether this acceptor has fenced off a member of the configuration `now`.
+        """Return whether this acceptor refuses the messages of any member of the configuration
+        `now`.
 
-        To fence off a member is to refuse its messages.  Acceptors do that when the member's
-        removal begins.
+        Acceptors begin to refuse a member's messages (they *fence* it) when its removal from the
+        cluster begins.
         """
         age = (now.version + 1) << FENCE_SHIFT
         return any(self.ages.get(member, 0) >= age for member in now.members)
@@ -209,7 +210,9 @@ class Membership(Section):
                 out.broadcast(self.system, ListKeys(w.version))
 
     def step_over(self, out: Out) -> None:
-        """Drop the completed step of the membership change, and begin the next."""
+        """Remove the completed step from the plan of the membership change, and begin the next
+        step.
+        """
         w = self.walk
         assert w is not None
         self.walk = replace(w, steps=w.steps[1:])
@@ -304,7 +307,9 @@ class Membership(Section):
 
     @received(Configure)
     def on_configure(self, src: NodeId, message: Configure, out: Out) -> None:
-        """Adopt the announced configuration, and acknowledge it."""
+        """Switch this proposer to the configuration of acceptors in `message`, if it is newer, and
+        send `src` an acknowledgement.
+        """
         self.adopt(message.configuration, message.round, out)
         out.send(src, Done(message.configuration.version, "configure", self.round))
 
@@ -350,8 +355,9 @@ class Membership(Section):
     def on_join(self, src: NodeId, message: Join, out: Out) -> None:
         """Prepare this node to become a member, and acknowledge that to `src`.
 
-        The node drops all registers that it holds as an acceptor.  It also raises its ballot
-        counter and its age (a counter of key deletions) to at least the values in `message`.
+        The node drops all registers that it holds as an acceptor.  It also raises two counters to
+        at least the values in `message`: its ballot counter, and its count of key deletions (its
+        *age*).
         """
         version = message.version
         if version > self.joined:

@@ -4,9 +4,10 @@ A change is a sequence of configurations, chosen so that any two consecutive one
 use at the same time.
 
 After a cluster has shrunk from an odd to an even size, a value may be stored on less than a quorum.
-So a cluster of even size rewrites every key ("rescan") before its next change.  The paper demands
-this only before adding a member, but removing one needs it too.  Otherwise, shrinking from 3 to 2
-to 1 members would lose the values that the last member never received.
+To put each value back on a quorum, a cluster of even size rewrites every key ("rescan") before its
+next change.  The paper demands this only before adding a member, but removing one needs it too.
+Otherwise, shrinking from 3 to 2 to 1 members would lose the values that the last member never
+received.
 """
 
 from __future__ import annotations
@@ -18,8 +19,10 @@ NOBODY: frozenset[NodeId] = frozenset()
 
 
 def settled(version: int, members: tuple[NodeId, ...]) -> Configuration:
-    """Return the configuration for use outside a membership change: both phases need a majority of
-    `members`.
+    """Return the stable configuration of `members`, in which both Paxos phases need a simple
+    majority of them.
+
+    It is used when no membership change is in progress.
     """
     need = len(members) // 2 + 1
     return Configuration(version, members, need, members, need)
@@ -105,10 +108,9 @@ class Walk(Record):
 
     @property
     def has_begun(self) -> bool:
-        """Whether the membership change has started on its real steps.
+        """Whether the membership change is past its preliminary step.
 
-        This is False only during the preliminary step, in which the existing configuration is
-        announced to the members again.
+        In the preliminary step, the existing configuration is only announced to the members again.
         """
         now = self.steps[0] if self.step == "configure" else None
         return not isinstance(now, Configuration) or now.version > self.version

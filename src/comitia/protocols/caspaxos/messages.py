@@ -32,8 +32,9 @@ class State(Record):
         return next((ballot for node, ballot in self.marks if node == proposer), ZERO)
 
     def changed(self, value: bytes | None, proposer: NodeId, ballot: Ballot) -> State:
-        """Return a new state with `value`, which records `ballot` as that of the last change by
-        `proposer`.
+        """Return the successor of this state after `proposer` has changed the value to `value`.
+
+        The new state records `ballot` as the ballot of that proposer's last change.
         """
         others = [mark for mark in self.marks if mark[0] != proposer]
         return State(value, tuple(sorted([*others, (proposer, ballot)])))
@@ -141,10 +142,11 @@ class Accepted(Message):
 
 
 class Conflict(Message):
-    """The acceptor refuses `ballot`.
+    """An acceptor's reply that rejects a Prepare or Accept for `ballot`.
 
-    Either it has already seen the ballot `seen`, which is at least as great, or the proposer's
-    message was stale: sent before the deletion of a key, or by a member that is being removed.
+    There are two causes.  The acceptor has already seen an equal or greater ballot, `seen`.  Or the
+    request was stale: it was sent before the deletion of a key, or by a member that is being
+    removed.
     """
 
     key: Key
@@ -173,7 +175,8 @@ class Invalidated(Message):
     """The answer to Invalidate: the proposer has dropped its cached state for all keys except the
     `busy` ones, for which it has a change in flight.
 
-    `age` is the proposer's new age; its earlier messages carry a lower one.
+    `age` is the new value of the proposer's deletion counter; its earlier messages carry a lower
+    value.
     """
 
     number: int
@@ -213,16 +216,20 @@ class Erase(Message):
 
 
 class Erased(Message):
-    """The answer to Erase: all keys are erased except those in `kept`, which were used since."""
+    """The answer to Erase: the acceptor has erased the requested keys, except those in `kept`,
+    which were used again after their deletion.
+    """
 
     number: int
     kept: tuple[Key, ...]
 
 
 class Fence(Message):
-    """Asks an acceptor to refuse the messages of proposer `node` that carry an age below `age`.
+    """Asks an acceptor to refuse further messages from the proposer `node`, which is about to be
+    removed from the cluster but may still be running.
 
-    It is sent before `node` is removed from the cluster, in case `node` is still running.
+    Every message carries its proposer's age, a counter.  The acceptor refuses those whose age is
+    below `age`.
     """
 
     version: int
@@ -243,7 +250,7 @@ class Join(Message):
 
 
 class Configure(Message):
-    """Asks a proposer to use `configuration` from now on, and only ballots whose counter exceeds
+    """Asks a proposer to switch to `configuration`, and to raise its ballot counter to at least
     `round`.
     """
 

@@ -1,4 +1,4 @@
-"""etcd as the source of an import."""
+"""Uses an etcd snapshot file as the source of an import into Comitia."""
 
 from __future__ import annotations
 
@@ -26,7 +26,9 @@ class EtcdSource(MigrationSource):
         *,
         replace: bool = False,
     ) -> None:
-        """Load the keys, revisions and leases into a cluster whose etcd store is still empty."""
+        """Load the keys, revisions and leases of the etcd snapshot file into `cluster`, whose etcd
+        store must be empty.
+        """
         store = transfer.connect(cluster)
         snapshot, digest = snapshot_files.read(self._path)
         transfer.load(store, snapshot, digest, report, on_progress)

@@ -83,7 +83,11 @@ class EtcdEndpoints:
         return str(answer["token"])
 
     def _post(self, at: str, name: str, request: Values) -> Values:
-        """Call one member.  Raise ConnectionError if a retry may succeed, else MigrationError."""
+        """Call the etcd method `name` on the member at the address `at`, and return the response.
+
+        Raises ConnectionError for a failure that is worth a retry, and MigrationError for any
+        other.
+        """
         method = METHODS[name]
         path = method.json_paths[0]
         try:
@@ -136,9 +140,11 @@ def load(
     report: MigrationReport,
     on_progress: OnProgress,
 ) -> None:
-    """Upload `snapshot` into an empty store.  Raises MigrationError.
+    """Upload the etcd `snapshot` into the cluster's etcd store, which must be empty.  Raises
+    MigrationError.
 
-    The `digest` of the file identifies the import, so that the store recognizes a repeated one.
+    `digest` is the hash of the snapshot file.  It serves as the import's id, by which the cluster
+    recognizes a retry of the same import.
     """
     id, count = int.from_bytes(digest[:7]) + 1, len(snapshot.records)
     for account in snapshot.accounts:
@@ -254,7 +260,9 @@ def _parts(snapshot: EtcdSnapshot, report: MigrationReport) -> Iterator[Values]:
 def download(
     store: EtcdEndpoints, report: MigrationReport, on_progress: OnProgress
 ) -> EtcdSnapshot:
-    """Return the contents of the store at its current revision.  Raises MigrationError."""
+    """Download the keys and leases of the cluster's etcd store, as of its current revision.  Raises
+    MigrationError.
+    """
     snapshot, attached = EtcdSnapshot(revision=0), set()
     start, limit = b"\0", 8
     while True:

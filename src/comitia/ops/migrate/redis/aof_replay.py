@@ -48,7 +48,7 @@ class UnknownValue(bytes):
 
 
 class _KeyspaceWithoutExpiry(Keyspace):
-    """A database whose keys never expire."""
+    """A Redis database whose keys never expire, for the replay of an append-only file."""
 
     def expired(self, key: bytes) -> bool:
         return False
@@ -71,7 +71,9 @@ class AofReplay:
     """Builds a dataset in memory from the items of an RDB file and the commands that follow."""
 
     def __init__(self, now_ms: int) -> None:
-        """`now_ms` is the current time for commands that use it, such as EXPIRE."""
+        """Start with an empty dataset.  Replayed commands such as EXPIRE see `now_ms` as the
+        current time.
+        """
         self.failed: Counter[str] = Counter()
         """Counts, by reason, the failed commands whose effects cannot be tied to certain keys."""
         self._databases = _Databases(now_ms)
@@ -95,7 +97,7 @@ class AofReplay:
                 db.expire(item.key, item.deadline_ms)
 
     def execute(self, args: Args) -> None:
-        """Execute one command."""
+        """Replay one Redis command on the dataset in memory."""
         name = args[0].upper()
         if name == b"SELECT" and len(args) == 2 and args[1].isdigit():
             number = int(args[1])
@@ -136,7 +138,9 @@ class AofReplay:
         return any(type(self._db.value(key)) is UnknownValue for key in _keys_of(args))
 
     def _fail(self, name: bytes, args: Args, why: str) -> None:
-        """Record that a command has failed: the keys that it would have written become unknown."""
+        """Record that a command could not be replayed, and mark the values of the keys that it
+        writes as unknown.
+        """
         shown, keys = name[:40].decode("latin-1"), _keys_of(args)
         if DATA.get(name) is None:  # nearly all commands write their first argument alone
             keys = keys or args[1:2]
@@ -170,8 +174,9 @@ class AofReplay:
 
 
 def _keys_of(args: Args) -> Sequence[bytes]:
-    """Return the keys that the Redis command `args` names, even if it has too many arguments; ()
-    for an unknown command.
+    """Return the keys that the Redis command `args` refers to; () if the command is unknown.
+
+    A known command with too many arguments is accepted.
     """
     command = DATA.find(args)
     known = command if isinstance(command, Command) else DATA.get(args[0])

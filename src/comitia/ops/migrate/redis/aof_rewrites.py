@@ -31,8 +31,9 @@ def _without_effect(db: Keyspace, args: Args) -> Sequence[Args]:
 
 
 def _foreign(what: str) -> Rewrite:
-    """Return a rewrite function that always raises UnsupportedValue, for a command whose result
-    Comitia cannot represent.
+    """Return a handler for a Redis command that creates values which Comitia cannot represent.
+
+    The handler always raises UnsupportedValue, with the message `what`.
     """
 
     def rewrite(db: Keyspace, args: Args) -> Sequence[Args]:
@@ -58,7 +59,9 @@ def _counted(args: Args, at: int, word: bytes, each: int = 1) -> tuple[Args, set
 
 
 def _set(db: Keyspace, args: Args) -> Sequence[Args]:
-    """Rewrite SET with IFEQ or a related condition, by evaluating the condition here."""
+    """Translate a conditional SET (IFEQ, IFNE, IFDEQ or IFDNE) into a plain SET, or into no command
+    if the condition is false in `db`.
+    """
     for at in range(3, len(args) - 1):
         condition = args[at].upper()
         if condition in (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"):
@@ -81,8 +84,10 @@ def _msetex(db: Keyspace, args: Args) -> Sequence[Args]:
 
 
 def _expire(db: Keyspace, args: Args) -> Sequence[Args]:
-    """Rewrite an expiry command to DEL if its time to live is zero or less; only handwritten files
-    contain such commands.
+    """Translate an expiry command, such as EXPIRE, into DEL if its time to live is zero or
+    negative.
+
+    Only handwritten append-only files contain such commands.
     """
     over = len(args) == 3 and is_integer(args[2]) and int(args[2]) <= 0
     return [[b"DEL", args[1]] if over else args]

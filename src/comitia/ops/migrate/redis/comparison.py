@@ -51,7 +51,9 @@ _DEADLINE: Final = "its time to live"
 
 
 class Probe(NamedTuple):
-    """A read-only command, and the reply that is expected if the cluster has the same value."""
+    """A read-only Redis command, with the reply that the cluster must give if its value equals the
+    source's.
+    """
 
     aspect: str
     """The words with which the report describes a mismatch, such as "its value"."""
@@ -115,7 +117,9 @@ class RedisComparison:
         yield from _of_value(entry.key, entry.value)
 
     async def _probe(self, batch: list[tuple[RdbEntry, Probe]]) -> None:
-        """Send a batch of probes for one database, and record the mismatches."""
+        """Send a batch of read-only commands to one Redis database, and record each key whose reply
+        differs from the expected one.
+        """
         commands = [probe.command for _, probe in batch]
         *replies, now = await self._ask(batch[0][0].database, *commands, [b"TIME"])
         found, now_ms = self.found, cluster_time_ms(now)
@@ -137,7 +141,7 @@ class RedisComparison:
                 found.different[name] = "its value" if failed else probe.aspect
 
     async def _compare_code(self, item: RdbLibrary | RdbScript) -> None:
-        """Compare a script or a function library."""
+        """Compare the Lua script or function library `item` with the cluster's copy."""
         if isinstance(item, RdbScript):
             digest = sha1(item.text, usedforsecurity=False).hexdigest().encode()
             if await self._ask(0, [b"SCRIPT", b"EXISTS", digest]) != [[1]]:
@@ -208,7 +212,9 @@ class RedisComparison:
 
 
 def _pages(elements: Iterable[T], size_of: Callable[[T], int]) -> Iterator[tuple[list[T], int]]:
-    """Split `elements` into pages, and yield each page with its approximate size in bytes."""
+    """Split `elements` into lists of limited length and size; yield each list with its approximate
+    size in bytes.
+    """
     page: list[T] = []
     size = 0
     for element in elements:
@@ -230,7 +236,9 @@ def _scores(reply: list[bytes | None]) -> list[float | None]:
 
 
 def _of_value(key: bytes, value: object) -> Iterator[Probe]:
-    """Yield the probes that check whether `key` holds `value`."""
+    """Yield read-only Redis commands, each with its expected reply, that together check whether
+    `key` holds `value`.
+    """
     aspect = "its value"
     match value:
         case bytes():

@@ -37,7 +37,11 @@ class RedisFiles:
     """The keys, scripts and function libraries in the files of one Redis server."""
 
     def __init__(self, path: Path) -> None:
-        """Find the files that belong to `path`.  Raises NotRedisFiles, OSError."""
+        """Find the Redis files to read, given the `path` of an RDB file, an append-only file, a
+        manifest or an append-only directory.
+
+        Raises NotRedisFiles, OSError.
+        """
         self.files = _files(path)
         self.size = sum(file.stat().st_size for file in self.files)
         """The size of all files, in bytes."""
@@ -61,9 +65,10 @@ class RedisFiles:
             return self._open.enter_context(mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ))
 
     def items(self) -> Iterator[Item | None]:
-        """Yield all items; during a replay, yield None regularly so that progress can be shown.
+        """Yield all keys, scripts and function libraries in the files.  Raises OSError.
 
-        Only the first call replays append-only files.  Raises OSError.
+        The first call replays any append-only files, and meanwhile yields None regularly, so that
+        the caller can show progress.  Later calls reuse the result of that replay.
         """
         if self._replay is not None:
             yield from self._replay.items()
@@ -105,7 +110,11 @@ class RedisFiles:
 
 
 def _files(path: Path) -> list[Path]:
-    """Return the files to read for `path`, in order: all files of its manifest, if it has one."""
+    """Return the Redis files to read for `path`, in order.
+
+    If `path` is a multi-part append-only file (its directory, its manifest or one of its parts),
+    return all parts.  Otherwise return only `path`.
+    """
     if path.is_dir():
         manifests = [*path.glob("*.manifest")]
         if len(manifests) != 1:
@@ -123,7 +132,9 @@ def _files(path: Path) -> list[Path]:
 
 
 def _listed(manifest: Path) -> list[Path]:
-    """Return the base and incremental files of a manifest, without the obsolete ones."""
+    """Return the paths of the base and incremental files that a Redis AOF `manifest` lists.
+    Obsolete (history) files are omitted.
+    """
     found = []
     for line in manifest.read_text("utf-8", "surrogateescape").splitlines():
         words = shlex.split(line, comments=True)
@@ -136,7 +147,10 @@ def _listed(manifest: Path) -> list[Path]:
 
 
 def _replayed(content: ByteSource, replay: AofReplay) -> Iterator[int]:
-    """Replay one file, and regularly yield the offset reached.  Raises CorruptRdb."""
+    """Replay `content`, one RDB or append-only file, into `replay`.  Raises CorruptRdb.
+
+    Yield the current byte offset regularly, so that the caller can show progress.
+    """
     at = 0
     commands = None
     if is_rdb(content):
@@ -219,12 +233,18 @@ def _inline_commands(content: ByteSource) -> Iterator[tuple[list[bytes], int]]:
 
 
 def _line_end(content: ByteSource, at: int) -> int:
-    """Return the end of the line at `at`, or 0 if it is incomplete."""
+    """Return the offset just after the line that begins at offset `at`; 0 if no newline
+    is found.
+    """
     return (content[at : at + _HEADER_BYTES].find(b"\n") + 1 or -at) + at
 
 
 def _number(content: ByteSource, at: int, kind: bytes) -> tuple[int, int]:
-    """Return the number in the line at `at`, and the start of the next line."""
+    """Parse a RESP length line, such as `*3` or `$5`, at offset `at`; return its number and the
+    offset of the next line.
+
+    `kind` is the expected first byte.
+    """
     line = content[at : at + 24]
     end = line.find(b"\r\n")
     if end < 0 or line[:1] != kind or not line[1:end].isdigit():

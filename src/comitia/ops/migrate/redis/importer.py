@@ -1,4 +1,8 @@
-"""Copies Redis keys into a cluster; each key appears atomically, so a copy can be repeated."""
+"""Copies Redis keys into a cluster.
+
+Each key is written atomically, so an interrupted import leaves no partial value, and can be run
+again.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +59,10 @@ class RedisImporter:
     """Copies keys, scripts and function libraries into the cluster at `targets`."""
 
     def __init__(self, targets: Sequence[Address], replace: bool, report: MigrationReport) -> None:
-        """Keys that exist in the cluster are overwritten only if `replace` is set."""
+        """Prepare an import into the cluster whose Redis addresses are `targets`.
+
+        Keys that already exist there are overwritten only if `replace` is true.
+        """
         self._targets, self._replace = targets, replace
         self._now_ms = 0  # cluster time, because this machine's clock may be wrong
         self._report = report
@@ -119,8 +126,8 @@ class RedisImporter:
     ) -> None:
         """Run one of the import's parallel workers: send `batches` over a connection of its own.
 
-        `number` selects the first member to connect to; after an error, the worker retries at the
-        next.
+        The worker first connects to the member with index `number`, and fails over to the next
+        member after an error.
         """
         client: RedisConnection | None = None
         try:
@@ -154,9 +161,10 @@ class RedisImporter:
         await asyncio.sleep(RETRY_DELAY_S)
 
     async def _send(self, client: RedisConnection, items: list[Item], first: bool) -> list[Item]:
-        """Send one batch; return the items to retry.  Raises RetryableError, MigrationError.
+        """Send a batch of keys and scripts, `items`, to the cluster; return those that must be
+        retried.
 
-        `first` is False if the batch has been sent before.
+        `first` is False if the batch has been sent before.  Raises RetryableError, MigrationError.
         """
         database = next((item.database for item in items if isinstance(item, RdbEntry)), 0)
         select = [b"SELECT", b"%d" % database]
@@ -197,7 +205,11 @@ class RedisImporter:
         ]  # fmt: skip
 
     async def _build(self, client: RedisConnection, entry: Item) -> Any:
-        """Build a large container under a temporary key, and rename it; return the final reply."""
+        """Copy a large collection, such as a list or a hash, so that it appears atomically; return
+        the final reply.
+
+        The collection is built in several steps under a temporary key, and then renamed.
+        """
         assert isinstance(entry, RdbEntry) and isinstance(entry.value, Container)
         if not self._replace:
             (there,) = await client.execute([b"EXISTS", entry.key])
@@ -279,12 +291,12 @@ async def check_reachable(targets: Sequence[Address]) -> int:
 
 
 def cluster_time_ms(reply: Any) -> int:
-    """Return the time in a reply to TIME, or 0 if that is an error."""
+    """Convert the `reply` to a Redis TIME command to milliseconds; return 0 for an error reply."""
     return 1000 * int(reply[0]) + int(reply[1]) // 1000 if isinstance(reply, list) else 0
 
 
 def why_unsupported(entry: RdbEntry) -> str | None:
-    """Return why the cluster cannot store this key, or None if it can."""
+    """Return the reason why Comitia cannot store the Redis key `entry`, or None if it can."""
     if isinstance(entry.value, UnsupportedValue):
         return str(entry.value)
     if entry.database >= COUNT:
@@ -311,7 +323,9 @@ def _size(item: RdbEntry) -> int:
 
 
 def _is_large(item: Item) -> bool:
-    """Return whether `item` is a container that must be built in several steps."""
+    """Return whether `item` is a collection, such as a list or a hash, that is too large to copy
+    with one command.
+    """
     return (
         isinstance(item, RdbEntry)
         and isinstance(item.value, Container)

@@ -1,4 +1,4 @@
-"""Redis and Valkey as the source of an import."""
+"""Uses the files of a Redis or Valkey server as the source of an import into Comitia."""
 
 from __future__ import annotations
 
@@ -49,7 +49,11 @@ class RedisSource(MigrationSource):
 
     @contextmanager
     def _opened(self, report: MigrationReport) -> Iterator[RedisFiles]:
-        """Open the files; after the block, record their damage and failed commands in `report`."""
+        """Open the Redis files for a `with` block.
+
+        When the block ends, add to `report` any damage that was found, and the commands that could
+        not be replayed.
+        """
         with closing(RedisFiles(self._path)) as files:
             yield files
         failed = {why: f"{count:,} times" for why, count in files.failed.most_common()}

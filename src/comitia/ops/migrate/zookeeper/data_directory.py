@@ -53,7 +53,8 @@ def _files(directory: Path, kind: str) -> list[tuple[int, Path]]:
 def read(
     path: Path, log_directory: Path | None, report: MigrationReport, on_progress: OnProgress
 ) -> dict[bytes, Znode]:
-    """Return the persistent nodes, by path.  Raises MigrationError, OSError.
+    """Read ZooKeeper's files at `path`, and return a map from znode path to persistent znode.
+    Raises MigrationError, OSError.
 
     If `path` is a file in a data directory, the whole directory is read.  Any other file is read as
     a single snapshot.
@@ -99,7 +100,11 @@ def read(
 
 
 def _newest(snapshots: list[tuple[int, Path]]) -> tuple[RecoveredTree, int, str]:
-    """Return the newest intact snapshot, its zxid, and a description of newer damaged ones."""
+    """Load the newest intact file among the ZooKeeper `snapshots`.
+
+    Return its tree, its zxid, and a text that describes any newer snapshots that were skipped as
+    damaged.
+    """
     damage = ""
     for zxid, file in reversed(snapshots):
         try:

@@ -48,7 +48,9 @@ class ImportClient:
     def __init__(
         self, targets: Sequence[str], digests: Sequence[str], tls: ssl.SSLContext | None
     ) -> None:
-        """`digests` are the client's credentials, each as USER:PASSWORD."""
+        """Create a client for the members at `targets`.  `digests` are its credentials, each as
+        USER:PASSWORD.
+        """
         self._targets, self._digests, self._tls = [*targets], digests, tls
         self._session: tuple[asyncio.Runner, ZooKeeperClient] | None = None
         self._reached = False
@@ -76,7 +78,7 @@ class ImportClient:
             runner.close()
 
     def fits(self, node: Znode) -> bool:
-        """Return whether `node` fits into one request."""
+        """Return whether the znode `node` is small enough to be sent in one import request."""
         room = self.limit - OVERHEAD
         size = len(node.path) + len(node.data or b"") + len(node.acl)
         return size + 100 < room or len(_encode(node)) <= room

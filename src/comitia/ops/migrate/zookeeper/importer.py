@@ -1,7 +1,8 @@
 """Imports a ZooKeeper tree into a cluster, and compares the two.
 
-An import finds the differences, stores the nodes that it is allowed to store, and compares again.
-So it can be repeated after an interruption, and it succeeds only if the cluster has the whole tree.
+An import finds the differences, writes the missing znodes (and, on request, overwrites those that
+differ), and compares again.  So it can be repeated after an interruption, and it succeeds only if
+the cluster has the whole tree.
 
 Until its children are stored, a parent is *provisional*: its ACL has an extra entry that lets the
 import create them, and it cannot expire as a container or by its time to live.
@@ -53,7 +54,7 @@ _LISTED: Final = 10_000
 
 
 def name_of(path: bytes) -> str:
-    """Return the label of a node in reports."""
+    """Convert a znode's `path` to text, for use in migration reports."""
     return path.decode(errors="backslashreplace")
 
 
@@ -86,7 +87,9 @@ class SourceTree:
         """The paths of nodes that the source has, but did not let this client read."""
 
     def expire(self) -> int:
-        """Drop the containers and TTL nodes that ZooKeeper would delete now; return how many."""
+        """Remove the container and TTL znodes that ZooKeeper would delete as expired now; return
+        how many were removed.
+        """
         now_ms, count = time.time_ns() // 1_000_000, len(self.nodes)
         for node in reversed([node for node in self.nodes.values() if node.life]):
             over = node.counter != 0 if node.life == CONTAINER else node.mtime + node.life < now_ms
@@ -119,9 +122,9 @@ class TreeImporter:
         """Import the ZooKeeper tree into the cluster; return the differences that remain.  Raises
         MigrationError.
 
-        `digests` lists credentials as USER:PASSWORD.  So that a znode's children can be imported,
-        its ACL temporarily grants all permissions to the first of these users, or to everybody if
-        the list is empty.
+        `digests` lists credentials as USER:PASSWORD.  During the import, a parent znode's ACL
+        grants all permissions to the first of these users, or to everybody if the list is empty.
+        This lets the import create the znode's children.
         """
         source, report = self._source, self._report
         owner = access.digest_of(digests[0].encode()) if digests else access.ANYONE
@@ -143,7 +146,9 @@ class TreeImporter:
         return self.compare()
 
     def _make_ancestors(self) -> None:
-        """Create the missing nodes above the root of the subtree, empty and open to everybody."""
+        """Create the missing ancestors of the imported subtree's root, as empty znodes with an open
+        ACL.
+        """
         path, ancestors = self._source.root, []
         while (path := parent_of(path)) != b"/":
             now_ms, zxid = time.time_ns() // 1_000_000, 1 << 62  # the cluster lowers it to its own
@@ -158,11 +163,11 @@ class TreeImporter:
         self._report.warnings |= {name_of(node.path): why for node in missing}
 
     def _plan(self, replace: bool) -> tuple[list[Znode], list[Znode]]:
-        """Compare the source with the cluster, and return two lists of znodes to write.
+        """Compare the source tree with the cluster's tree, and return two lists of znodes to write.
 
-        The first has the znodes that are missing or are to be overwritten.  The second has those
-        that need a final write once their children exist, to set their real ACL, expiry or
-        counters.
+        The first list holds the znodes that are missing or are to be overwritten.  The second holds
+        the znodes that need another write after their children are imported, to set their final
+        ACL, expiry or counters.
         """
         storing, finishing, other = [], [], []
         root = STAT.unpack(self._client.ask(wire_records.EXISTS, string(b"/") + b"\0"))

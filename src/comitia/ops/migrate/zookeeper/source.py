@@ -1,4 +1,4 @@
-"""ZooKeeper as the source of an import: its files, or a running ensemble."""
+"""Uses ZooKeeper's files, or a running ensemble, as the source of an import into Comitia."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ class ZooKeeperSource(MigrationSource):
     unit = "nodes"
 
     def __init__(self, root: str, digests: Sequence[str]) -> None:
-        """`digests` are the credentials that the ACLs require, each as USER:PASSWORD."""
+        """Select the subtree at `root` as the source.  `digests` are the credentials that its ACLs
+        require, each as USER:PASSWORD.
+        """
         self._root, self._digests = root, digests
 
     def copy(
@@ -108,8 +110,8 @@ def require_kazoo() -> None:
 
 
 def operator_digests() -> list[str]:
-    """Return the operator's login for the ZooKeeper front end as ["USER:PASSWORD"], or [] without a
-    password.
+    """Return the operator's credentials for ZooKeeper's digest authentication, as
+    ["USER:PASSWORD"]; [] if no password is set.
 
     The user `default` is translated to ZooKeeper's `super`, who bypasses all ACLs.
     """

@@ -109,12 +109,14 @@ class SourceNode:
 
 
 def sequence_counter(stat: Any) -> int:
-    """Return the number that a node gives its next sequential child."""
+    """Return the sequence number that ZooKeeper will give to the next sequential child of the znode
+    with this `stat`.
+    """
     return counter_of(stat.cversion, stat.numChildren)
 
 
 def child_path(path: str, name: str) -> str:
-    """Return the path of a child."""
+    """Return the path of the child `name` of the znode at `path`."""
     return f"{path.rstrip('/')}/{name}"
 
 
@@ -135,7 +137,9 @@ class TreeReader:
     """Reads a subtree through a connected kazoo client."""
 
     def __init__(self, source: Any, report: MigrationReport, on_progress: OnProgress) -> None:
-        """`on_progress` is called after each batch of nodes."""
+        """Prepare to read from the kazoo client `source`.  `on_progress` is called after each batch
+        of znodes.
+        """
         self._source, self._report, self._on_progress = source, report, on_progress
         self.unread: set[bytes] = set()
         """The paths of the nodes that are left out, together with their subtrees."""
@@ -250,7 +254,9 @@ class TreeCopier(TreeReader):
             self._with_retries(self._finish, [self._unfinished.popitem()[1] for _ in range(count)])
 
     def _begin(self, root: str) -> None:
-        """Check that the source has `root`, and create its ancestors in the target."""
+        """Check that the znode `root` exists in the source ZooKeeper, and create its missing
+        ancestors in the target.
+        """
         self._find(root)
         _answer(self._target.sync_async("/"))
         if parent := root.rpartition("/")[0]:
@@ -259,7 +265,7 @@ class TreeCopier(TreeReader):
     # -- first pass, from the root down: nodes and data --
 
     def _create(self, paths: list[str]) -> list[str]:
-        """Create the nodes at `paths`; return the paths of their children."""
+        """Copy the source's znodes at `paths` to the target; return the paths of their children."""
         counts, read = self._read(paths)
         read = [(node, names) for node, names in read if self._fits(node)]
         created = [
@@ -317,10 +323,10 @@ class TreeCopier(TreeReader):
                         self._report.differences.extra[path] = ""
 
     def _may_exist(self, result: Any, node: SourceNode) -> bool:
-        """After the creation of the znode `node` has failed, return whether it exists in the
-        target.
+        """Return whether the znode `node` exists in the target, after a request to create it has
+        failed with `result`.
 
-        `result` is the failed request.  If the znode does not exist, report it as not copied.
+        If the znode does not exist, report it as not copied.
         """
         if isinstance(result.exception, errors.NodeExistsError):
             return True
@@ -330,11 +336,12 @@ class TreeCopier(TreeReader):
         return False
 
     def _compare(self, nodes: list[SourceNode], counts: Counter[str]) -> None:
-        """Handle the source's znodes `nodes`, which already exist in the target.
+        """Compare the source's znodes `nodes` with the znodes that already exist at the same paths
+        in the target.
 
-        If the target's znode has the same data and ACL, it is kept.  Otherwise it is overwritten if
-        the user gave `--replace`, or if it is a root that was never modified.  In all other cases
-        it is reported as not copied.
+        A target znode with the same data and ACL is kept.  One that differs is overwritten if the
+        user gave `--replace`, or if it is the root "/" and was never modified.  Otherwise the
+        source's znode is reported as not copied.
         """
         target = self._target
         asked = [(target.get_async(node.path), target.get_acls_async(node.path)) for node in nodes]
@@ -369,8 +376,8 @@ class TreeCopier(TreeReader):
         )
 
     def _remember(self, node: SourceNode) -> None:
-        """Remember the copied znode `node` for later, if its version, sequence counter or final ACL
-        must still be set in the target.
+        """Queue the copied znode `node` for a second pass, if its version, sequence counter or
+        final ACL must still be set in the target.
         """
         stat = node.stat
         if stat.version or sequence_counter(stat) or self._provisional(node) != node.acl:
@@ -442,10 +449,10 @@ class TreeCopier(TreeReader):
         return max(0, wanted - reached)
 
     def _raised(self, node: SourceNode, results: list[Any]) -> bool:
-        """Return whether `results` show that the transaction to increment the version or sequence
-        counter of `node` has succeeded.
+        """Check the `results` of a transaction that increments the version or sequence counter of
+        the znode `node`; return whether it succeeded.
 
-        If it has failed, add the reason to the migration report.
+        If it failed, add the reason to the migration report.
         """
         harmless = (errors.RolledBackError, errors.RuntimeInconsistency)
         for result in results:
