@@ -91,7 +91,7 @@ def _renamed(proposer: Rival, new: Rename) -> dict[str, Any]:
 
 
 def append(acceptors: int = 3, rounds: int = 1) -> Model:
-    """Two proposers append to one value."""
+    """Return a model in which two proposers concurrently append to the value of the same key."""
     majority = Majority(range(1, acceptors + 1))
     return changing(majority, ((b"<a",), (b"<b",)), rounds, False)
 

@@ -15,7 +15,9 @@ from comitia.protocols.caspaxos.tombstone_gc import Collector
 
 
 class CasPaxos(Proposer, Acceptor, Collector, Membership):
-    """One register per key, changed by any member."""
+    """A CASPaxos member.  The cluster stores one replicated register per key, and any member can
+    change any register, without a leader.
+    """
 
     def on_start(self, out: Out) -> None:
         if self.round:

@@ -1,4 +1,4 @@
-"""A proposer's state for the changes of one key that are in flight."""
+"""The records in which a CASPaxos proposer tracks the in-flight changes to one key."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ class Identity(Request):
 
 
 class Claim(Request):
-    """An internal request to make `configuration` the cluster's next configuration.  It succeeds
-    only if its version is one higher than the current version.
+    """An internal request to make `configuration` the cluster's next configuration.  The request
+    succeeds only if the version of `configuration` is one higher than the current version.
     """
 
     configuration: Configuration

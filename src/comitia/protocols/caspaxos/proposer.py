@@ -1,7 +1,8 @@
-"""The proposer: changes of registers in two round trips, or in one (section 2.2).
+"""The CASPaxos proposer.  It changes a register in two round trips, or in one when it can skip
+phase 1 (section 2.2).
 
-All changes of one key that arrive during a round for it form the next batch, which is applied in
-order and accepted as one state.
+Changes to a key that arrive while a Paxos round for that key is running are batched for the next
+round.  The proposer applies a batch in order, and the acceptors store only the resulting state.
 """
 
 from __future__ import annotations
@@ -33,7 +34,9 @@ BACKOFF_DOUBLINGS = 6
 
 
 class Proposer(Section):
-    """Applies changes; any number of proposers may work on one key."""
+    """The CASPaxos proposer: it runs Paxos rounds that apply clients' changes to the register of a
+    key.  Any number of proposers may work on the same key at once.
+    """
 
     def on_change(self, request: Change, out: Out) -> None:
         operation = self.operations.get(request.key)
@@ -191,7 +194,9 @@ class Proposer(Section):
 
     @received(Accepted)
     def on_accepted(self, src: NodeId, message: Accepted, out: Out) -> None:
-        """Count a confirmation; a write quorum of them completes the change."""
+        """Count an acceptor's phase 2 reply.  Once a write quorum has accepted the new value of the
+        key, complete the round.
+        """
         key = message.key
         if (operation := self.asked(message, ACCEPTING)) is not None:
             operation = replace(operation, votes=operation.votes | {src})

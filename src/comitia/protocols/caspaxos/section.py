@@ -25,7 +25,7 @@ class Section(Member, ABC):
 
     @abstractmethod
     def prepare(self, key: Key, operation: Operation, out: Out) -> None:
-        """Begin `operation` with phase 1."""
+        """Start phase 1 of Paxos for the `operation` on `key`: send Prepare in a new ballot."""
 
     @abstractmethod
     def restart_rounds(self, out: Out) -> None:
@@ -39,7 +39,9 @@ class Section(Member, ABC):
 
     @abstractmethod
     def on_vote(self, src: NodeId, key: Key, ballot: Ballot, out: Out) -> None:
-        """Called when `src` has accepted a state of `key`."""
+        """Record that acceptor `src` has accepted the value proposed for `key` in `ballot`.  The
+        garbage collector of tombstones counts these votes.
+        """
 
     @abstractmethod
     def on_collected(self, key: Key, operation: Operation, out: Out) -> None:
@@ -51,15 +53,16 @@ class Section(Member, ABC):
 
     @abstractmethod
     def claim(self, value: bytes | None, wanted: Configuration) -> tuple[bytes | None, object]:
-        """The change function of the register that stores the configuration: replace `value` by
-        `wanted` if that is the next version.  Return the new value and the resulting configuration.
+        """Compare-and-set for the register that stores the cluster's configuration: replace its
+        `value` by `wanted`, if `wanted` has the next version number.  Return the register's new
+        value and the configuration that it then holds.
         """
 
     @abstractmethod
     def on_claimed(self, wanted: Configuration, now: Configuration, out: Out) -> None:
-        """Called when an attempt to write `wanted` to the register that stores the cluster's
-        configuration has ended.  `now` is what the register holds; continue the membership change
-        from there.
+        """Continue a membership change after an attempt to make `wanted` the cluster's
+        configuration.  The configuration is stored in a CASPaxos register, and `now` is the value
+        of that register after the attempt.
         """
 
     @abstractmethod

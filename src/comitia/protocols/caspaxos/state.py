@@ -1,4 +1,6 @@
-"""The state of a member: proposer, acceptor and collector in one process; there is no leader."""
+"""The state of a CASPaxos member, which is a proposer, an acceptor and a garbage collector of
+tombstones in one process.  There is no leader.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +52,9 @@ class Collection(Record):
 
 
 class Member(Sections):
-    """The attributes of a member, and values derived from them."""
+    """The state of a CASPaxos member, with properties derived from it, such as the current members
+    and quorums.
+    """
 
     stable: ClassVar[tuple[str, ...]] = (
         "registers",
@@ -146,7 +150,7 @@ class Member(Sections):
         """May this proposer begin operations?
 
         It must be a member of the latest configuration that it knows.  A newly added member must
-        also have learnt the configuration that added it: the quorums of an older one may consist of
-        members that were removed long ago.
+        also have learnt the configuration that added it.  Otherwise it might use an outdated quorum
+        of members that were removed long ago.
         """
         return self.id in self.system.members and self.current.version >= self.joined

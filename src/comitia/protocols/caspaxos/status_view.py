@@ -11,7 +11,8 @@ LOOK = Appearance(epoch="", fields=("registers",))
 def view(node: CasPaxos) -> View:
     """Summarise the state of `node` in the status format that all protocols share.
 
-    CASPaxos has no leader, and reports the version of its membership configuration as the `epoch`.
+    CASPaxos has neither a leader nor terms.  The summary's `epoch` is the version of the membership
+    configuration.
     """
     return View(
         role="member" if node.id in node.system.members else "spare",

@@ -33,7 +33,9 @@ A longer one would let fast clients create tombstones faster than they are erase
 
 
 class Collector(Section):
-    """Erases the tombstones that the proposer leaves."""
+    """The garbage collector for tombstones, the markers that deleted keys leave on the
+    acceptors.
+    """
 
     def on_tombstone(self, key: Key) -> None:
         if key not in self.garbage and key != CONFIGURATION_KEY:
@@ -98,8 +100,8 @@ class Collector(Section):
             self.step_a(replace(c, votes=votes), out)
 
     def step_a(self, c: Collection, out: Out) -> None:
-        """Once every acceptor has accepted every tombstone of the garbage collection `c`, go on to
-        its step (b): ask all proposers to invalidate their caches.
+        """Advance the tombstone garbage collection `c`.  Once all acceptors have accepted all of
+        its tombstones (step a), ask all proposers to invalidate their caches (step b).
         """
         full = [vote for vote in c.votes if vote[0] in c.keys and vote[2] >= set(self.system)]
         c = replace(

@@ -32,15 +32,21 @@ class Prepared(Message):
 
 
 class Refused(Message):
-    """A resource manager cannot commit: it has aborted."""
+    """A resource manager's "no" vote: it cannot commit the transaction, and has aborted its
+    part.
+    """
 
 
 class PreCommit(Message):
-    """Three-phase: all resource managers are prepared."""
+    """The transaction manager's message in three-phase commit that tells a resource manager that
+    all resource managers are prepared.
+    """
 
 
 class PreCommitted(Message):
-    """Three-phase: the answer to PreCommit; the sender now knows that all are prepared."""
+    """A resource manager's answer to PreCommit in three-phase commit: it now knows that all
+    resource managers are prepared.
+    """
 
 
 class Commit(Message):
@@ -52,7 +58,9 @@ class Abort(Message):
 
 
 class Inquire(Message):
-    """A prepared resource manager without news asks for the outcome."""
+    """Asks for the outcome of a transaction.  A prepared resource manager sends this when it has
+    waited too long for Commit or Abort.
+    """
 
 
 class Phase1a(Message):
@@ -83,7 +91,9 @@ class Phase2a(Message):
 
 
 class Phase2b(Message):
-    """An acceptor's vote."""
+    """Phase 2b of Paxos Commit: an acceptor has voted for `val` in ballot `bal`, in the Paxos
+    instance of resource manager `ins`.
+    """
 
     ins: NodeId
     bal: Ballot
@@ -94,8 +104,9 @@ class Phase2b(Message):
 
 
 class Transaction(Record, order=True):
-    """The identity and the participants of a transaction: `number` counts the transactions of
-    `coordinator`.  If `acceptors` is empty it uses two-phase commit, otherwise Paxos Commit.
+    """The identity and the participants of a transaction.  `number` is its sequence number among
+    the transactions that `coordinator` has begun.  The transaction uses two-phase commit if
+    `acceptors` is empty, otherwise Paxos Commit.
     """
 
     coordinator: NodeId
@@ -156,7 +167,7 @@ class Past(Record):
     """The numbers of unfinished transactions, ascending."""
 
     def holds(self, number: int) -> bool:
-        """Is this transaction over?"""
+        """Does this report list transaction `number` as finished?"""
         place = bisect_left(self.open, number)
         return number <= self.upto and self.open[place : place + 1] != (number,)
 
@@ -168,23 +179,23 @@ class Past(Record):
         )
 
     def is_later_than(self, other: Past) -> bool:
-        """Does this report list more transactions as finished than `other` does?  If so it is the
-        newer one, since a finished transaction stays finished.
+        """Is this report of a coordinator's finished transactions newer than `other`?  Transactions
+        never become unfinished again, so the report that has got further is the newer one.
         """
         return (self.upto, -len(self.open)) > (other.upto, -len(other.open))
 
 
 class Over(Message):
-    """Reports the transactions that the sender knows to be over.  A receiver that knows of more
-    answers with its own report.
+    """A message that lists which of a coordinator's transactions the sender knows to be finished.
+    A receiver that knows of more finished transactions replies with its own list.
     """
 
     past: Past
 
 
 class Start(Request):
-    """Commit a transaction; `parts` pairs each resource manager with its share of the work.  The
-    answer is the outcome.
+    """A client's request to commit a distributed transaction.  `parts` pairs each resource manager
+    with its share of the work.  The answer is the transaction's outcome.
     """
 
     token: int
@@ -192,7 +203,9 @@ class Start(Request):
 
 
 class Latest(Request):
-    """Asks for the number of the latest transaction that this coordinator has begun."""
+    """A client's request for the number of the latest transaction that the receiving member has
+    begun as coordinator.
+    """
 
     token: int
 
@@ -209,13 +222,13 @@ class Task(Record):
 
     @property
     def transaction(self) -> tuple[NodeId, int]:
-        """The transaction's name."""
+        """The unique name of the transaction that this task belongs to: (coordinator, number)."""
         return self.coordinator, self.number
 
 
 class Attend(Request):
-    """The application behind a resource manager asks for its next `Task`; the answer comes once
-    there is one.
+    """A long-poll request by which the application behind a resource manager asks for its next
+    `Task`: to prepare, commit or abort a transaction.  The answer is delayed until there is a task.
     """
 
     token: int

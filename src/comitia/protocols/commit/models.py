@@ -51,7 +51,9 @@ def _world(
 
 
 def two_phase(managers: int = 3, crashes: int = 0) -> Model:
-    """The transaction manager stays alive, but may time out at any moment."""
+    """Return a model of two-phase commit in which the transaction manager never fails for good, but
+    may time out at any moment.
+    """
     return _world(TransactionManager, ResourceManager, managers, crashes=crashes)
 
 
@@ -102,8 +104,8 @@ def paxos_commit(
     system: QuorumSystem | None = None,
     breaks: str = "",
 ) -> Model:
-    """Paxos Commit with two leaders.  The second leader may begin a higher ballot at any time.  If
-    `both` is true, the first leader may do so too.
+    """Return a model of Paxos Commit with two leaders.  The second leader may begin a higher ballot
+    at any time.  If `both` is true, the first leader may do so too.
     """
     rms = tuple(range(1, managers + 1))
     accs = tuple(range(managers + 1, managers + acceptors + 1))

@@ -48,7 +48,9 @@ class Participant(ResourceManager):
 
 
 class Acceptor(Sections):
-    """An acceptor of Paxos Commit: it votes in every instance, and one promise covers them all."""
+    """An acceptor of Paxos Commit.  There is one Paxos instance per resource manager; the acceptor
+    votes in all of them, and keeps a single promised ballot for them all.
+    """
 
     stable: ClassVar[tuple[str, ...]] = ("bal", "votes")
     bal: Ballot
@@ -145,7 +147,9 @@ class Leader(Sections):
         return max(votes, key=lambda vote: vote[1])[2] if votes else ABORTED
 
     def learn(self, out: Out) -> None:
-        """Commit once every instance has chosen prepared; abort once any has chosen aborted."""
+        """Decide the transaction if possible.  Commit if "prepared" is chosen in the Paxos instance
+        of every resource manager; abort if "aborted" is chosen in any.
+        """
         chosen = {
             (vote[0], vote[2])
             for _, vote in self.heard

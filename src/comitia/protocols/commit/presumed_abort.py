@@ -87,12 +87,11 @@ class Ending(Seats):
                 self.tidy_later(out)  # for the acknowledgements
 
     def is_over(self, coordinator: NodeId, number: int) -> bool:
-        """Is this transaction known to be over for all members, even if this member has no record
-        of it?
+        """Does this member know that transaction `number` of `coordinator` is finished on all
+        members?  It can know that even after discarding the transaction's state.
 
-        If so, this member must not take part in the transaction again.  It may have forgotten its
-        votes as an acceptor, and could then let a leader abort a transaction that others have
-        committed.
+        A member must not take part in a finished transaction again.  Having forgotten its votes as
+        an acceptor, it could help a leader abort a transaction that others have committed.
         """
         if coordinator == self.id:
             return number <= self.begun and number not in self.mine
@@ -107,9 +106,9 @@ class Ending(Seats):
         return self.past.get(coordinator) or Past(coordinator, 0, ())
 
     def learn_past(self, src: NodeId, past: Past, out: Out) -> None:
-        """Handle `past`, a report of which of one coordinator's transactions are finished.  If it
-        is news, drop the state of those transactions.  If this member has a newer report, send that
-        to `src`.
+        """Handle the report `past`, in which `src` lists the finished transactions of one
+        coordinator.  If the report is newer than this member's own, drop the state of those
+        transactions.  If it is older, send `src` the newer one.
         """
         coordinator = past.coordinator
         known = self.past_of(coordinator)
@@ -141,7 +140,9 @@ class Ending(Seats):
             self.hear(coordinator, kept.about, RESOURCE, Abort(), out)
 
     def on_acknowledged(self, src: NodeId, about: Transaction, out: Out) -> None:
-        """Record that `src` has committed; once all managers have, forget the transaction."""
+        """Record that resource manager `src` has acknowledged the commit of transaction `about`.
+        Once all resource managers have, discard the transaction's state.
+        """
         number = about.number
         role = self.mine.get(number) if about.coordinator == self.id else None
         if role is None or self.kept[self.id, number, role].state != COMMITTED:

@@ -20,7 +20,9 @@ LOOK = Appearance(
 
 
 def view(node: ResourceManager | TransactionManager | Acceptor | Leader | Consus) -> View:
-    """Return the state of a member of one transaction."""
+    """Summarise the state of a node in a commit protocol (such as a transaction manager or a
+    resource manager) in the status format that all protocols share.
+    """
     match node:
         case Consus():
             return centre_view(node)

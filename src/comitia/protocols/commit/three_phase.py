@@ -22,8 +22,8 @@ from comitia.protocols.commit.two_phase import ResourceManager, TransactionManag
 
 
 class ThreePhaseResource(ResourceManager):
-    """A resource manager that decides alone after a timeout: to commit if it knows that all are
-    prepared, otherwise to abort.
+    """A resource manager of three-phase commit.  After a timeout it decides the outcome on its own:
+    it commits if it knows that all resource managers are prepared, and aborts otherwise.
     """
 
     def on_silence(self, out: Out) -> None:
@@ -49,7 +49,9 @@ class ThreePhaseResource(ResourceManager):
 
 
 class ThreePhaseManager(TransactionManager):
-    """Tells all resource managers that all are prepared before it tells any of them to commit."""
+    """The transaction manager of three-phase commit.  Between the votes and the commit it adds a
+    phase (PreCommit), which tells every resource manager that all are prepared.
+    """
 
     def on_all_prepared(self, out: Out) -> None:
         self.state, self.prepared = PRECOMMITTED, frozenset()

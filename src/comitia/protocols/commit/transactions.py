@@ -60,7 +60,9 @@ LESS_OFTEN = 4
 
 
 class Transactions(Ending):
-    """A member of any number of transactions."""
+    """A cluster member that takes part in any number of concurrent distributed transactions, by
+    two-phase commit or Paxos Commit.
+    """
 
     stable: ClassVar[tuple[str, ...]] = ("begun", "kept", "past")
 
@@ -86,8 +88,8 @@ class Transactions(Ending):
         self.attending: Attend | None = None
 
     def on_start(self, out: Out) -> None:
-        """After a restart, resume this member's roles in undecided transactions.  Acceptors need no
-        resuming, since they only react to messages; nor do roles that already know the outcome.
+        """After a restart, resume this member's roles (such as coordinator or resource manager) in
+        the undecided transactions.  Acceptors are not resumed, since they only react to messages.
         """
         for coordinator, number, role in self.kept:
             if coordinator == self.id and role in (MANAGER, LEADER):

@@ -138,12 +138,14 @@ class TransactionManager(Sections):
         self.tell(src, out)
 
     def tell(self, to: NodeId, out: Out) -> None:
-        """Send the outcome, once there is one."""
+        """Send Commit or Abort to `to` if the transaction is decided; otherwise do nothing."""
         if self.state in (COMMITTED, ABORTED):
             out.send(to, Commit() if self.state == COMMITTED else Abort())
 
     def decide(self, state: str, out: Out) -> None:
-        """Store the decision before any member receives it."""
+        """Record the transaction's outcome `state`, and announce it to the resource managers and
+        the client.  The outcome reaches the disk before these messages leave.
+        """
         self.state = state
         out.cancel_timer("patience")
         out.broadcast(self.managers, Commit() if state == COMMITTED else Abort())

@@ -2,8 +2,8 @@
 
 It also grants leases (Paxos Made Live, section 5.2): after a message from a leader it promises
 nothing to others for `lease_ms`, counted from the arrival of the message.  A restart erases the
-record of a running lease.  So a restarted acceptor grants a full new lease to the only leader that
-can hold one: the leader of the ballot that it last promised.
+record of a running lease.  That lease can only have belonged to the leader of the last promised
+ballot, so a restarted acceptor grants this leader a full new one.
 """
 
 from __future__ import annotations
@@ -14,11 +14,16 @@ from comitia.protocols.multipaxos.section import Section
 
 
 class Acceptor(Section):
-    """Promises ballots and accepts commands."""
+    """The acceptor role of Multi-Paxos: it promises ballots in phase 1, and accepts commands in
+    phase 2.
+    """
 
     @received(P1a)
     def on_p1a(self, src: NodeId, message: P1a, out: Out) -> None:
-        """Phase 1: promise the ballot unless a higher one is promised; report accepted pvalues."""
+        """Handle a phase 1 request: promise its ballot, and reply with the proposals accepted so
+        far.  No promise is made if a higher ballot was promised, or if another leader holds a
+        lease.
+        """
         if message.window != self.window:
             # the sender was bootstrapped with another WINDOW, and might propose too far ahead
             return
@@ -80,9 +85,10 @@ class Acceptor(Section):
         return True
 
     def accept(self, message: P2a) -> None:
-        """Store the pvalues of a P2a.
+        """Store the commands of a phase 2a message as accepted in its ballot.
 
-        Slots already performed are skipped: they are decided, so their commands are the same.
+        Slots that this member has already executed are skipped.  They are decided, so the message
+        can only repeat the same commands for them.
         """
         first, commands = message.first, message.commands
         if first < self.slot_out:

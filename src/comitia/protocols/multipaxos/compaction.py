@@ -36,7 +36,9 @@ class Compaction(Section):
             self.accepted = self.accepted.cut_before(slot + 1)
 
     def learn_collectable(self, slot: Slot) -> None:
-        """Record that a majority has performed all slots up to `slot`, so they may be discarded."""
+        """Record that a majority of the replicas has executed all slots up to `slot`, which allows
+        log compaction to discard those slots.
+        """
         if slot > self.collectable:
             waiting = self.collectable < self.snapshot.slot
             self.collectable = slot
@@ -44,10 +46,11 @@ class Compaction(Section):
                 self.collect()
 
     def collect(self) -> None:
-        """Discard the slots that the snapshot covers and that a majority has performed.
+        """Compact the log: discard the slots that this member's snapshot covers and that a majority
+        of the replicas has executed.
 
-        The most recent of these slots are kept, so that a slightly lagging replica needs no
-        snapshot.
+        A short tail of such slots is kept, so that a slightly lagging replica can catch up without
+        a snapshot.
         """
         options, log = self.options, self.accepted
         end = min(self.snapshot.slot, self.collectable)

@@ -75,7 +75,9 @@ class BallotsLeadOnce(Invariant):
 
 
 class Acceptances(Invariant):
-    """Base of two invariants: calls `on_accepted` for every new pvalue of every acceptor."""
+    """Base class for invariants about what acceptors accept.  It calls `on_accepted` whenever any
+    acceptor accepts a new proposal.
+    """
 
     watch: ClassVar[tuple[str, ...]] = ("accepted", "slot_out")
 
@@ -99,7 +101,9 @@ class Acceptances(Invariant):
             self.logs = self.logs.set(node.id, log)
 
     def on_accepted(self, node: MultiPaxos, old: PValue | None, new: PValue) -> None:
-        """Called when `node` has replaced the pvalue `old` by `new`."""
+        """Called when acceptor `node` has accepted the proposal `new` for a slot, replacing
+        `old`.
+        """
         raise NotImplementedError
 
 

@@ -36,7 +36,9 @@ from comitia.protocols.multipaxos.state import Commander
 
 
 class Leader(Section):
-    """Proposes commands and decides them."""
+    """The leader role of Multi-Paxos: it proposes commands in phase 2, and announces them as
+    decided once a write quorum has accepted them.
+    """
 
     def adopted(self, out: Out) -> None:
         """Become the active leader, now that a majority of the acceptors has promised this ballot
@@ -55,9 +57,10 @@ class Leader(Section):
         self.confirm_questions(out)
 
     def step_down(self, reason: str, out: Out) -> None:
-        """Stop leading and scouting.
+        """Stop being leader, or stop trying to become leader (phase 1).
 
-        Commands that wait for a slot are refused; those already proposed may still be decided.
+        Commands that have no slot yet are refused with `reason`.  Those already proposed may still
+        be decided.
         """
         if not self.scouting and not self.active:
             return
@@ -197,7 +200,9 @@ class Leader(Section):
         return configuration.quorum.is_write_quorum(accepted)
 
     def decide(self, out: Out) -> None:
-        """Perform chosen commands in the order of their slots."""
+        """Execute the chosen commands in slot order, stopping at the first slot that is not chosen
+        yet.
+        """
         while self.active and self.commanders and self.commanders[0].chosen:
             commander = self.commanders[0]
             self.commanders = self.commanders[1:]
@@ -281,7 +286,7 @@ class Leader(Section):
             out.send_early(acceptor, p2a)
 
     def performed_by_majority(self) -> Slot:
-        """Return the last slot that a majority of the replicas has performed."""
+        """Return the highest slot that a majority of the replicas has executed."""
         configuration = self.config_at(self.slot_out)
         return configuration.quorum.reached(
             lambda n: self.performed if n == self.id else self.performed_by.get(n, 0)

@@ -152,10 +152,11 @@ class Membership(Section):
     # Removed members may be the only ones that know who the new acceptors are.
 
     def tell_heirs(self, out: Out) -> None:
-        """Notify the acceptors of the new configuration that it has taken effect.  A removed member
-        does so when it hears from no leader, and repeats it until a quorum of them answers.
+        """Notify the acceptors of the new configuration that they are now in charge.
 
-        The leader that completed the change may have died before it notified any of them.
+        A member that the change has removed does this when it no longer hears from any leader,
+        because the old leader may have died before notifying them.  The member repeats the message
+        until a quorum of the new acceptors has answered.
         """
         self.step_down("this member is no acceptor any more", out)
         heirs = self.configurations[-1]

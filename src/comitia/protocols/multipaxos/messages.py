@@ -53,7 +53,9 @@ NO_OP = Command()
 
 
 class PValue(Record):
-    """`command` was proposed for `slot` by the leader of `ballot_num`."""
+    """A proposal (a "pvalue" in the paper): the leader of ballot `ballot_num` proposed `command`
+    for `slot`.
+    """
 
     ballot_num: Ballot
     slot: Slot
@@ -89,7 +91,9 @@ class Snapshot(Record):
 
 
 class P1a(Message):
-    """Asks the acceptor to promise `ballot_num` and to report its pvalues from slot `first` on."""
+    """Phase 1a: asks an acceptor to promise `ballot_num`, and to report the proposals that it has
+    accepted from slot `first` on.
+    """
 
     ballot_num: Ballot
     first: Slot
@@ -112,7 +116,9 @@ class P1b(Message):
 
 
 class Preempted(Message):
-    """The sender's acceptor has promised `ballot_num`, higher than the ballot it received."""
+    """An acceptor's rejection of a leader's message: the acceptor has already promised the higher
+    ballot `ballot_num`.
+    """
 
     ballot_num: Ballot
 
@@ -133,7 +139,9 @@ class P2a(Message):
 
 
 class P2b(Message):
-    """The acceptor has the slots `first` to `last` of `ballot_num` on disk."""
+    """Phase 2b: the acceptor has accepted the commands of ballot `ballot_num` for the slots `first`
+    to `last`, and stored them on disk.
+    """
 
     ballot_num: Ballot
     first: Slot
@@ -172,7 +180,9 @@ class Heard(Message):
 
 
 class CatchUp(Message):
-    """Asks for the decisions after slot `performed`."""
+    """A lagging replica's request for the decided commands after `performed`, the last slot that it
+    has executed.
+    """
 
     performed: Slot
 
@@ -187,7 +197,9 @@ class Decisions(Message):
 
 
 class InstallSnapshot(Message):
-    """Delivered together with the state machine's data for `snapshot`."""
+    """The message that accompanies a snapshot of the state machine to a lagging replica.
+    `snapshot` is its metadata.
+    """
 
     snapshot: Snapshot
 
@@ -226,7 +238,9 @@ class Inherited(Message):
 
 
 class ReadRequest(Message):
-    """Asks which slot the sender must have performed before it serves a read."""
+    """Asks the leader for a read index: the slot that the sender must have executed before it
+    serves a read.
+    """
 
     lifetime: int
     sequence: int

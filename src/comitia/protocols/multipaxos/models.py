@@ -1,4 +1,5 @@
-"""Multi-Paxos as bounded models: every order of messages, timeouts and crashes.
+"""Bounded models of Multi-Paxos, in which the model checker explores every order of messages,
+timeouts and crashes.
 
 A model has no clock, so leases and heartbeat rounds are left out: they affect only reads and
 timing.  Acceptors promise to any leader at any moment, and a leader leads until it is preempted.
@@ -24,34 +25,36 @@ CHANGED = "the new acceptors decide"
 
 
 class Timeless(MultiPaxos):
-    """A member without leases, heartbeats or timeouts."""
+    """A Multi-Paxos member simplified for model checking: it has no leases and no heartbeats, and
+    tries to lead at most once.
+    """
 
     def hear(self, leader: NodeId, out: Out) -> None:
-        """Grant no lease."""
+        """Do nothing: acceptors grant no leases in this model."""
 
     def wait(self, out: Out, size: int = 0) -> None:
-        """Set the election timer, unless this member has already tried to lead.  The model checker
-        may fire it at any moment.
+        """Set the election timer, unless this member has already tried to lead.  The duration is
+        irrelevant, since the model checker may fire a timer at any moment.
         """
         if self.leader_ballot_num.round == 0:
             out.set_timer("patience", after=(1, 1))
 
     def on_heartbeat_timer(self, out: Out) -> None:
-        """Begin no rounds."""
+        """Do nothing: this model has no heartbeat rounds."""
 
     def begin_round(self, out: Out) -> None:
-        """Begin no rounds."""
+        """Do nothing: this model has no heartbeat rounds."""
 
     def behind(self, wanted: Configuration) -> tuple[NodeId, ...]:
-        """Return no voters, so that a membership change never waits for a lagging one.  Members of
-        this model do not report their progress.
+        """Report that no voter lags, by returning an empty tuple.  Members of this model do not
+        report their progress, so a membership change must not wait for them to catch up.
         """
         return ()
 
 
 class Silent(Timeless):
-    """A member that never announces decisions.  A correct protocol must tolerate this, since its
-    peers cannot tell it from a member whose announcements are delayed.
+    """A member that never announces decided slots, for model checking.  The protocol must stay safe
+    with it, since to its peers the announcements merely seem delayed.
     """
 
     def end_of_turn(self, out: Out) -> None:
@@ -88,7 +91,9 @@ class Hasty(Timeless):
 
 
 def agreement(acceptors: int = 3, crashes: int = 0) -> Model:
-    """n1 and then n2 lead, each with a command of its own for the first slot."""
+    """Return a model in which n1 and then n2 become leader, and each proposes a different command
+    for the first slot.
+    """
     return _model(acceptors, crashes, slots=1, commands=(1, 1))
 
 
@@ -117,15 +122,17 @@ def quorums_that_miss(acceptors: int = 4) -> Model:
 
 
 def forgotten_pvalues(acceptors: int = 3, crashes: int = 1) -> Model:
-    """Must fail: a crash makes an acceptor forget, so the next leader misses its pvalues."""
+    """Must fail: an acceptor loses its accepted proposals in a crash, so the next leader can
+    overwrite a chosen command.
+    """
     model = _model(acceptors, crashes, 1, (1, 1), Forgetful)
     return replace(model, sometimes={}, breaks="ChosenStays")
 
 
 def reconfiguration(member: type[MultiPaxos] = Timeless, breaks: str = "") -> Model:
-    """Return a model of a membership change from n1 and n2 to n3 that takes effect two slots later
-    (WINDOW = 2).  At the start, n1 has proposed the change for slot 1, and a client's command is
-    decided for slot 2.
+    """Return a model of a membership change that replaces n1 and n2 with n3.  The change takes
+    effect two slots after the slot that decides it (WINDOW = 2).  At the start, n1 has proposed the
+    change for slot 1, and a client's command is decided for slot 2.
     """
     options = Options(reads="index", window=2, trailing_slots=0)
     change, command = Reconfigure(1, frozenset({3})), Propose(b"1")
@@ -168,7 +175,7 @@ def window_not_kept() -> Model:
 
 
 def performed(nodes: Nodes) -> bool:
-    """Has some member performed a client's command?"""
+    """Has any member executed a client's command?"""
     return any(
         pvalue is not None and pvalue.command.value
         for node in nodes.values()

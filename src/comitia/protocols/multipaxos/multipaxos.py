@@ -21,7 +21,9 @@ from comitia.protocols.multipaxos.scout import Scout
 class MultiPaxos(
     Acceptor, Performer, Compaction, Scout, Leader, Reads, Membership, LeadershipTransfer
 ):
-    """An acceptor, a replica and a leader in one process (PMMC, the section on colocation)."""
+    """A Multi-Paxos member: an acceptor, a replica and a leader in one process ("Paxos Made
+    Moderately Complex", the section on colocation).
+    """
 
     def __init__(self, *args: Any) -> None:
         """Take the arguments of `State`: id, voters, options.

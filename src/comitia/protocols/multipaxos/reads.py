@@ -26,7 +26,9 @@ ROUNDS: Final = 16
 
 
 class Reads(Section):
-    """Decides when a read may be served."""
+    """Serves linearizable reads without writing to the log.  A read waits until a lease or a round
+    of heartbeats confirms that the leader still leads.
+    """
 
     # The leader.
 
@@ -155,8 +157,8 @@ class Reads(Section):
 
     @fired("reads")
     def on_reads_timer(self, out: Out) -> None:
-        """Repeat the ReadRequest at the end of this event-loop turn: it or its reply may have been
-        lost.
+        """Handle the timeout of a ReadRequest, in case it or its reply was lost: schedule a resend
+        at the end of this event-loop turn.
         """
         self.asked_of = None
 

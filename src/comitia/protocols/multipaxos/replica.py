@@ -31,10 +31,14 @@ With less, a slow replica would receive less than clients write meanwhile, and n
 
 
 class Performer(Section):
-    """Performs decisions, and catches up with other replicas."""
+    """The replica role of Multi-Paxos: it executes decided commands in slot order, and fetches
+    missing ones from other replicas.
+    """
 
     def wake_replica(self, out: Out) -> None:
-        """After a restart, perform again every slot that is known to be decided."""
+        """After a restart, rebuild the state machine by executing again every slot after the
+        snapshot that is known to be decided.
+        """
         self.slot_out = self.snapshot.slot + 1
         self.configurations = self.snapshot.configurations
         for slot in range(self.slot_out, self.decided + 1):
@@ -88,7 +92,9 @@ class Performer(Section):
     # Catching up.
 
     def catch_up(self, of: NodeId, out: Out) -> None:
-        """Ask `of` for missing decisions, one request at a time."""
+        """Ask member `of` for the decided commands that this replica lacks, unless such a request
+        is already in flight.
+        """
         if not self.catching_up:
             self.catching_up = True
             out.send(of, CatchUp(self.performed))
@@ -97,8 +103,8 @@ class Performer(Section):
 
     @fired("catch_up")
     def on_catch_up_timer(self, out: Out) -> None:
-        """A CatchUp request has timed out: allow a new one, which the next heartbeat or the running
-        phase 1 will trigger.
+        """Handle the timeout of a request for missing decisions (CatchUp): allow a new request.
+        The next heartbeat triggers it, or phase 1 if this member is trying to become leader.
         """
         self.catching_up = False
         if self.scouting:
@@ -106,7 +112,9 @@ class Performer(Section):
 
     @received(CatchUp)
     def on_catch_up(self, src: NodeId, message: CatchUp, out: Out) -> None:
-        """Send the missing decisions or a snapshot.  Any replica may: decisions never change."""
+        """Answer a lagging replica's CatchUp with the decided commands that it lacks, or with a
+        snapshot if they were compacted.  Any replica may answer, since decisions never change.
+        """
         first = message.performed + 1
         if first < self.accepted.first:
             out.send_snapshot(src, InstallSnapshot(self.snapshot))

@@ -104,8 +104,8 @@ class Scout(Section):
         return self.is_enough(configuration, self.promised)
 
     def is_enough(self, configuration: Configuration, promised: frozenset[NodeId]) -> bool:
-        """Are the acceptors in `promised` a read quorum of `configuration`, so that their promises
-        report every chosen command?
+        """Do the acceptors in `promised` form a read quorum (phase 1 quorum) of `configuration`?
+        If so, every chosen command appears in at least one of their promises.
         """
         return configuration.quorum.is_read_quorum(promised)
 
@@ -124,8 +124,8 @@ class Scout(Section):
         """Handle an acceptor's report that it has promised a higher ballot.  If this member is
         still in phase 1, it stops and retries later.
 
-        An active leader carries on as long as a majority follows it.  It later moves to a higher
-        ballot, which that acceptor can promise (`on_heartbeat_timer`).
+        An active leader carries on as long as a majority follows it.  Later it switches to a still
+        higher ballot, to win that acceptor back (`on_heartbeat_timer`).
         """
         if message.ballot_num > max(self.leader_ballot_num, self.preempted):
             self.preempted = message.ballot_num

@@ -40,7 +40,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def wait(self, out: Out, size: int = 0) -> None:
-        """Start the timer after which this member tries to lead."""
+        """Start the election timer, after which this member tries to become leader."""
 
     # replica.py
 
@@ -58,7 +58,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def catch_up(self, of: NodeId, out: Out) -> None:
-        """Ask `of` for missing decisions."""
+        """Ask member `of` for the decided commands that this replica lacks."""
 
     @abstractmethod
     def caught_up(self, out: Out) -> None:
@@ -70,7 +70,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def learn_collectable(self, slot: Slot) -> None:
-        """Record that a majority has performed all slots up to `slot`, so they may be discarded."""
+        """Record that a majority of the replicas has executed all slots up to `slot`, which allows
+        log compaction to discard those slots.
+        """
 
     # scout.py
 
@@ -83,7 +85,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def send_p1a(self, out: Out) -> None:
-        """Send P1a to the acceptors that have not promised."""
+        """Send the phase 1 request (P1a) to the acceptors that have not promised this ballot
+        yet.
+        """
 
     @abstractmethod
     def has_promised(self, configuration: Configuration) -> bool:
@@ -99,11 +103,13 @@ class Section(State, ABC):
 
     @abstractmethod
     def adopted(self, out: Out) -> None:
-        """Become the active leader, now that a majority has promised."""
+        """Become the active leader, now that a majority of the acceptors has promised this member's
+        ballot.
+        """
 
     @abstractmethod
     def step_down(self, reason: str, out: Out) -> None:
-        """Stop leading and scouting."""
+        """Stop being leader, or stop trying to become leader (phase 1)."""
 
     @abstractmethod
     def on_preemption(self, out: Out) -> None:
@@ -115,7 +121,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def performed_by_majority(self) -> Slot:
-        """Return the last slot that a majority of the replicas has performed."""
+        """Return the highest slot that a majority of the replicas has executed."""
 
     # reads.py
 
@@ -127,7 +133,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def forget_lease(self) -> None:
-        """Drop the lease, because the acceptors that must grant it have changed."""
+        """Drop the leader's read lease, because a membership change has altered the set of
+        acceptors that must grant it.
+        """
 
     @abstractmethod
     def measure_lease(self, out: Out) -> None:
@@ -155,7 +163,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def drop_confirming(self, reason: str, out: Out) -> None:
-        """Refuse the reads that this leader cannot confirm any more."""
+        """Refuse, with `reason`, the reads that still wait for a quorum to confirm this node's
+        leadership.
+        """
 
     # membership.py
 
@@ -165,7 +175,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def on_in_force(self, out: Out) -> None:
-        """Called when the next slot to perform is the first of a new configuration."""
+        """Called when a new membership configuration takes effect, because execution has reached
+        its first slot.
+        """
 
     @abstractmethod
     def end_reconfigure(self, waits: bool, reason: str, out: Out) -> None:
@@ -175,21 +187,23 @@ class Section(State, ABC):
 
     @abstractmethod
     def tell_heirs(self, out: Out) -> None:
-        """Notify the acceptors of the new configuration that it has taken effect.  A removed member
-        does so when it hears from no leader.
+        """Notify the acceptors of the new configuration that they are now in charge.  Called on a
+        member that the change has removed, when it no longer hears from any leader.
         """
 
     # leadership_transfer.py
 
     @abstractmethod
     def end_transfer(self, reason: str, out: Out) -> None:
-        """End the leadership transfer, whether it succeeded or not."""
+        """End the leadership transfer in progress, whether it succeeded or not."""
 
     # multipaxos.py
 
     @abstractmethod
     def on_performed(self, out: Out) -> None:
-        """Called when slots were performed, or an acceptor has promised."""
+        """Called after this member has executed more slots, or has received an acceptor's
+        promise.
+        """
 
     @abstractmethod
     def on_progress(self, out: Out) -> None:

@@ -33,7 +33,9 @@ from comitia.protocols.multipaxos.options import Options
 
 
 class Commander(Record):
-    """The state of phase 2 for the slots `first` to `last` (PMMC's commander)."""
+    """The leader's record of one phase 2 exchange: which acceptors have accepted its commands for
+    the slots `first` to `last`.  "Paxos Made Moderately Complex" calls this a commander.
+    """
 
     first: Slot
     last: Slot
@@ -208,17 +210,23 @@ class State(Replica):
         return self.accepted[slot] if slot <= self.accepted.last else None
 
     def bytes_before(self, slot: Slot) -> int:
-        """Return the size of the acceptor's unperformed pvalues before `slot`, in bytes."""
+        """Return the total size in bytes of the accepted commands in slots before `slot` that this
+        member has not executed yet.
+        """
         last = min(slot - 1, self.accepted.last)
         return self.bytes_of(self.slot_out, last) if last >= self.slot_out else 0
 
     def bytes_of(self, first: Slot, last: Slot) -> int:
-        """Return the size of the acceptor's pvalues for the slots `first` to `last`, in bytes."""
+        """Return the total size in bytes of the commands that this acceptor has accepted for the
+        slots `first` to `last`.
+        """
         held = self.accepted.slice(first, last)
         return sum(len(pvalue.command.value) for pvalue in held if pvalue is not None)
 
     def put(self, first: Slot, pvalues: tuple[PValue, ...]) -> None:
-        """Store `pvalues` for the slots from `first` on; gaps before them remain gaps."""
+        """Store the accepted proposals `pvalues` in consecutive slots, starting at `first`.  If
+        `first` is beyond the end of the log, the slots in between stay empty.
+        """
         assert first >= self.accepted.first and pvalues, (first, self.accepted.first)
         log = self.accepted
         if first > log.last:

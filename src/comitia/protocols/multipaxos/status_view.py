@@ -16,7 +16,7 @@ LOOK = Appearance(
 
 
 def view(node: MultiPaxos) -> View:
-    """Summarise the state of the member's leader, acceptor and replica."""
+    """Summarise the state of a Multi-Paxos member in the status format that all protocols share."""
     configuration = node.configurations[0]
     if node.active:
         role = "leader"

@@ -124,7 +124,9 @@ class FastPaxos(Node):
                 self.vote(src, message, out)
 
     def vote(self, src: NodeId, message: Message, out: Out) -> None:
-        """Handle a message as an acceptor."""
+        """Handle a Phase1a, Phase2a or Proposal message in this member's role as an acceptor:
+        promise the round, or vote in it.
+        """
         match message:
             case Phase1a(rnd) if rnd > self.rnd:
                 self.rnd, self.open = rnd, False

@@ -27,7 +27,9 @@ class Prepare(Message):
 
 
 class Promise(Message):
-    """Phase 1(b): the promise, with the value `val` last accepted, in ballot `vbal`, if any."""
+    """Phase 1(b): an acceptor's promise.  It reports the value `val` that the acceptor last
+    accepted, if any, and the ballot `vbal` in which it did so.
+    """
 
     n: Ballot
     vbal: Ballot
@@ -35,7 +37,7 @@ class Promise(Message):
 
 
 class Accept(Message):
-    """Phase 2(a): accept `v` in ballot `n`."""
+    """Phase 2(a): the proposer asks an acceptor to accept the value `v` in ballot `n`."""
 
     n: Ballot
     v: Value
@@ -48,14 +50,18 @@ class Accepted(Message):
 
 
 class Rejected(Message):
-    """Ballot `n` is below the promised `max_bal`: try a greater one (section 2.5)."""
+    """An acceptor's rejection of ballot `n`, because it has promised the higher ballot `max_bal`.
+    The proposer should retry with a higher one (section 2.5).
+    """
 
     n: Ballot
     max_bal: Ballot
 
 
 class Chosen(Message):
-    """`v` is chosen; a distinguished learner informs the others (section 2.3)."""
+    """Announces that the value `v` is chosen.  The learner that counted the votes (the
+    distinguished learner) sends this to the other members (section 2.3).
+    """
 
     v: Value
 
@@ -74,7 +80,9 @@ class Round(Record, order=True):
 
     @property
     def fast(self) -> bool:
-        """May acceptors take the values of proposers directly in this round?"""
+        """Is this a fast round, in which proposers send their values directly to the acceptors,
+        bypassing the coordinator?
+        """
         return not self.classic
 
 
@@ -83,19 +91,25 @@ NO_ROUND = Round(0, 0, False)
 
 
 class Proposal(Message):
-    """A proposer's value, sent to the acceptors without the coordinator."""
+    """In a fast round, carries a proposer's value directly to the acceptors, bypassing the
+    coordinator.
+    """
 
     v: Value
 
 
 class Phase1a(Message):
-    """The coordinator asks acceptors to take part in round `rnd`."""
+    """Phase 1a of Fast Paxos: the coordinator asks the acceptors to join round `rnd` and to report
+    their last votes.
+    """
 
     rnd: Round
 
 
 class Phase1b(Message):
-    """The sender is in round `rnd`; its last vote, if any, was for `vval` in round `vrnd`."""
+    """Phase 1b of Fast Paxos: the acceptor has joined round `rnd`.  Its last vote, if any, was for
+    `vval` in round `vrnd`.
+    """
 
     rnd: Round
     vrnd: Round
@@ -103,14 +117,16 @@ class Phase1b(Message):
 
 
 class Phase2a(Message):
-    """Vote for `cval` in round `rnd`; None is the paper's `Any`: vote for any proposer's value."""
+    """Phase 2a of Fast Paxos: the coordinator asks the acceptors to vote for `cval` in round `rnd`.
+    If `cval` is None (the paper's `Any`), they may vote for any proposer's value.
+    """
 
     rnd: Round
     cval: Value | None
 
 
 class Phase2b(Message):
-    """A vote for `vval` in round `rnd`."""
+    """Phase 2b of Fast Paxos: an acceptor has voted for the value `vval` in round `rnd`."""
 
     rnd: Round
     vval: Value

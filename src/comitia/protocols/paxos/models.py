@@ -73,7 +73,9 @@ def synod(
 
 
 def agreement(acceptors: int = 3, proposers: int = 2, ballots: int = 1, crashes: int = 0) -> Model:
-    """Proposers compete with different values, each in its own ballots; quorums are majorities."""
+    """Return a model of single-decree Paxos with majority quorums, in which several proposers
+    compete with different values.
+    """
     return synod(Majority(range(1, acceptors + 1)), proposers, ballots, crashes)
 
 
@@ -135,7 +137,7 @@ def fast(
 
 
 def fast_quorums_too_small(acceptors: int = 3, fast_quorum: int = 2) -> Model:
-    """Must fail: with a plain majority as fast quorum, recovery cannot tell which
-    value was chosen.
+    """Must fail: fast quorums are only simple majorities, so the coordinator of a later round
+    cannot tell which value a fast round may have chosen.
     """
     return fast(acceptors, fast_quorum=fast_quorum, coordinators=2)

@@ -61,7 +61,9 @@ class Proposer(Node):
             self.prepare(out)
 
     def prepare(self, out: Out) -> None:
-        """Phase 1(a), with a ballot greater than any tried or known."""
+        """Start phase 1(a): send Prepare with a ballot higher than any that this proposer has used
+        or seen.
+        """
         self.n, self.phase = max(self.n, self.seen).next(self.id), 1
         self.promises, self.v, self.votes = frozenset(), None, frozenset()
         out.broadcast(self.system, Prepare(self.n))

@@ -15,7 +15,9 @@ LOOK = Appearance(
 
 
 def view(node: Acceptor | Proposer) -> View:
-    """Summarise an acceptor, a proposer or a member that is both; `epoch` is its ballot's round."""
+    """Summarise the state of a Paxos acceptor, a proposer, or a member that is both, for status
+    displays.  The summary's `epoch` is the round number of the node's ballot.
+    """
     phase, bal, accepted, chosen = 0, ZERO, None, None
     voters: tuple[int, ...] = ()
     facts: list[tuple[str, str]] = []
@@ -43,7 +45,7 @@ def view(node: Acceptor | Proposer) -> View:
 
 
 def fast_view(node: FastPaxos) -> View:
-    """Return the state of a Fast Paxos member."""
+    """Summarise the state of a Fast Paxos member in the status format that all protocols share."""
     return View(
         role=("acceptor", "coordinator, phase 1", "coordinator, phase 2")[node.phase],
         epoch=node.rnd.count,

@@ -12,9 +12,11 @@ from comitia.quorums import Majority, QuorumSystem
 
 
 class Synod(Proposer, Acceptor):
-    """A member in all roles of Synod.
+    """A member of single-decree Paxos (the Synod protocol) that is proposer, acceptor and learner
+    at once.
 
-    It proposes when a client asks, or when it has voted and does not learn the result.
+    It proposes when a client asks.  It also proposes when it has voted but does not learn the
+    chosen value in time.
     """
 
     stable: ClassVar[tuple[str, ...]] = (*Acceptor.stable, *Proposer.stable)

@@ -46,8 +46,9 @@ def chosen(votes: Iterable[Vote], system: QuorumSystem) -> Value | None:
 
 
 def _possible(k: Round, reports: frozenset[Vote], fast: QuorumSystem) -> list[Value]:
-    """Return the values that may be chosen in fast round `k`: those whose votes in `reports`,
-    together with the acceptors that have not reported, make a fast quorum.
+    """Return the values that could have been chosen, or may still be, in fast round `k`.  A value
+    qualifies if its voters in `reports` and the acceptors that have not reported together form a
+    fast quorum.
     """
     silent = set(fast) - {acceptor for acceptor, _, _ in reports}
     by_value = _by_value(vote for vote in reports if vote[1] == k)
@@ -55,7 +56,9 @@ def _possible(k: Round, reports: frozenset[Vote], fast: QuorumSystem) -> list[Va
 
 
 def hopeless(k: Round, votes: frozenset[Vote], fast: QuorumSystem) -> bool:
-    """Can fast round `k` no longer choose any value?"""
+    """Do `votes` show that no value can reach a fast quorum in round `k`, even if all remaining
+    acceptors vote for it?
+    """
     return not _possible(k, votes, fast)
 
 

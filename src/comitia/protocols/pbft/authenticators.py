@@ -83,11 +83,11 @@ class Authenticators(Section):
         self.execute_committed(out)
 
     def vote_again(self, to: NodeId, message: Status, out: Out) -> None:
-        """Resend this replica's votes to the stalled replica `to`, for the batches after the stable
-        checkpoint that are executed here but not there.
+        """Help the stalled replica `to` by resending this replica's votes for the batches that are
+        executed here but not at `to`.  Only batches after the stable checkpoint are covered.
 
-        `to` could instead accept a batch that f + 1 replicas report as executed.  But fewer
-        replicas may have executed the batch, and then `to` needs the votes.
+        A replica can also catch up on a batch that f + 1 replicas report as executed.  The votes
+        are needed when fewer than f + 1 have executed it.
         """
         for number, proposal in self.accepted.items():
             chosen = proposal.pre_prepare
@@ -148,8 +148,8 @@ class Authenticators(Section):
             out.send(src, replace(votes[0], replica=self.id))
 
     def stable_at(self, sequence: int) -> Stable:
-        """Return a `Stable` for the checkpoint at `sequence`, which is known to be stable.  It has
-        no proof and no digest of the state.
+        """Return a stable-checkpoint record (`Stable`) for `sequence` that has neither a proof nor
+        a state digest.  The caller must already know that this checkpoint is stable.
         """
         return Stable((Checkpoint(sequence, b"", self.id),) if sequence else ())
 

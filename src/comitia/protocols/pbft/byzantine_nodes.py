@@ -260,7 +260,7 @@ def equivocate(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def both(liar: Liar, to: NodeId, message: Message) -> Said:
-    """a primary gives the same member two batches for one sequence number"""
+    """as primary, sends one replica two different batches for the same sequence number"""
     if isinstance(message, Proposal):
         other = liar.propose(message.pre_prepare, message.batch[:-1])
         return (other, message) if liar.is_deceived(to) else (message, other)
@@ -323,7 +323,7 @@ def replay(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def oversize(liar: Liar, to: NodeId, message: Message) -> Said:
-    """a primary orders batches so large that a change of view would not fit into its messages"""
+    """as primary, proposes batches too large to fit into view change messages"""
     if isinstance(message, Proposal) and liar.below(20) == 0:
         large = liar.signed(ClientRequest(liar.id, 1, bytes(LARGEST_BATCH)))
         return (liar.propose(message.pre_prepare, (*message.batch, large)),)
@@ -350,7 +350,7 @@ def hide(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def desert(liar: Liar, to: NodeId, message: Message) -> Said:
-    """tries to let only one correct replica prepare a batch, then hides it in view changes"""
+    """tries to let only one correct replica prepare a batch, and omits the batch in view changes"""
     honest = [member for member in liar.members if member not in liar.liars]
     # with the PREPAREs of the other Byzantine nodes
     enough = honest[: liar.quorum - len(liar.liars)]
@@ -411,7 +411,7 @@ def misstate(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def repeat_timestamp(liar: Liar, to: NodeId, message: Message) -> Said:
-    """as a client, gives two operations one timestamp"""
+    """as a client, sends two different operations with the same timestamp"""
     if isinstance(message, ClientRequest) and liar.is_deceived(to):
         others = [
             request.operation

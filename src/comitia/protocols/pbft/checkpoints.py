@@ -50,7 +50,10 @@ class Checkpoints(Section):
             self.send_checkpoint(out)
 
     def is_checkpoint_due(self) -> bool:
-        """Is a checkpoint due?  All replicas decide alike, by the number and size of batches."""
+        """Is a checkpoint due after the batch just executed?  One is due after a fixed number of
+        batches, after enough bytes, and after a membership change.  All replicas reach the same
+        answer.
+        """
         every, now = self.options.checkpoint_every, self.executed
         due = now.sequence % every == 0 or now.unchecked >= self.window_bytes // 4
         return due or self.has_ended
@@ -91,8 +94,9 @@ class Checkpoints(Section):
         """After a restart, deliver the executed batches that are stored on disk (`archive`) to the
         state machine again.
 
-        Several snapshots may fall due during this replay, but there is time to write only one.  A
-        first pass over the batches chooses which.
+        The replay may pass several points at which a snapshot is due, but it is too fast for more
+        than one to be written.  A dry run over the batches first picks the point with the highest
+        priority.
         """
         self.adopt(self.base)
         self.moments = begun = self.moments.after(self.base.slot)
@@ -147,7 +151,9 @@ class Checkpoints(Section):
 
     @received(Stable)
     def on_stable(self, src: NodeId, message: Stable, out: Out) -> None:
-        """Adopt a later stable checkpoint that another replica proves."""
+        """Handle another replica's proof of a stable checkpoint.  Adopt the checkpoint if the proof
+        is valid and the checkpoint is newer than this replica's.
+        """
         if message.sequence > self.low and self.is_stable(message):
             self.stabilise(message)
 

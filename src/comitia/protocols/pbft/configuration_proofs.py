@@ -26,17 +26,17 @@ class Successions(Section):
 
     @property
     def is_proved(self) -> bool:
-        """Can this replica prove the last membership change to others?  That takes the signatures
-        of f + 1 members of the previous configuration.  Also true if it knows no previous
-        configuration.
+        """Can this replica prove the last membership change to others?  The proof consists of
+        signatures from f + 1 members of the previous configuration.  The result is also True if the
+        replica knows of no previous configuration.
         """
         return len(self.lineage) >= self.configuration.epoch or self.former is None
 
     @property
     def believed(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
         """Return the configurations that this replica trusts, each as (members, public keys): the
-        current one, and the newest one for which it has a proof.  It believes a statement that f +
-        1 members of one such configuration have made.
+        current one, and the newest one for which it has a proof.  The replica accepts a claim as
+        true if f + 1 members of one of these configurations make it.
         """
         present = self.members, self.keys
         if len(self.lineage) <= self.configuration.epoch:

@@ -49,7 +49,9 @@ class OnePreparedAView(Invariant):
         self.seen: Map[NodeId, Any] = Map()
 
     def on_restart(self, node: Any) -> None:
-        """Forget prepared batches that the crash lost: no other replica has seen them."""
+        """When `node` restarts, discard this invariant's records of the prepared batches that the
+        crash erased and that no other replica has prepared.
+        """
         before = self.seen.get(node.id)
         if before is None or node.forgotten:
             return
@@ -98,8 +100,8 @@ class StatesAgree(Invariant):
         self.reached: Map[NodeId, int] = Map()
 
     def on_restart(self, node: Any) -> None:
-        """After `node` restarts, forget the recorded states of sequence numbers that only `node`
-        had executed, and that it lost in the crash.  No other replica relies on those states.
+        """When `node` restarts, discard this invariant's records for the sequence numbers that only
+        `node` had executed and that the crash erased.  No other replica depends on them.
 
         The invariant `ExecutedAgree` still checks the operations that `node` delivered before the
         crash.

@@ -98,7 +98,9 @@ class Ed25519(Record):
 
     @classmethod
     def of(cls, seed: bytes, public: Mapping[NodeId, bytes]) -> Ed25519:
-        """Return the keys of the replica that owns `seed`."""
+        """Return the key set of a replica whose private key is `seed`.  `public` maps ids to their
+        public keys.
+        """
         return cls(seed, tuple(sorted(public.items())))
 
     def sign(self, statement: bytes) -> bytes:

@@ -39,7 +39,9 @@ A replica that has lost its disk does not know how often it had started.
 
 
 class Rejoining(Section):
-    """Lets a replica that has lost its disk take part again, with the help of the others."""
+    """Lets a replica that has lost its disk vote again, once it can no longer contradict the votes
+    that it has forgotten.
+    """
 
     def may_enter(self, view: int) -> bool:
         """May this replica enter `view`?  Normally yes.  After losing its disk, it may enter only a
@@ -51,10 +53,11 @@ class Rejoining(Section):
         return len(told) >= self.quorum and view > told[self.quorum - 1]
 
     def hear_of_view(self, src: NodeId, message: Status, out: Out) -> None:
-        """Handle the view number in a STATUS from `src`.  Start a view change if `src` has caught
-        up but cannot vote in the current view, because it lost its disk or left the view on its
-        own.  The new view lets `src` vote again; until then, one more crash could stall the
-        cluster.
+        """Handle the view that `src` reports in a STATUS message.
+
+        `src` may be unable to vote in the current view, because it lost its disk or left the view
+        on its own.  If so, and if it has caught up, start a view change so that it can vote again.
+        Otherwise one more crash could stall the cluster.
 
         If this replica has lost its own disk, it only records the reported view.
         """

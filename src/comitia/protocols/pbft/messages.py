@@ -1,7 +1,7 @@
 """Messages between replicas, and the records that they store, under the paper's names.
 
-A message names its signer, so it can be passed on as a proof.  The signature covers the whole
-message and its type: a PREPARE is no COMMIT (see `keys.py`).
+A signed message names its signer, so a replica can forward it as a proof.  The signature covers the
+whole message and its type, so that a PREPARE cannot be passed off as a COMMIT (see `keys.py`).
 """
 
 from __future__ import annotations
@@ -74,7 +74,9 @@ def weight_of(batch: Batch) -> int:
 
 
 class PrePrepare(Message):
-    """PRE-PREPARE, the signed part: the primary assigns a sequence number to its batch."""
+    """PRE-PREPARE: the primary assigns a sequence number to the batch of requests with `digest`.
+    The batch itself travels beside this message, in a `Proposal`.
+    """
 
     view: int
     sequence: int
@@ -135,7 +137,9 @@ class Committed(Record):
 
 
 class Configuration(Record):
-    """The members of the cluster for one range of sequence numbers."""
+    """One configuration of the cluster: its members and their public keys.  It applies to the
+    sequence numbers after `since`, until the next membership change.
+    """
 
     epoch: int = 0
     """The number of earlier configurations."""
@@ -312,8 +316,8 @@ class ViewChangeAck(Message):
 
 
 class UnsignedNewView(Message):
-    """NEW-VIEW for replicas that use MACs: the VIEW-CHANGEs that enough replicas have acknowledged,
-    and the PRE-PREPAREs that the new primary derives from them.
+    """The NEW-VIEW message for replicas that use MACs.  It carries the VIEW-CHANGEs whose receipt
+    enough replicas have acknowledged, and the PRE-PREPAREs that the new primary derives from them.
     """
 
     view: int
@@ -337,7 +341,8 @@ def carried_by(view_changes: Iterable[ViewChange | UnsignedViewChange]) -> int:
 class Status(Message):
     """STATUS: the sender's progress, from which other replicas see what it lacks.
 
-    Receivers believe it only as a statement about the sender, which may be Byzantine.
+    The sender may be Byzantine, so a single STATUS is never taken as evidence of the cluster's
+    state.
     """
 
     view: int

@@ -1,8 +1,8 @@
 """PBFT as bounded models: four replicas, one of which is Byzantine.
 
-The Byzantine node is a list of messages that are sent at the start.  The network delivers them in
+The Byzantine node sends a fixed list of messages, all at the start.  The network delivers them in
 any order and arbitrarily late, which covers every moment at which the Byzantine node could send
-them.  The other replicas repeat no message, since a model loses none.
+them.  The correct replicas never retransmit, since the model's network loses nothing.
 """
 
 from __future__ import annotations
@@ -55,7 +55,9 @@ class Bounded(PbftReplica):
         self.start_view_change(self.view + 1, out)
 
     def be_patient(self, out: Out) -> None:
-        """Set no view change timer: the model decides when a replica times out."""
+        """Do nothing instead of setting the view change timer: the model decides when a replica
+        times out.
+        """
 
     def suspect(self, member: NodeId, lie: str) -> None:
         """Record nothing: suspicions are for operators and do not affect the replica."""
@@ -73,7 +75,8 @@ class Impatient(Bounded):
 
 
 class Remaining(Bounded):
-    """A correct replica for the model in which a membership change removes the Byzantine primary.
+    """A correct replica that stays in the cluster, in the model where a membership change removes
+    the Byzantine primary.
 
     To keep the model small, n2 and n3 send only to each other, and n4 receives only from the
     Byzantine node.
@@ -228,9 +231,11 @@ def _succeeded(nodes: Nodes) -> bool:
 
 
 def succession(replica: type[Bounded] = Remaining) -> Model:
-    """Return a model in which n2 and n3 remove the Byzantine primary n1 from the cluster.  n1 has
-    also collected their votes for a batch that is ordered after this change.  That batch must not
-    be executed, although n2 and n3 are a quorum of the new configuration.
+    """Return a model in which n2 and n3 remove the Byzantine primary n1 from the cluster.
+
+    n1 has also collected their votes for a second batch, ordered after the removal.  Those votes
+    were cast in the old configuration, so the batch must not be executed, even though n2 and n3
+    form a quorum of the new one.
     """
     liar = _signer(1)
     wish = operation_of(Wish(0, (2, 3, 4)))

@@ -29,7 +29,9 @@ V = TypeVar("V", Prepare, Commit)
 
 
 def is_lie(known: Prepare | Commit | PrePrepare, other: Prepare | Commit | PrePrepare) -> bool:
-    """Do these two votes prove that their signer equivocates?"""
+    """Are these two votes for one sequence number an equivocation: from the same replica in the
+    same view, but for different batches?
+    """
     return (known.view, known.replica) == (other.view, other.replica) and (
         known.digest != other.digest
     )
@@ -60,11 +62,11 @@ class NormalCase(Section):
             self.check(self.last, out)
 
     def lacks_checkpoint(self) -> bool:
-        """Should the primary propose null requests (no-ops) up to the next checkpoint?  Called when
-        a large batch has to wait for a checkpoint to free log space.
+        """Should the primary propose null requests (no-ops) to reach the next checkpoint?
 
-        Checkpoints are taken only as batches execute.  So with no batch in flight, the large batch
-        would wait for ever.
+        Called when a large batch does not fit into the log until a checkpoint frees space.  Only
+        executing more batches leads to a checkpoint, so without the no-ops an idle primary would
+        wait for ever.
         """
         if self.last % self.options.checkpoint_every == 0 or not self.executed.unchecked:
             return False
@@ -176,7 +178,9 @@ class NormalCase(Section):
         return votes.set(vote.sequence, there.set(vote.replica, vote))
 
     def matching(self, votes: Map[int, Map[NodeId, V]], chosen: PrePrepare) -> tuple[V, ...]:
-        """Return the votes for exactly this view, sequence number and digest."""
+        """Return those of `votes` that match the view, sequence number and digest of the
+        PRE-PREPARE `chosen`.
+        """
         there = votes.get(chosen.sequence, Map())
         return tuple(
             vote

@@ -29,12 +29,16 @@ V = TypeVar("V", Prepare, Commit)
 
 
 class Proofs(State):
-    """Checks proofs, whichever replica sends them."""
+    """Verifies certificates: the sets of signed votes that prove a batch prepared or committed, or
+    a checkpoint stable.  A valid certificate counts no matter which replica forwards it.
+    """
 
     def are_votes(
         self, votes: Sequence[Prepare | Commit | Checkpoint | Saved], needed: int
     ) -> bool:
-        """Are these signed votes for the same thing, from at least `needed` members?"""
+        """Do `votes` form a certificate: validly signed votes from at least `needed` different
+        members, all for the same view, sequence number and digest?
+        """
         voters = {vote.replica for vote in votes}
         return (
             len(voters) == len(votes) >= needed
@@ -43,9 +47,9 @@ class Proofs(State):
         )
 
     def proof_of(self, votes: tuple[V, ...], needed: int) -> tuple[V, ...]:
-        """Return as many of `votes` as are worth storing.  If they are signed, that is the first
-        `needed`, which form a certificate.  Unsigned votes (with MACs) prove nothing to others, so
-        only one is kept.
+        """Return the part of `votes` to store as a certificate.  Of signed votes, the first
+        `needed` are kept.  Unsigned votes (with MACs) prove nothing to other replicas, so only one
+        of them is kept.
         """
         provable = not self.by_macs or all(vote.signature for vote in votes)
         return votes[: needed if provable else 1]
@@ -83,7 +87,9 @@ class Proofs(State):
         )
 
     def is_committed(self, proof: Committed) -> bool:
-        """Section 4.2, committed-local: does `proof` hold a quorum's COMMITs for its batch?"""
+        """Is `proof` a valid commit certificate: signed COMMITs from a quorum for the batch that it
+        contains (section 4.2, committed-local)?
+        """
         commits = proof.commits
         return (
             self.are_votes(commits, self.quorum)
@@ -138,5 +144,5 @@ class Proofs(State):
 
 
 def _subject(vote: object) -> tuple[object, ...]:
-    """Return what a vote is for: (view, sequence number, digest)."""
+    """Return the (view, sequence number, digest) that `vote` votes for."""
     return tuple(getattr(vote, name, None) for name in ("view", "sequence", "digest"))

@@ -34,7 +34,7 @@ class ReadOnlyRequests(Section):
 
     @property
     def known(self) -> int:
-        """The last sequence number that was executed or has prepared here."""
+        """The highest sequence number whose batch this replica has executed or prepared."""
         return max((self.executed.sequence, *self.prepared.keys()))
 
     def on_read_only(self, request: ReadOnly, out: Out) -> None:

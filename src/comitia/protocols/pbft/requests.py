@@ -20,7 +20,9 @@ LIFE_SHIFT = 40
 
 
 class Requests(Section):
-    """Handles requests that are not executed yet."""
+    """Tracks client requests from their arrival until they are executed, and runs the timer that
+    starts a view change if one waits too long.
+    """
 
     relays = True
 
@@ -137,7 +139,9 @@ class Requests(Section):
         self.unsent = tuple(request for request in self.in_order() if request.client == self.id)
 
     def forget_executed(self, clients: set[NodeId]) -> None:
-        """Requests of these clients were executed: stop waiting for them."""
+        """Remove the already executed requests of `clients` from the requests that wait for
+        execution.
+        """
         done = [
             key
             for key, (_, request) in self.waiting.items()
@@ -152,16 +156,17 @@ class Requests(Section):
     # Section 4.5.2: the timer.
 
     def patience(self, weight: int = 0) -> tuple[int, int]:
-        """Return the timeout for a request or a view change.  It doubles with each view change
-        until a batch is executed, and grows with `weight`, the bytes in flight.
+        """Return the timeout range for a waiting request or a view change.  The timeout doubles
+        with each consecutive view change, and is reset when a batch is executed.  It also grows
+        with `weight`, the number of bytes in flight.
         """
         doublings = min(self.failures, self.options.most_doublings)
         after = (self.options.view_change_timeout_ms << doublings) + weight // BYTES_A_MS
         return after, after
 
     def be_patient(self, out: Out) -> None:
-        """Start the view change timer for the oldest waiting request, unless it already runs for a
-        request that still waits.
+        """Start the view change timer for the oldest client request that is not executed yet.  If
+        the timer is already running for an unexecuted request, leave it running.
 
         Executing other requests does not restart the timer.  Otherwise a faulty primary could
         starve some clients while it serves the rest.

@@ -94,8 +94,8 @@ class CatchingUp(Section):
         return min(1 + weight // (BYTES_A_MS * self.options.status_ms), LONGEST_BEATS)
 
     def is_time(self, weight: int) -> bool:
-        """Should a message of `weight` bytes be resent at this tick of the status timer?  Large
-        messages are resent less often.
+        """Should a message of `weight` bytes be retransmitted now?  The larger the message, the
+        more ticks of the periodic STATUS timer pass between retransmissions.
         """
         return self.ticks % self.beats(weight) == 0
 
@@ -135,13 +135,13 @@ class CatchingUp(Section):
                 self.send_commit(chosen, out)
 
     def remind(self, out: Out) -> None:
-        """Section 4.1: resend client requests that have waited too long.  Those that this replica
-        made go to all replicas; the others are forwarded to the primary.
+        """Resend client requests that have waited too long for execution (section 4.1).
 
-        Even a request that came from the primary is forwarded, because a Byzantine client may have
-        sent it to only some replicas.  This replica broadcasts its own requests because it may be
-        alone in a view change, with no primary to send to, while the others continue in the old
-        view.
+        This replica forwards other clients' requests to the primary.  It does so even if a request
+        came from the primary, because a Byzantine client may have sent it to only some replicas.
+
+        The replica broadcasts its own requests, because it may have started a view change alone and
+        so have no primary, while the others continue in the old view.
         """
         passes_on, told = self.entered and not self.is_primary, 0
         for arrival, request in sorted(self.waiting.values(), key=lambda item: item[0]):
@@ -167,8 +167,8 @@ class CatchingUp(Section):
             self.send_executed(src, message, message.executed > before, out)
 
     def tell_where_we_are(self, src: NodeId, message: Status, out: Out) -> None:
-        """Answer a STATUS by sending `src` whichever of these it lacks: the proof of the stable
-        checkpoint, the current NEW-VIEW, and (if replicas use MACs) this replica's votes.
+        """Answer a STATUS from `src` with whatever `src` lacks: the proof of the stable checkpoint,
+        the current NEW-VIEW, and (if replicas use MACs) this replica's votes.
         """
         if src in self.members and self.id in self.members:
             self.hear_of_view(src, message, out)
@@ -184,10 +184,11 @@ class CatchingUp(Section):
             self.vote_again(src, message, out)
 
     def send_executed(self, src: NodeId, message: Status, goes_on: bool, out: Out) -> None:
-        """Send `src` the batches that it lacks, or a snapshot.
+        """Send the lagging replica `src` the executed batches that it lacks, or a snapshot if they
+        were compacted.
 
-        `goes_on` is true if `src` has made progress since its last STATUS; otherwise a single large
-        batch is resent less often.
+        `goes_on` is true if `src` has made progress since its last STATUS.  If it has not, a large
+        batch may still be in transit, and is resent only at longer intervals.
         """
         first = message.executed + 1
         self.write_archive()

@@ -35,10 +35,11 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def begin_life(self, lives: int = 1) -> None:
-        """Advance the restart counter by `lives`, so that the timestamps of this replica's requests
-        exceed all that it used before.
+        """Increase this replica's restart counter by `lives`.  The timestamps of its requests are
+        based on that counter, so new ones then exceed all earlier ones.
 
-        After a lost disk, `lives` is more than 1, to skip the restarts whose record was lost.
+        After a disk loss the stored counter is gone, and the caller passes more than 1 to jump past
+        its old value.
         """
 
     @abstractmethod
@@ -49,7 +50,9 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def forget_executed(self, clients: set[NodeId]) -> None:
-        """Requests of these clients were executed: stop waiting for them."""
+        """Remove the already executed requests of `clients` from the requests that wait for
+        execution.
+        """
 
     @abstractmethod
     def patience(self, weight: int = 0) -> tuple[int, int]:
@@ -67,7 +70,9 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def send_prepare(self, chosen: PrePrepare, out: Out) -> None:
-        """Send PREPARE for the batch that the primary has chosen."""
+        """Send PREPARE, this replica's vote for the batch that the PRE-PREPARE `chosen`
+        proposes.
+        """
 
     @abstractmethod
     def send_commit(self, chosen: PrePrepare, out: Out) -> None:
@@ -134,8 +139,8 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def repeat_saved(self, number: int, out: Out) -> None:
-        """Announce one of this replica's older snapshots again, by resending its signed digest
-        (SAVED).  The counter `number` selects the snapshot, round-robin.
+        """Rebroadcast this replica's signature (a SAVED message) for one of its older snapshots.
+        The caller increments `number` to cycle through these snapshots.
         """
 
     # membership.py
@@ -161,8 +166,8 @@ class Section(Proofs, ABC):
     @property
     @abstractmethod
     def believed(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
-        """Return the configurations that this replica trusts, each as (members, public keys).  It
-        believes a statement that f + 1 members of one such configuration have made.
+        """Return the configurations that this replica trusts, each as (members, public keys).  The
+        replica accepts a claim as true if f + 1 members of one of these configurations make it.
         """
 
     @property
@@ -178,7 +183,9 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def send_lineage(self, src: NodeId, message: Status, out: Out) -> None:
-        """`src` may have missed changes of membership: send it the proofs."""
+        """Send `src` the signed proofs of all membership changes, if its STATUS `message` shows
+        that it has missed one.
+        """
 
     # retransmission.py
 
@@ -195,13 +202,15 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def hear_of_view(self, src: NodeId, message: Status, out: Out) -> None:
-        """Handle the view that another replica reports, for the recovery from a lost disk."""
+        """Handle the view number in a STATUS from `src`.  A replica that has lost its disk uses
+        these reports to find a view in which it may vote again.
+        """
 
     # view_change.py
 
     @abstractmethod
     def start_view_change(self, view: int, out: Out) -> None:
-        """Leave the present view for `view`."""
+        """Leave the current view, and send a VIEW-CHANGE for the later `view`."""
 
     @abstractmethod
     def send_view_change(self, to: tuple[NodeId, ...], out: Out) -> None:
@@ -209,7 +218,7 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def follow_others(self, out: Out) -> None:
-        """Join a view change if f + 1 replicas have left this view."""
+        """Join a view change once f + 1 replicas have asked for a later view."""
 
     @abstractmethod
     def enter(
@@ -259,21 +268,23 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def hear_stable(self, src: NodeId, message: Status, out: Out) -> None:
-        """Record the stable checkpoint that `src` reports."""
+        """Record the stable checkpoint that replica `src` reports in its STATUS `message`."""
 
     @abstractmethod
     def vote_again(self, to: NodeId, message: Status, out: Out) -> None:
-        """Repeat this replica's votes to another one."""
+        """Resend this replica's votes to the stalled replica `to`, for the batches that `to` has
+        not executed yet.
+        """
 
     @abstractmethod
     def stable_at(self, sequence: int) -> Stable:
-        """Return a `Stable` record, without a proof, for the checkpoint at `sequence`.  The caller
-        knows that checkpoint to be stable.
+        """Return a stable-checkpoint record (`Stable`) for `sequence` that has neither a proof nor
+        a state digest.  The caller must already know that this checkpoint is stable.
         """
 
     @abstractmethod
     def forget_prepared(self) -> None:
-        """Forget the prepared batches that no later view will need."""
+        """Discard the records of prepared batches that no future view change will need."""
 
     @abstractmethod
     def keep_from(self, sequence: int) -> None:
@@ -285,8 +296,12 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def account(self) -> UnsignedViewChange:
-        """Return the VIEW-CHANGE of this replica, without proofs."""
+        """Return this replica's unsigned VIEW-CHANGE, which is used when replicas authenticate with
+        MACs.
+        """
 
     @abstractmethod
     def forget_accounts(self) -> None:
-        """Drop the view change messages of this view and earlier ones, now that it has begun."""
+        """After entering a view, discard the stored view change messages for that view and earlier
+        ones.
+        """

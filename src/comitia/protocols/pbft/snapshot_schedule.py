@@ -27,10 +27,12 @@ WAIT = 32
 
 
 class Moments(Record):
-    """The snapshot schedule of one replica.  It holds the recent slots at which a snapshot was due,
-    and how many of them this replica must skip because it writes too slowly.
+    """Decides which snapshots a replica takes, when it writes them too slowly to take all that are
+    due.
 
-    Each such slot has a priority (rank), so that slow replicas all keep the same snapshots.
+    It holds the recent slots at which a snapshot was due, each with a priority.  All replicas
+    compute the same priorities and skip the low ones first, so that slow and fast replicas still
+    have snapshots in common.
     """
 
     passed: tuple[tuple[Slot, int], ...] = ()
@@ -53,15 +55,18 @@ class Moments(Record):
         return Moments((*self.passed, (slot, rank))[-REMEMBERED:], self.share)
 
     def since(self, slot: Slot) -> int:
-        """Return at how many slots later than `slot` a snapshot was due."""
+        """Return how many snapshots have become due after `slot`."""
         return sum(later > slot for later, _ in self.passed)
 
     def is_taken(self, unproved: Slot) -> bool:
         """Should this replica take the snapshot that has just become due, or skip it?
 
-        `unproved` is the slot of an earlier snapshot that still waits for the signatures of other
-        replicas, or 0.  While that wait is recent, the new snapshot is taken only if its priority
-        is higher than that of the waiting one, and of every snapshot that fell due in between.
+        Every due snapshot has a priority.  A slow replica takes this one only if it outranks the
+        last few before it.
+
+        `unproved` is the slot of an earlier snapshot that still waits for other replicas'
+        signatures, or 0.  Unless that wait has lasted too long, the new snapshot must also outrank
+        the waiting one and all that became due in between.
         """
         waited = self.since(unproved) if unproved else 0
         among = max(self.share, waited + 1 if waited <= WAIT else 1)
@@ -69,10 +74,11 @@ class Moments(Record):
         return all(rank > other for _, other in self.passed[-among:-1])
 
     def written(self, slot: Slot) -> Moments:
-        """Return a copy of the schedule, adapted to how long the snapshot at `slot` took to write.
+        """Return a copy of this snapshot schedule, adapted to how long the snapshot at `slot` took
+        to write.
 
-        If n more snapshots became due during the write, this replica will from now on take only one
-        of every n + 1 that are due.  For a margin, n is first increased by a quarter.
+        If n more snapshots became due during the write, this replica is too slow to take them all.
+        From now on it takes only one in every n + n // 4 + 1; the extra quarter is a safety margin.
         """
         missed = self.since(slot)
         return Moments(self.passed, missed + missed // 4 + 1)

@@ -84,13 +84,13 @@ def anything(client: NodeId, operation: bytes) -> bool:
 
 
 def is_new(latest: tuple[int, ...], timestamp: int) -> bool:
-    """Is the request with `timestamp` not executed yet?  `latest` are the most recent executed
-    timestamps of its client (section 4.1, exactly once).
+    """Return True if a client's request with `timestamp` has not been executed yet.  `latest` holds
+    the timestamps of that client's most recently executed requests (section 4.1, exactly once).
 
-    A client may have several requests in flight, and a primary may order a later one first, so it
-    is not enough to remember the highest timestamp.  A request older than all remembered ones
-    counts as executed; clients limit their requests in flight so that this never hits a new one
-    (`Requests.is_full`).
+    Remembering only the highest timestamp would not do: a client may have several requests in
+    flight, and a primary may order a later one first.  Once `latest` is full, a request older than
+    all of its entries counts as executed.  Clients limit their requests in flight, so that a new
+    request is never that old (`Requests.is_full`).
     """
     if not latest or timestamp > latest[-1]:
         return True
@@ -139,7 +139,9 @@ def above(items: M, sequence: int) -> M:
 
 
 class State(Replica):
-    """The attributes of a replica, and the checks of senders and their rights."""
+    """The state of a PBFT replica, with methods that authenticate the senders of messages and check
+    their permissions.
+    """
 
     stable: ClassVar[tuple[str, ...]] = (
         "lifetime",
@@ -323,8 +325,9 @@ class State(Replica):
         return 0 < self.executed.sequence == self.configuration.since
 
     def adopt(self, executed: Executed) -> None:
-        """Replace the protocol state that results from execution by `executed`.  If its
-        configuration differs, update the members and their keys.
+        """Make `executed` this replica's execution state: its last executed sequence number, table
+        of duplicate requests and configuration.  If the configuration changes, update the members
+        and their keys too.
         """
         before, self.executed = self.configuration, executed
         if (now := self.configuration) != before:
@@ -358,7 +361,9 @@ class State(Replica):
 
     @property
     def leader(self) -> NodeId | None:
-        """The primary, while this replica takes part in a view."""
+        """The id of the current view's primary, or None if this replica has not entered that view
+        yet.
+        """
         return self.primary_of(self.view) if self.entered else None
 
     @property
@@ -401,9 +406,9 @@ class State(Replica):
         return NEW_VIEW_BYTES // self.quorum
 
     def has_room(self, batch: Batch, room: int) -> bool:
-        """Is the total size of `batch` and the batches accepted since the stable checkpoint at most
-        `room` bytes?  If there are no such batches, `room` is ignored.  A batch larger than
-        LARGEST_BATCH never fits.
+        """Does `batch` fit into the log?  Together with the batches accepted since the stable
+        checkpoint, it may take at most `room` bytes.  If there are no such batches, that limit does
+        not apply.  A batch larger than LARGEST_BATCH never fits.
         """
         held = [weight_of(self.accepted[number].batch) for number in self.accepted]
         weight = weight_of(batch)
@@ -443,7 +448,9 @@ class State(Replica):
         return self.is_signed(message)
 
     def signed(self, message: S) -> S:
-        """Return `message` with this replica's signature, or unchanged if a MAC suffices for it."""
+        """Return `message` signed by this replica.  If replicas use MACs and this type of message
+        never serves as a proof to third parties, return it unsigned.
+        """
         return message if self.by_macs and not isinstance(message, SHOWN) else self.shown(message)
 
     def shown(self, message: S) -> S:

@@ -18,7 +18,9 @@ SAVES = 8
 
 
 class StateTransfer(Section):
-    """Proves snapshots, and installs them."""
+    """Collects the f + 1 signatures that prove a snapshot correct, and installs such snapshots when
+    this replica lags.
+    """
 
     def on_compact(self, request: Compact, out: Out) -> None:
         """Announce to the other replicas a snapshot that the runtime (`Host`) has written to disk.
@@ -60,11 +62,11 @@ class StateTransfer(Section):
                 out.broadcast(self.members, self.signed(Saved(each[0].sequence, of, self.id)))
 
     def repeat_saved(self, number: int, out: Out) -> None:
-        """Announce one of this replica's older snapshots again, by resending its signed digest
-        (SAVED).  The counter `number` selects the snapshot, round-robin.
+        """Rebroadcast this replica's signature (a SAVED message) for one of its older snapshots.
+        The caller increments `number` to cycle through these snapshots.
 
-        A slow replica may have no newer snapshot, and needs f + 1 signatures before others accept
-        this one.
+        An older snapshot may be the newest that a slow replica has, and that replica needs f + 1
+        signatures to prove it.
         """
         own = self.saves.get(self.id, ())
         older = [vote for vote in own if vote.sequence < self.saved.sequence]
@@ -83,10 +85,11 @@ class StateTransfer(Section):
 
     @property
     def unproved(self) -> Slot:
-        """Return the slot of this replica's newest snapshot if that snapshot still lacks the f + 1
-        signatures that prove it, and can still get them.  Otherwise return 0.
+        """Return the slot of this replica's newest snapshot, if that snapshot is still waiting for
+        the f + 1 signatures that prove it correct.  Return 0 if none is waiting, or if too few
+        replicas can still sign it.
 
-        It gets no signature from a replica that has skipped it and announced a later snapshot.
+        A replica that has skipped the snapshot and announced a later one will never sign it.
         """
         if self.offered is None:
             return 0
@@ -98,8 +101,9 @@ class StateTransfer(Section):
         return state.slot if hoped >= self.faults else 0
 
     def proving(self, state: Executed, content: Digest) -> tuple[Saved, ...]:
-        """Return the SAVED messages in which replicas have signed the snapshot with protocol state
-        `state` and digest `content`.  f + 1 of them prove that it is correct.
+        """Return the signatures (SAVED messages) collected for the snapshot whose protocol state is
+        `state` and whose data has the digest `content`.  Any f + 1 of them prove the snapshot
+        correct.
         """
         of = state.sequence, proved_by(state, content)
         return tuple(
@@ -134,8 +138,8 @@ class StateTransfer(Section):
         """Return the digest that the snapshot offered in `message` must have, or None to decline
         the download.
 
-        A snapshot is accepted only if it is ahead of this replica's state, and f + 1 members have
-        signed it.
+        A snapshot is accepted only if it is ahead of this replica's state and carries the
+        signatures of f + 1 members.
         """
         return message.content if isinstance(message, State) and self.is_vouched(message) else None
 

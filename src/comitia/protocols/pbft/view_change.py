@@ -73,8 +73,8 @@ class ViewChanges(Section):
         """Join a view change once f + 1 replicas have asked for later views, since at least one of
         those replicas is correct (section 4.5.2).
 
-        The timeout for the new view starts only when a quorum has asked for that view or a later
-        one, because the view cannot begin earlier.
+        The new view cannot begin before a quorum has asked for it, so its timeout starts only when
+        a quorum has asked for that view or a later one.
         """
         views = [message.view for message in self.view_changes.values()]
         higher = [view for view in views if view > self.view]
@@ -89,7 +89,9 @@ class ViewChanges(Section):
     # The new primary.
 
     def begin_view(self, out: Out) -> None:
-        """Send NEW-VIEW once a quorum asks for this view."""
+        """As the new primary, send NEW-VIEW and enter the view, once a quorum has sent VIEW-CHANGEs
+        for it.
+        """
         if self.entered or self.primary_of(self.view) != self.id or not self.may_enter(self.view):
             return
         asking = tuple(
@@ -112,8 +114,9 @@ class ViewChanges(Section):
 
     @received(NewView)
     def on_new_view(self, src: NodeId, message: NewView, out: Out) -> None:
-        """Enter the view only if the PRE-PREPAREs in NEW-VIEW (O) follow from its VIEW-CHANGEs (V):
-        the primary alone is not trusted.
+        """Verify a NEW-VIEW, and enter its view if it is valid.  The primary is not trusted: this
+        backup recomputes the PRE-PREPAREs (the paper's O) from the enclosed VIEW-CHANGEs (V), and
+        compares them with the primary's.
         """
         if message.view < self.view or (message.view == self.view and self.entered):
             return
@@ -166,9 +169,9 @@ class ViewChanges(Section):
         """Enter the new view, starting with the `batches` that may have committed in earlier views.
 
         The view starts from the checkpoint `stable` (the paper's min-s).  A replica that has
-        executed that far makes the checkpoint its low water mark, and accepts no batch at or below
-        it.  So a faulty primary cannot gather a quorum for a conflicting batch there, even if some
-        replicas lag.
+        executed that far makes the checkpoint its low water mark, and rejects batches with sequence
+        numbers up to it.  This keeps a faulty primary from gathering a quorum to replace those
+        batches, even if some replicas lag.
         """
         self.entered, self.timed, self.awaited = True, False, None
         self.entered_at = self.ticks

@@ -227,8 +227,9 @@ class AcknowledgedViewChanges(Section):
                 return
 
     def is_right(self, offer: UnsignedNewView, saying: set[NodeId]) -> bool:
-        """Is the NEW-VIEW `offer` authentic, and do its PRE-PREPAREs follow from its VIEW-CHANGEs?
-        `saying` holds the members from which this replica has received `offer`.
+        """Is the NEW-VIEW message `offer` authentic, and does it propose exactly the batches that
+        the VIEW-CHANGEs inside it require?  `saying` holds the members that have sent `offer` to
+        this replica.
         """
         primary, asking = self.primary_of(offer.view), offer.view_changes
         if (
@@ -255,7 +256,8 @@ class AcknowledgedViewChanges(Section):
         """Is this VIEW-CHANGE authentic: did this replica, or f + 1 others, receive it directly
         from the replica that it names?
 
-        The members in `saying` have sent a NEW-VIEW that contains it, and so vouch for it too.
+        `saying` holds the members that have sent a NEW-VIEW containing this VIEW-CHANGE; they count
+        as having received it directly.
         """
         sender, of = message.replica, digest(message)
         vouching = (self.vouching(sender, of) | saying) - {sender}
@@ -263,7 +265,7 @@ class AcknowledgedViewChanges(Section):
         return sender in self.members and (heard or len(vouching) > self.faults)
 
     def forget_accounts(self) -> None:
-        """After entering a view, drop the stored view change messages for that view and earlier
+        """After entering a view, discard the stored view change messages for that view and earlier
         ones.
         """
         self.accounts = Map({id: of for id, of in self.accounts.items() if id in self.view_changes})

@@ -14,7 +14,7 @@ from comitia.quorums import Electorate
 
 
 class Tally(enum.Enum):
-    """The result of the votes so far."""
+    """The state of an election after the votes counted so far: won, lost or pending."""
 
     WON = "won"
     LOST = "lost"
@@ -34,9 +34,10 @@ class Configuration(Electorate):
         return tuple(sorted({*self.voters, *self.outgoing, *self.learners, *self.learners_next}))
 
     def tally(self, granted: AbstractSet[NodeId], refused: AbstractSet[NodeId]) -> Tally:
-        """Return the result of these votes.
+        """Return whether an election is won, lost or still pending, given the voters that have
+        `granted` and `refused` their votes.
 
-        In a joint configuration a candidate must win both majorities, and loses if it loses one.
+        In a joint configuration a candidate needs a majority of both the old and the new voters.
         """
         if self.is_quorum(granted):
             return Tally.WON

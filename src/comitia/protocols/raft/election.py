@@ -1,11 +1,11 @@
 """Leader election: section 3.4, with the election restriction (3.6.1), PreVote (9.6), and the rule
 that no server grants a vote while it hears from a leader (4.2.3, 6.4.1).
 
-The flag `leader_heard` means that the leader may have been heard within the last election timeout.
-It is set by each new heartbeat round, and only the election timer clears it.  That timer measures
-elapsed time, so a clock jump cannot shorten it.  The flag is also set at every start, because a
-restarted server does not know when it last heard a leader.  Read leases depend on this flag: they
-assume that a follower grants no vote while it is set.
+The flag `leader_heard` means that this server may have heard from the leader within the last
+election timeout.  It is set by each new heartbeat round, and only the election timer clears it.
+That timer measures elapsed time, so a clock jump cannot shorten it.  The flag is also set at every
+start, because a restarted server does not know when it last heard a leader.  Read leases depend on
+this flag: they assume that a follower grants no vote while it is set.
 """
 
 from __future__ import annotations
@@ -183,7 +183,9 @@ class Election(Section):
             self.count_vote(src, message.vote_granted, out)
 
     def count_vote(self, src: NodeId, granted: bool, out: Out) -> None:
-        """Count the first answer of `src`, and act once the election is won or lost."""
+        """Count the vote or pre-vote of `src`, ignoring duplicates.  On winning, a pre-candidate
+        becomes a candidate and a candidate becomes leader.  On losing, either becomes a follower.
+        """
         if src in self.votes:
             return
         self.votes = self.votes.set(src, granted)

@@ -116,14 +116,16 @@ class LogMatching(Invariant):
 
 
 class Committed(Invariant):
-    """Base of three invariants: records the term of every committed entry."""
+    """Base class for invariants about committed log entries.  It records the term of every entry
+    that any server has committed.
+    """
 
     def __init__(self) -> None:
         self.terms: Map[int, int] = Map()
         self.last = 0
 
     def learn(self, node: Raft) -> None:
-        """Add the entries that `node` knows to be committed."""
+        """Record the terms of the log entries that `node` knows to be committed."""
         terms, log = self.terms, node.log
         for index in range(max(self.last, log.first) + 1, node.commit_index + 1):
             terms = terms.set(index, log[index].term)

@@ -27,7 +27,9 @@ class LeadershipTransfer(Section):
             self.on_match(request.to, out)
 
     def on_match(self, peer: NodeId, out: Out) -> None:
-        """Tell the target to stand for election as soon as its log is complete."""
+        """Called when `peer` has acknowledged entries.  If `peer` is the target of a leadership
+        transfer and now has the leader's whole log, tell it to start an election (TimeoutNow).
+        """
         request = self.transfer
         if request is None or request.to != peer or self.transfer_told:
             return

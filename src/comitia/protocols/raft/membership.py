@@ -23,7 +23,9 @@ class Membership(Section):
 
     @property
     def configuration_index(self) -> int:
-        """The index of the configuration in use."""
+        """The index of the log entry that holds the current membership configuration, or the
+        snapshot's index if that entry was compacted.
+        """
         return self.configurations[-1][0] if self.configurations else self.snapshot.index
 
     def configuration_at(self, index: int) -> Configuration:
@@ -39,7 +41,10 @@ class Membership(Section):
         return may_be_needed(self.id, self.commit_index, founded, self.configurations)
 
     def adopt_configurations(self, since: int) -> None:
-        """Read the configurations from the log after `since`, and use the latest."""
+        """Update the cluster membership after the log entries beyond index `since` were appended or
+        replaced.  Read the membership configurations in those entries, and switch to the latest one
+        in the log.
+        """
         kept = self.configurations
         if kept and kept[-1][0] > since:
             kept = tuple(c for c in kept if c[0] <= since)

@@ -63,7 +63,9 @@ class RequestVoteResponse(Message):
 
 
 class AppendEntries(Message):
-    """Carries entries, heartbeats and the commit index (section 3.5); the leader is the sender."""
+    """The leader's message that carries log entries and its commit index to a follower (section
+    3.5).  Without entries it serves as a heartbeat.
+    """
 
     term: int
     prev_log_index: int
@@ -79,7 +81,9 @@ class AppendEntries(Message):
 
 
 class AppendEntriesResponse(Message):
-    """Success: the sender's log on disk matches the leader's up to `match_index`."""
+    """A follower's successful reply to AppendEntries: its log on disk matches the leader's up to
+    `match_index`.
+    """
 
     term: int
     match_index: int
@@ -135,7 +139,9 @@ class ReadIndexResponse(Message):
 
 
 class TimeoutNow(Message):
-    """Start an election at once: the leader of `term` hands over (section 3.10)."""
+    """Tells the receiver to start an election at once, because the leader of `term` is transferring
+    leadership to it (section 3.10).
+    """
 
     term: int
 

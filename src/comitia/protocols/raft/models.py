@@ -1,8 +1,9 @@
-"""Raft as bounded models: every order of messages, timeouts and crashes.
+"""Bounded models of Raft, in which the model checker explores every order of messages, timeouts and
+crashes.
 
-A model has no clock, so PreVote and CheckQuorum, which only save time, are off, and the leader
-confirms reads by rounds.  Heartbeats beyond the first round of a term are left out: a late
-AppendEntries carries the same information.
+A model has no clock.  So PreVote and CheckQuorum, which only save time, are off, and the leader
+confirms reads with heartbeats instead of a lease.  Heartbeats after the first round of a term are
+omitted, because a delayed AppendEntries carries the same information.
 """
 
 from __future__ import annotations
@@ -77,8 +78,8 @@ def figure_8(terms: int = 4, crashes: int = 0) -> Model:
     """Return a model of figure 8 of the Raft paper (3.7 of the thesis), where an entry stored on a
     majority can still be overwritten.
 
-    At the start, n1 has led term 1 and n2 term 2, each has an entry that no other server has, and
-    n1 is a candidate again.
+    At the start, n1 has been leader in term 1, and n2 in term 2.  Each has an entry that no other
+    server has, and n1 is a candidate again.
     """
     value = Propose(b"0")
     return replaced(

@@ -18,7 +18,9 @@ SNAPSHOT: Final = "snapshot"
 
 
 class Progress(Record):
-    """The state of one follower in one term, as the leader knows it."""
+    """The leader's record of one follower during one term: how far the follower's log matches, and
+    which entries to send next.
+    """
 
     next_index: int
     """The next entry to send."""

@@ -35,7 +35,9 @@ ROUNDS: Final = 16
 
 
 class Reads(Section):
-    """Decides when a read may be served."""
+    """Serves linearizable reads without writing to the log.  A read waits until a lease or a round
+    of heartbeats confirms that the leader still leads.
+    """
 
     def on_read(self, request: Read, out: Out) -> None:
         if self.is_full():
@@ -142,8 +144,8 @@ class Reads(Section):
     # The other members.
 
     def ask(self, out: Out) -> None:
-        """At the end of an event-loop turn, send the leader one ReadIndex for all reads of the
-        turn.
+        """At the end of an event-loop turn, send the leader a single ReadIndex request that covers
+        all reads waiting on this server.
         """
         if self.sequence > self.sequence_sent and self.leader_id is not None:
             self.sequence_sent = self.sequence
@@ -153,8 +155,8 @@ class Reads(Section):
 
     @fired("ask")
     def on_ask_timeout(self, out: Out) -> None:
-        """Repeat the ReadIndex at the end of this event-loop turn: it or its response may have been
-        lost.
+        """Handle the timeout of a ReadIndex request, in case it or its reply was lost: schedule a
+        resend at the end of this event-loop turn.
         """
         if self.questions:
             self.sequence_sent = self.questions[0][0] - 1

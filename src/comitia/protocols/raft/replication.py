@@ -167,8 +167,11 @@ class Replication(Section):
     def answering(
         self, src: NodeId, message: AppendEntriesResponse | AppendEntriesConflict, out: Out
     ) -> Progress | None:
-        """Record that follower `src` has answered, and return its `Progress`; None if the answer
-        must be ignored.
+        """Record that follower `src` has answered, and return the leader's `Progress` record for
+        it.
+
+        Returns None if the answer must be ignored: this server is not the leader, `src` is not one
+        of its followers, or the answer is from another term.
         """
         if self.role != LEADER:
             return None

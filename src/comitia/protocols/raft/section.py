@@ -63,14 +63,15 @@ class Section(State, ABC):
 
     @abstractmethod
     def adopt_configurations(self, since: int) -> None:
-        """Reread the cluster configurations from the log entries after index `since`, which have
-        changed, and use the latest.
+        """Update the cluster membership after the log entries beyond index `since` were appended or
+        replaced.  Read the membership configurations in those entries, and switch to the latest one
+        in the log.
         """
 
     @abstractmethod
     def use_configurations(self, configurations: Changes[Configuration]) -> None:
-        """Record `configurations`, the cluster configurations in the log entries after the
-        snapshot, and use the latest.
+        """Store `configurations`, the list of membership configurations in the log after the
+        snapshot, and switch to the latest one.
         """
 
     @abstractmethod
@@ -97,7 +98,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def on_round(self, out: Out) -> None:
-        """Renew the lease and serve waiting reads, if a quorum has answered a newer round."""
+        """Renew the leader's read lease and serve waiting reads, if a quorum has answered a newer
+        heartbeat round.
+        """
 
     @abstractmethod
     def on_new_leader(self, out: Out) -> None:
@@ -105,7 +108,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def drop_confirming(self, reason: str, out: Out) -> None:
-        """Refuse the reads that this leader cannot confirm any more."""
+        """Refuse, with `reason`, the reads that still wait for a quorum to confirm this node's
+        leadership.
+        """
 
     # leadership_transfer.py
 
@@ -115,4 +120,4 @@ class Section(State, ABC):
 
     @abstractmethod
     def end_transfer(self, reason: str, out: Out) -> None:
-        """End the leadership transfer, whether it succeeded or not."""
+        """End the leadership transfer in progress, whether it succeeded or not."""

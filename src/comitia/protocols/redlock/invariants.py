@@ -1,4 +1,6 @@
-"""The guarantees that people expect of a lock, and those that fencing tokens can give."""
+"""The invariants of Redlock: mutual exclusion, which a lock that can expire does not guarantee, and
+the weaker guarantees that fencing tokens give.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""One independent Redis master: it knows nothing of the others."""
+"""A model of one Redis master in Redlock.  It grants the lock on its own, without talking to the
+other masters.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,9 @@ FREE: Final = (0, 0)
 
 
 class Master(Node):
-    """A master with `appendfsync always`: it forgets nothing."""
+    """A Redis master that persists every write (`appendfsync always`), so the lock's holder and the
+    fencing token counter survive a restart.
+    """
 
     stable: ClassVar[tuple[str, ...]] = ("holder", "count")
     holder: tuple[NodeId, int]
@@ -57,6 +61,6 @@ class Master(Node):
 
 
 class ForgetfulMaster(Master):
-    """A master without persistence: after a restart the lock is free."""
+    """A Redis master without persistence: a restart makes it forget who holds the lock."""
 
     stable = ()

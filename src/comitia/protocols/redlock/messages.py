@@ -1,4 +1,6 @@
-"""The messages of clients, masters and the resource."""
+"""The messages of Redlock, exchanged by clients, Redis masters and the resource that the lock
+guards.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +52,9 @@ class Use(Message):
 
 
 class Used(Message):
-    """The write was accepted, or `refused` because of its token."""
+    """The guarded resource's answer to a client's write.  `refused` is true if the write was
+    rejected because its fencing token was stale.
+    """
 
     token: int
     refused: bool

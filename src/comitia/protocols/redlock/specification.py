@@ -1,4 +1,6 @@
-"""The refinement mapping from masters, clients and the resource to Redlock.tla."""
+"""The refinement mapping for Redlock.tla: it converts the state of the Redis masters, the clients
+and the guarded resource into the variables of that TLA+ specification.
+"""
 
 from __future__ import annotations
 

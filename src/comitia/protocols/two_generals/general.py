@@ -1,4 +1,6 @@
-"""One general: sends and awaits messengers until dawn, then decides by how many came."""
+"""One general of the Two Generals problem.  It exchanges messages with the other until the deadline
+(dawn), and then decides whether to attack from how many it has received.
+"""
 
 from __future__ import annotations
 
@@ -40,9 +42,9 @@ class General(Node):
         attacks_after: frozenset[int] | None = None,
         dawn_ms: int = 1_000,
     ) -> None:
-        """`handshake` is the number of messengers in both directions together.  The general attacks
-        if the number that reached it is in the set `attacks_after`; by default, only if all that it
-        expects did.
+        """Create one of the two generals.  `handshake` is the total number of messages that the two
+        exchange.  This general attacks if the number of messages that it has received is in the set
+        `attacks_after`.  By default, it attacks only if none is missing.
         """
         super().__init__(id)
         if len(generals) != 2 or id not in generals or handshake < 1:

@@ -1,4 +1,4 @@
-"""The messengers that cross the valley."""
+"""The message type of the Two Generals problem: a messenger from one general to the other."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ from comitia.kernel import Message
 
 
 class Messenger(Message):
-    """Messenger `number` of the handshake, from 1; those of the first general are odd.
+    """A message between the two generals.  `number` is its position in their exchange, counted from
+    1, so the first general sends the odd numbers.
 
-    The first says "attack at dawn", each later one "I know that you sent the one before".
+    Message 1 says "attack at dawn".  Each later message acknowledges the previous one.
     """
 
     number: int

@@ -1,4 +1,6 @@
-"""Handshakes as bounded models: each violates a requirement, as the theorem predicts."""
+"""Bounded models of the Two Generals problem.  Each tries a different rule for when to attack, and
+each rule violates a requirement, as the impossibility theorem predicts.
+"""
 
 from __future__ import annotations
 

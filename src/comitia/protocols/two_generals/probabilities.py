@@ -1,4 +1,6 @@
-"""The probability of a lone attack, if each messenger is caught with the same probability."""
+"""Computes the probability that only one of the two generals attacks, if each messenger is lost
+independently with the same probability.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +20,10 @@ def chance_of_lone_attack(handshake: int, loss: Fraction) -> Fraction:
 
 
 def chance_of_lone_attack_with_copies(copies: int, loss: Fraction) -> Fraction:
-    """Return the probability that a general who sends `copies` messengers attacks alone.
+    """Return the probability that a general attacks alone, if he announces his attack through
+    `copies` messengers, each of whom is lost with probability `loss`.
 
-    He attacks in any case, so he is alone only if all of them are caught.
+    The sender attacks in any case, and the other general joins if any messenger arrives.
     """
     assert copies >= 1
     assert 0 <= loss <= 1

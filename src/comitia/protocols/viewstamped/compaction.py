@@ -29,7 +29,8 @@ class Compaction(Section):
         """Install a checkpoint (snapshot) from another replica, in place of the log up to its
         op-number (section 5.1).
 
-        Later ops of the same epoch stay in the log; `take_committed` explains why.
+        Ops after the checkpoint stay in the log, provided that the checkpoint belongs to this
+        replica's current epoch (see `take_committed`).
         """
         checkpoint = message.checkpoint
         end = checkpoint.op_number

@@ -1,7 +1,8 @@
 """Reconfiguration: section 7.  A RECONFIGURATION is the last op of its epoch.
 
-A new replica is warmed up first (section 7.5): the primary sends it all that its backups get, and
-orders the RECONFIGURATION only when the newcomer has caught up, so that service hardly pauses.
+A new replica catches up first (section 7.5): the primary sends it the same messages as the backups,
+and proposes the RECONFIGURATION only when the newcomer has caught up, so that service hardly
+pauses.
 """
 
 from __future__ import annotations
@@ -67,7 +68,9 @@ class Membership(Section):
         self.reconfigure, self.joining = None, ()
 
     def enter_epoch(self, members: tuple[NodeId, ...], out: Out) -> None:
-        """Section 7.1: the RECONFIGURATION is committed; the new group takes over in view 0."""
+        """Start a new epoch whose replica group consists of `members`, now that the RECONFIGURATION
+        op is committed.  The epoch begins in view 0 (section 7.1).
+        """
         before = self.group
         was_primary = self.is_primary
         group = Group(before.epoch + 1, members, self.executed)
@@ -82,12 +85,12 @@ class Membership(Section):
             out.broadcast((*everybody, self.id), EpochStarted(group.epoch))
 
     def recall_group(self, members: tuple[NodeId, ...]) -> None:
-        """Add the replica group (configuration) that consists of `members` to this replica's list
-        of groups, unless it is listed already.  Called when a RECONFIGURATION op is replayed after
-        a restart.
+        """Record the replica group (configuration) of `members` in this replica's history of
+        groups, unless it is there already.  Called when a RECONFIGURATION op is replayed after a
+        restart.
 
-        A replica that lost its log lost its record of that group too, and a checkpoint may need the
-        record.
+        The group is missing if the replica has lost its log.  It has to be restored because a
+        checkpoint names the group that was in force at its op-number.
         """
         before = tuple(g for g in self.groups if g.since < self.executed)
         later = self.groups[len(before) :]

@@ -102,7 +102,9 @@ class AskToLeave(Message):
 
 
 class AgreeToLeave(Message):
-    """The answer to AskToLeave: the sender does not hear from that primary either."""
+    """The answer to AskToLeave: the sender has also lost contact with the primary of `view`, and
+    agrees to a view change.
+    """
 
     view: View
 
@@ -143,7 +145,8 @@ class StartView(Message):
 class Recovery(Message):
     """RECOVERY: the sender has lost its log, and will recover into `view` or a later one.
 
-    `nonce` is never used twice.  The paper's message has no view, since its replica stores none.
+    `nonce` is never used twice.  Unlike in the paper, the message has a `view`, because replicas
+    here keep their view on disk.
     """
 
     view: View
@@ -182,9 +185,9 @@ class NewState(Message):
 
 
 class CommittedState(Message):
-    """An answer to GETSTATE that carries only committed ops, those after op-number `base`.  It
-    replaces NEWSTATE if that would be too long for one message, or if the sender is not normal in
-    the requested view or a later one.
+    """An answer to GETSTATE that carries only committed ops, those after op-number `base`.  A
+    replica sends it instead of NEWSTATE in two cases: the missing log does not fit into one
+    message, or the replica does not have status normal in the requested view or a later one.
 
     Committed ops are the same in every view, so any replica may take them at any time.
     """

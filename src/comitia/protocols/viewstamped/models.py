@@ -1,8 +1,9 @@
-"""Viewstamped Replication as bounded models: every order of messages and timeouts.
+"""Bounded models of Viewstamped Replication, in which the model checker explores every order of
+messages and timeouts.
 
-The replicas of these models leave out all that only saves or measures time: `loyal` and AskToLeave
-(leases rest on them, and a model has no clock), rounds (only reads use them), and the timers that
-repeat messages (a model loses none).
+A model has no clock, so its replicas omit leases and what supports them (`loyal` and AskToLeave).
+They also omit heartbeat rounds, which only reads use, and retransmission timers, since the model's
+network loses nothing.
 """
 
 from __future__ import annotations
@@ -67,7 +68,9 @@ class Impatient(ViewstampedReplica):
 
 
 class Forgetful(Impatient):
-    """A replica that loses its log in a crash but keeps its view, and does not notice the loss."""
+    """A deliberately broken replica: a crash erases its log but not its view number, and it then
+    carries on without running recovery.
+    """
 
     stable: ClassVar[tuple[str, ...]] = ("lifetime", "view", "last_normal_view", "groups")
 
@@ -105,7 +108,9 @@ def crashes(
 
 
 def forgotten_log(replicas: int = 3, views: int = 1, ops: int = 1, crashes: int = 1) -> Model:
-    """Must fail: a replica that lost its log in memory goes on without recovery."""
+    """Must fail: a replica loses its in-memory log in a crash and carries on without running
+    recovery, so a committed op can be lost.
+    """
     return _model(Forgetful, replicas, views, ops, crashes, breaks="CommittedSurvive")
 
 

@@ -24,7 +24,9 @@ FEW = 64
 
 
 class NormalOperation(Section):
-    """Orders, replicates and executes requests within a view."""
+    """The normal operation of Viewstamped Replication: the primary orders client requests and
+    replicates them to the backups, and all replicas execute them.
+    """
 
     def begin_as_primary(self, out: Out) -> None:
         assert self.primary_of(self.view) == self.id and self.view == self.last_normal_view
@@ -166,10 +168,11 @@ class NormalOperation(Section):
         return last < self.op_number
 
     def repeat_lost(self, out: Out) -> None:
-        """Resend overdue ops to the backups that have answered a later heartbeat without
-        acknowledging those ops.
+        """Resend unacknowledged ops (log entries) to the backups that have probably lost them:
+        those that have answered a later heartbeat without acknowledging the ops.
 
-        To other backups the ops may still be in flight.  Larger ops are allowed more time.
+        Other backups may simply not have received the ops yet.  The larger the ops, the longer the
+        primary waits before it resends them.
         """
         if self.commit_number < self.silent_since:
             self.silent_ms += self.options.commit_ms
@@ -188,8 +191,8 @@ class NormalOperation(Section):
         self.watch_what_is_sent()
 
     def watch_what_is_sent(self) -> None:
-        """Restart the retransmission timeout for all ops that are now in the log: those still
-        unacknowledged when it expires are overdue.
+        """Restart the retransmission timeout for the ops (log entries) that are in the log now.
+        Any of them that a backup has not acknowledged when the timeout expires may be resent.
         """
         self.silent_since, self.silent_round, self.silent_ms = self.op_number, self.round, 0
 

@@ -21,7 +21,9 @@ class Reads(Section):
     """Serves linearizable reads without a log entry."""
 
     def forget_lease(self) -> None:
-        """Reset the lease for a new view: answers from another view do not count."""
+        """Reset the read lease when a new view begins, since heartbeat replies from an earlier view
+        must not count towards it.
+        """
         self.rounds, self.confirmed, self.lease_from = (), Map(), None
 
     def next_round(self, out: Out) -> int:
@@ -108,8 +110,8 @@ class Reads(Section):
         """Send the primary one ReadRequest for all waiting reads, and set a timer that resends it
         until it is answered.
 
-        Resending on each COMMIT instead would loop for ever, because every ReadRequest makes the
-        primary send a COMMIT.
+        The resend must not be triggered by the primary's heartbeats (COMMIT): every ReadRequest
+        causes a heartbeat, so the two would trigger each other for ever.
         """
         self.question_due = False
         if self.questions and self.leader is not None:

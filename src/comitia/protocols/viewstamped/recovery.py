@@ -76,12 +76,13 @@ class RecoveryProtocol(Section):
         return view.epoch > self.group.epoch
 
     def holds_enough(self, view: View, op_number: int) -> bool:
-        """May recovery end with the log of `view` up to `op_number`?  That log must include every
-        op that this replica may have acknowledged before it lost its own.
+        """May this replica end its recovery, now that it has fetched the log of `view` up to
+        `op_number`?  The fetched log must include every op that the replica may have acknowledged
+        before it lost its own log.
 
-        If `view` is the view of the primary that answered RECOVERY, the log must be at least as
-        long as that primary's log was then, since that primary sent all the acknowledged ops.  If
-        `view` is later, any length suffices, because that view was formed without this replica.
+        If `view` is the view of the primary that answered RECOVERY, the fetched log must be at
+        least as long as that primary's log was when it answered.  If `view` is later, any length
+        suffices, because that view was formed without this replica.
         """
         assert self.recover_into is not None
         return view > self.recover_into or op_number >= self.recover_until

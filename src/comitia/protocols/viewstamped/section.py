@@ -24,7 +24,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def tell_commit(self, out: Out) -> None:
-        """Send COMMIT, which the backups answer."""
+        """Send the backups a COMMIT, the primary's heartbeat that announces its commit-number."""
 
     @abstractmethod
     def note_prepared(self, src: NodeId, op_number: int, out: Out) -> None:
@@ -42,8 +42,8 @@ class Section(State, ABC):
 
     @abstractmethod
     def hear(self, out: Out) -> None:
-        """Restart the timer that detects a failed primary.  A backup does so when it hears from the
-        primary, and the primary when it hears from a quorum.
+        """Restart the timer that detects a failed primary.  A backup calls this when it hears from
+        the primary; the primary calls it when it hears from a quorum.
         """
 
     @abstractmethod
@@ -78,35 +78,41 @@ class Section(State, ABC):
 
     @abstractmethod
     def holds_enough(self, view: View, op_number: int) -> bool:
-        """May recovery end with the log of `view` up to `op_number`?  That log must include every
-        op that this replica may have acknowledged before it lost its own.
+        """May this replica end its recovery, now that it has fetched the log of `view` up to
+        `op_number`?  The fetched log must include every op that the replica may have acknowledged
+        before it lost its own log.
         """
 
     # state_transfer.py
 
     @abstractmethod
     def transfer_to(self, view: View, of: NodeId, out: Out) -> None:
-        """Fetch the log of `view`, which has started without this replica, from `of`."""
+        """Fetch the log of `view` from replica `of` (state transfer).  Called when that view has
+        started without this replica.
+        """
 
     @abstractmethod
     def ask_for_state(self, of: NodeId, out: Out) -> None:
-        """Ask `of` for the ops after the last one known to be committed."""
+        """Ask replica `of` for the ops that follow the last one that this replica knows to be
+        committed (state transfer).
+        """
 
     @abstractmethod
     def after_answer(self, out: Out) -> None:
-        """End the pending GETSTATE, which was answered."""
+        """Mark the pending state transfer request (GETSTATE) as answered."""
 
     @abstractmethod
     def go_on(self, src: NodeId, out: Out) -> None:
-        """Continue a state transfer after part of the missing log has arrived from `src`: request
-        the rest, or try to start the new view.
+        """Continue catching up after some missing ops have arrived from `src`.  During a view
+        change, the new primary tries again to start its view.  Outside a view change, the replica
+        asks `src` for the remaining ops.
         """
 
     # reads.py
 
     @abstractmethod
     def forget_lease(self) -> None:
-        """Reset the lease for a new view."""
+        """Reset the primary's read lease when a new view begins."""
 
     @abstractmethod
     def next_round(self, out: Out) -> int:
@@ -122,11 +128,15 @@ class Section(State, ABC):
 
     @abstractmethod
     def note_started(self, src: NodeId, out: Out) -> None:
-        """Record that `src` has started the current epoch."""
+        """Record that replica `src` has acknowledged the start of the current epoch
+        (configuration).
+        """
 
     @abstractmethod
     def enter_epoch(self, members: tuple[NodeId, ...], out: Out) -> None:
-        """Begin the epoch of `members`, whose RECONFIGURATION is committed."""
+        """Start a new epoch whose replica group consists of `members`, now that the RECONFIGURATION
+        op is committed.
+        """
 
     @abstractmethod
     def recall_group(self, members: tuple[NodeId, ...]) -> None:

@@ -25,8 +25,8 @@ from comitia.protocols.commit.consus.status_view import LOOK, view
 
 
 def ask(token: int, verb: str, key: str, value: bytes) -> Request:
-    """Return the transaction that a simulated client sends to read, write or delete `key`.  Every
-    third write or delete also writes a key that all clients share.
+    """Return the transaction that a simulated client sends to read, write or delete `key`.  If
+    `token` is a multiple of three, a write or delete also writes a key that all clients share.
     """
     if verb == "read":
         return Get(token, key.encode())

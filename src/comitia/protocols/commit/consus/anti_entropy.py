@@ -30,7 +30,9 @@ class CatchingUp(State):
         return Knows(tuple(past for _, past in self.past.items()), asks)
 
     def unaware(self, name: Name) -> list[NodeId]:
-        """Return the centres that may not know the outcome of this transaction."""
+        """Return the other data centres that have not reported knowing the outcome of transaction
+        `name`.
+        """
         return [centre for centre in self.others if not self.has_reported(centre, name)]
 
     def has_reported(self, centre: NodeId, name: Name) -> bool:
@@ -54,7 +56,9 @@ class CatchingUp(State):
             out.send(src, self.report(asks=True))  # it makes progress, and need not await the timer
 
     def tell(self, to: NodeId, name: Name, out: Out) -> None:
-        """Send the outcome of a transaction, unless all centres know it."""
+        """Send the outcome of transaction `name` to data centre `to`.  Does nothing if the record
+        is gone, which happens once all centres know the outcome.
+        """
         if kept := self.ended.get(name):
             out.send(to, Ended(kept.execution, bool(kept.committed)))
 

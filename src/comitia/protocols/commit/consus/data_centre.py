@@ -34,7 +34,9 @@ LESS_OFTEN = 3
 
 
 class Consus(CatchingUp):
-    """A data centre with a copy of all data."""
+    """One data centre of the Consus commit protocol.  It holds a full copy of the data, and votes
+    on every transaction.
+    """
 
     def on_start(self, out: Out) -> None:
         for name in self.open:

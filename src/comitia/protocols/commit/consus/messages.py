@@ -92,15 +92,15 @@ class Proposal(Message):
 
 
 class Ended(Message):
-    """The outcome of a transaction, for a centre that has missed it."""
+    """Tells a data centre the outcome of a transaction that it has missed."""
 
     execution: Execution
     committed: bool
 
 
 class Knows(Message):
-    """Lists the transactions whose outcomes the sender knows.  If `asks` is true, the receiver
-    answers with its own list.
+    """An anti-entropy message that lists the transactions whose outcomes the sending data centre
+    knows.  If `asks` is true, the receiver answers with its own list.
     """
 
     past: tuple[Past, ...]
@@ -111,7 +111,9 @@ MESSAGES = (Vote, Accepted, TakeOver, Promised, Proposal, Ended, Knows)
 
 
 class Look(Request):
-    """Read `key` in this centre's copy, for a transaction; the answer is (version, value)."""
+    """A client's request to read `key` from the local data centre, as part of a transaction.  The
+    answer is (version, value).
+    """
 
     token: int
     key: bytes
@@ -128,7 +130,9 @@ class Transact(Request):
 
 
 class Get(Request):
-    """A transaction that only reads `key`; the answer is its value."""
+    """A client's request to run a read-only transaction on `key`.  The answer is the key's
+    value.
+    """
 
     token: int
     key: bytes

@@ -76,8 +76,8 @@ BEGUN: Script = ((1, WRITE),)
 def consus(centres: int = 3, taker: int = 0, refuser: int = 3, crashes: int = 0) -> Model:
     """Return a model of one transaction.
 
-    The data centre with id `refuser` votes no.  The one with id `taker` may start a higher ballot
-    to decide the transaction.  An id of 0 selects no data centre.
+    The data centre with id `refuser` votes no.  The one with id `taker` may take over the undecided
+    transaction, by starting a higher Paxos ballot.  An id of 0 selects no data centre.
     """
     sometimes = {"the transaction commits": lambda nodes: True in outcomes(nodes)}
     return world(

@@ -1,4 +1,6 @@
-"""The refinement mapping from a data centre's class to the variables of Consus.tla."""
+"""The refinement mapping that converts the state of a Consus data centre into the variables of the
+TLA+ specification Consus.tla.
+"""
 
 from __future__ import annotations
 

@@ -51,8 +51,9 @@ class State(Sections):
         patience_ms: tuple[int, int] = (1_000, 2_000),
         tidy_ms: tuple[int, int] = (500, 1_000),
     ) -> None:
-        """`patience_ms`: how long a centre waits for an outcome before it takes over; `tidy_ms`:
-        how often it asks the others which outcomes they know.
+        """Create the state of a data centre.  After waiting `patience_ms` for a transaction's
+        outcome, the centre starts a higher Paxos ballot to decide it.  Every `tidy_ms` it asks the
+        other centres which outcomes they know.
         """
         super().__init__(id)
         self.voters, self.patience_ms, self.tidy_ms = voters, patience_ms, tidy_ms
@@ -78,7 +79,9 @@ class State(Sections):
         return name[0] in self.past and self.past[name[0]].holds(name[1])
 
     def end(self, execution: Execution, committed: bool, out: Out) -> None:
-        """Apply the outcome: write if committed, release the locks, and answer the client."""
+        """Finish the transaction `execution`: apply its writes if it `committed`, release its
+        locks, and answer the client if that client is waiting at this data centre.
+        """
         name = home, number = execution.name
         if committed:
             self.write(execution)

@@ -9,7 +9,9 @@ LOOK = Appearance(epoch="", fields=("data", "open"))
 
 
 def view(node: State) -> View:
-    """Return the state of a centre; there is no leader and no log."""
+    """Summarise the state of a data centre in the status format that all protocols share.  Consus
+    has no leader and no log to report.
+    """
     return View(
         role="centre",
         epoch=0,
