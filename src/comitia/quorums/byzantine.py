@@ -28,7 +28,9 @@ def quorum_size(n: int, f: int) -> int:
 
 
 def masking_quorum_size(n: int, f: int) -> int:
-    """Return the least size at which two quorums of `n` share 2f+1 members: ceil((n+2f+1)/2)."""
+    """Return the smallest quorum size for `n` members at which any two quorums share at least 2f+1
+    members.  That size is ceil((n+2f+1)/2).
+    """
     if f < 0 or n < 4 * f + 1:
         raise ValueError(f"masking {f} Byzantine members needs at least {4 * f + 1}, not {n}")
     return (n + 2 * f + 2) // 2

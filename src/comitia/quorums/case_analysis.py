@@ -21,7 +21,9 @@ V = TypeVar("V")
 
 
 class TooComplex(ValueError):
-    """Evaluating the system member by member would take too long."""
+    """Raised when the case analysis of a quorum system has too many cases to finish in reasonable
+    time.
+    """
 
 
 def check_sums(sums: int) -> None:
@@ -45,9 +47,10 @@ class BoundedMemo(dict[K, V]):
 
 @lru_cache(MAX_REMAINDERS)
 def split_on_shared_member(expression: Expression) -> tuple[int, Expression, Expression] | None:
-    """Branch on a member that occurs in several terms of `expression`; None if there is none.
+    """Split `expression` into two cases on a member that occurs in several of its terms.
 
-    Returns (that member, the condition that remains if it is present, the one if it is absent).
+    Return (that member, the expression simplified for the member being present, the expression
+    simplified for it being absent).  Return None if no member occurs in several terms.
     """
     member = _shared(expression)
     if member is None:

@@ -21,7 +21,9 @@ UNBOUNDED: Final = 2**63 - 1
 
 
 class Electorate(Record):
-    """The voters, and the previous voters during a membership change; both are sorted."""
+    """The members that may vote: the current voters and, during a membership change, also the
+    previous ones.  Both tuples are sorted.
+    """
 
     voters: tuple[NodeId, ...] = ()
     outgoing: tuple[NodeId, ...] = ()
@@ -47,7 +49,9 @@ class Electorate(Record):
         )
 
     def reached(self, of: Callable[[NodeId], int]) -> int:
-        """Return the greatest n such that `of(voter) >= n` for a quorum, as for a commit index."""
+        """Return the greatest n such that a quorum of voters has `of(voter) >= n`.  For example, if
+        `of` gives each voter's last replicated slot, the result is the commit index.
+        """
         incoming = reached_by_majority(self.voters, of) if self.voters else UNBOUNDED
         if not self.outgoing:
             return incoming

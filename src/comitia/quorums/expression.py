@@ -32,7 +32,7 @@ class Expression:
     _hash: int
 
     def holds(self, who: AbstractSet[int]) -> bool:
-        """Does `who` satisfy the condition?"""
+        """Return whether the set of members `who` satisfies this expression, and so is a quorum."""
         raise NotImplementedError
 
     @property
@@ -75,7 +75,9 @@ class Expression:
 
 
 class Member(Expression):
-    """The condition that one member answered."""
+    """The simplest quorum expression: it holds for a set of members if that set includes one
+    particular member.
+    """
 
     __slots__ = ("id",)
 
@@ -104,9 +106,10 @@ class Member(Expression):
 
 
 class Gate(Expression):
-    """The condition that the satisfied terms weigh at least `need`.
+    """A weighted threshold expression: it holds if the weights of its satisfied terms add up to at
+    least `need`.
 
-    Use `gate` to create one in canonical form.
+    Use the function `gate` to create one in canonical form.
     """
 
     __slots__ = ("_leaves", "_others", "need", "terms", "weights")

@@ -16,7 +16,9 @@ from comitia.quorums.expression import ALWAYS, NEVER, Expression, Gate, Member
 
 
 class Overlap(NamedTuple):
-    """A pair of quorums whose intersection is as small as possible, and its size."""
+    """Two quorums that share as few members as possible, and the number of members that they
+    share.
+    """
 
     size: int
     first: frozenset[int]
@@ -24,7 +26,7 @@ class Overlap(NamedTuple):
 
 
 class InsufficientOverlap(ValueError):
-    """Two quorums share fewer members than they must."""
+    """Raised when two quorums share fewer members than safety requires."""
 
     def __init__(self, kinds: tuple[str, str], shared: Overlap, needed: int) -> None:
         self.kinds = kinds
@@ -45,7 +47,10 @@ class InsufficientOverlap(ValueError):
 def check_overlap(
     kinds: tuple[str, str], first: Expression, second: Expression, needed: int
 ) -> None:
-    """Raise InsufficientOverlap unless any two quorums share `needed` members."""
+    """Check that every quorum of `first` shares at least `needed` members with every quorum of
+    `second`, and raise InsufficientOverlap if not.  `kinds` names the two kinds of quorum for the
+    error message.
+    """
     shared = least_overlap(first, second)
     if shared is not None and shared.size < needed:
         quorums = _needed(first, shared.first), _needed(second, shared.second)

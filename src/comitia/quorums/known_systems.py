@@ -13,7 +13,7 @@ from comitia.quorums.expression import Expression, all_of, any_of, choose, gate
 
 
 def majority(terms: Sequence[Expression]) -> Expression:
-    """Return the condition "more than half of `terms`" (Thomas 1979)."""
+    """Return the quorum expression that holds if more than half of `terms` hold (Thomas 1979)."""
     return choose(len(terms) // 2 + 1, terms)
 
 
@@ -40,8 +40,8 @@ def grid(rows: Sequence[Sequence[Expression]]) -> Expression:
 
 
 def hierarchical(groups: Sequence[Sequence[Expression]]) -> Expression:
-    """Return the condition "a majority of the groups, and in each a majority of its terms" (Kumar
-    1991).
+    """Return a hierarchical quorum expression (Kumar 1991).  It holds if a majority of `groups`
+    hold, and a group holds if a majority of its terms do.
 
     Terms may themselves be hierarchies, so that any number of levels can be built.
     """

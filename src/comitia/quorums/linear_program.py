@@ -17,7 +17,7 @@ from comitia.quorums.metrics import Number
 
 
 class Infeasible(ValueError):
-    """No x satisfies all rows."""
+    """Raised when no solution satisfies all constraints of a linear program."""
 
 
 class ProofFailed(ArithmeticError):
@@ -26,7 +26,9 @@ class ProofFailed(ArithmeticError):
 
 @dataclass(frozen=True)
 class Constraint:
-    """`coefficients * x <= bound`, or `== bound`."""
+    """One constraint of a linear program: `coefficients * x <= bound`, or
+    `coefficients * x == bound` if `equal` is true.
+    """
 
     coefficients: Mapping[int, Fraction]
     bound: Fraction
@@ -161,7 +163,11 @@ def _transposed(system: Sequence[Mapping[int, Fraction]]) -> list[dict[int, Frac
 def _solve_square(
     system: Sequence[Mapping[int, Fraction]], bounds: Sequence[Fraction]
 ) -> list[Fraction]:
-    """Solve by Gauss-Jordan elimination over sparse rows, with the shortest row as the pivot."""
+    """Solve a square system of linear equations exactly, and return the values of the unknowns.
+    `system` holds the sparse rows of coefficients, and `bounds` the right-hand sides.
+
+    This uses Gauss-Jordan elimination, and pivots on the row with the fewest coefficients.
+    """
     left = [(dict(equation), bound) for equation, bound in zip(system, bounds, strict=True)]
     solved: dict[int, tuple[dict[int, Fraction], Fraction]] = {}
     while left:

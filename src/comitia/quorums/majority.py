@@ -14,7 +14,9 @@ def reached_by_majority(members: tuple[int, ...], of: Callable[[int], int]) -> i
 
 
 class Majority:
-    """The quorum system in which any majority is a read and a write quorum (Thomas 1979)."""
+    """The majority quorum system (Thomas 1979): any set of more than half of the members is both a
+    read quorum and a write quorum.
+    """
 
     __slots__ = ("_set", "members")
 

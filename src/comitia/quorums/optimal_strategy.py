@@ -38,7 +38,9 @@ class Goal:
 
     @property
     def limits(self) -> tuple[tuple[Objective, Fraction | None], ...]:
-        """Every limit, with the name of the measure that it limits."""
+        """Return a (metric name, upper limit) pair for each of load, latency and network load.  The
+        limit is None if there is none.
+        """
         return (
             ("load", self.load_limit),
             ("latency", self.latency_limit),
@@ -46,7 +48,9 @@ class Goal:
         )
 
     def value(self, strategy: Strategy, system: ExpressedSystem, workload: Workload) -> Number:
-        """Return the value of the objective under `strategy`."""
+        """Return the value of the metric that this goal minimises (load, latency or network load)
+        under `strategy`.
+        """
         if self.objective == "load":
             return strategy.load(system.members, workload)
         if self.objective == "network":
@@ -104,8 +108,11 @@ def _in_units(system: ExpressedSystem, workload: Workload, goal: Goal) -> tuple[
 def _by_column_generation(
     system: ExpressedSystem, workload: Workload, goal: Goal, exact: bool
 ) -> Strategy:
-    """Return the best strategy by column generation: solve for the quorums found so far, then add
-    any other quorum that would lower the cost at the prices of that optimum, until there is none.
+    """Return the best strategy, found by column generation.
+
+    Each iteration solves the linear program for the quorums found so far.  It then adds quorums
+    that would lower the cost, judging by the solution's dual prices.  The search ends when there
+    are no such quorums.
     """
     first = (_initial_quorums(system.members, kind) for kind in (system.reads, system.writes))
     columns = _Columns(system, workload, *first)
@@ -204,7 +211,9 @@ class _Columns:
         return Constraint(coefficients, Fraction(0))
 
     def _work(self, member: int, part: Fraction) -> tuple[Fraction, Fraction]:
-        """Return the load on `member` from reads and from writes, at read fraction `part`."""
+        """Return (read load, write load) on `member` if it takes part in every operation.  `part`
+        is the fraction of operations that are reads.
+        """
         profile = self.workload.profile(member)
         return part / profile.read_capacity, (1 - part) / profile.write_capacity
 
@@ -256,7 +265,9 @@ class _Columns:
         return best
 
     def strategy(self, optimum: Optimum) -> Strategy:
-        """Return the strategy that `optimum` describes."""
+        """Convert `optimum`, a solution of the linear program, into a `Strategy`: the probabilities
+        of choosing each read quorum and each write quorum.
+        """
         split, end = len(self.reads), len(self.quorums)
         return Strategy(
             _chosen(self.reads, optimum.x[:split]), _chosen(self.writes, optimum.x[split:end])

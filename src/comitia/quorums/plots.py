@@ -22,7 +22,9 @@ def draw(
     strategy: Strategy,
     names: Mapping[int, str],
 ) -> None:
-    """Write the picture to `path`; the suffix (.svg, .png, .pdf) determines the format."""
+    """Plot the quorum system's capacity and each member's load under `strategy`, and save the
+    figure to `path`.  The suffix (.svg, .png, .pdf) determines the format.
+    """
     try:
         from matplotlib.figure import Figure  # heavy, and needed only here
     except ImportError:

@@ -39,7 +39,9 @@ class ReadWrite:
 
     @classmethod
     def unchecked(cls, reads: Expression, writes: Expression) -> ReadWrite:
-        """Return a system without checking it, to show what fails when quorums do not overlap."""
+        """Create a quorum system without checking that its read and write quorums overlap.  This
+        serves to demonstrate what fails when they do not.
+        """
         system: ReadWrite = object.__new__(cls)
         system._set(reads, writes)
         return system

@@ -20,14 +20,18 @@ Changes = tuple[tuple[Slot, E], ...]
 
 
 class Entry(Protocol[E_co]):
-    """An entry of a log, which may hold a configuration."""
+    """The interface of a log entry, which holds a new membership configuration if it is a
+    membership change.
+    """
 
     @property
     def configuration(self) -> E_co | None: ...
 
 
 def changes_in(entries: Iterable[Entry[E]], first: Slot) -> Changes[E]:
-    """Return the configurations in `entries`, which begin at position `first` of the log."""
+    """Return a (log position, configuration) pair for each of `entries` that changes the
+    membership.  `first` is the log position of the first entry.
+    """
     return tuple(
         (position, entry.configuration)
         for position, entry in enumerate(entries, first)

@@ -15,7 +15,9 @@ from comitia.quorums.truth_table import TooManyQuorums, minimal_quorums
 
 @dataclass(frozen=True)
 class QuorumStats:
-    """The sizes, resilience and availability of a system's read quorums or write quorums."""
+    """Statistics about one kind of quorum (read or write) in a quorum system: the number and sizes
+    of these quorums, their resilience and their availability.
+    """
 
     quorums: int | None
     """The number of quorums; None if they are too many to list."""
@@ -49,7 +51,9 @@ def analyse(
     *,
     exact: bool = False,
 ) -> Report:
-    """Measure `system` under its best strategy; `up` is each member's availability."""
+    """Compute the best strategy for `system`, and return a report of the system's metrics under
+    that strategy.  `up` is the probability that a member is running.
+    """
     chances = dict.fromkeys(system.members, up)
     # These come first because they fail fast if the system is too complex.
     reads, writes = _side(system.reads, chances), _side(system.writes, chances)

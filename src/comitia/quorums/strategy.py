@@ -38,7 +38,9 @@ DEFAULT_PROFILE: Final = Profile()
 
 @dataclass(frozen=True)
 class Workload:
-    """The probability of each fraction of reads, and the members' profiles."""
+    """The workload for which a quorum system is evaluated: a probability distribution over the
+    share of operations that are reads, and each member's capacity and latency.
+    """
 
     reads: tuple[tuple[Fraction, Fraction], ...] = ((Fraction(1, 2), Fraction(1)),)
     """(read fraction, probability); probabilities add up to 1."""
@@ -99,21 +101,29 @@ class Strategy:
         return max(self.member_load(m, part, workload.profile(m)) for m in members)
 
     def load(self, members: Iterable[int], workload: Workload) -> Number:
-        """Return the load of the busiest member, averaged over the read fractions."""
+        """Return the expected load of the busiest member under this strategy.  `workload` gives the
+        probability of each read fraction (share of operations that are reads), and the result is
+        the mean over these fractions.
+        """
         members = tuple(members)
         return _sum(
             chance * self.load_at(part, members, workload) for part, chance in workload.reads
         )
 
     def capacity(self, members: Iterable[int], workload: Workload) -> Number:
-        """Return the highest throughput that overloads no member, averaged over read fractions."""
+        """Return the expected capacity of this strategy: the highest throughput that overloads no
+        member.  `workload` gives the probability of each read fraction (share of operations that
+        are reads), and the result is the mean over these fractions.
+        """
         members = tuple(members)
         return _sum(
             chance / self.load_at(part, members, workload) for part, chance in workload.reads
         )
 
     def network(self, workload: Workload) -> Number:
-        """Return how many members an operation asks, on average."""
+        """Return the network load of this strategy: the expected number of members that one
+        operation contacts.
+        """
         part = workload.read_share
         reads = _sum(chance * len(quorum) for quorum, chance in self.reads)
         writes = _sum(chance * len(quorum) for quorum, chance in self.writes)
@@ -130,7 +140,9 @@ class Strategy:
 
 
 def uniform(reads: Iterable[frozenset[int]], writes: Iterable[frozenset[int]]) -> Strategy:
-    """Return the strategy that asks every quorum equally often."""
+    """Return the strategy that picks uniformly at random among the quorums `reads` for a read, and
+    among the quorums `writes` for a write.
+    """
 
     def evenly(quorums: Iterable[frozenset[int]]) -> Choices:
         quorums = tuple(quorums)

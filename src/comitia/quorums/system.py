@@ -1,4 +1,6 @@
-"""The interface of every quorum system; protocols use nothing else."""
+"""The interface that every quorum system implements.  Consensus protocols use quorum systems only
+through this interface.
+"""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ MAX_QUORUMS: Final = 20_000
 
 
 class TooManyQuorums(ValueError):
-    """The system is too large to list its quorums."""
+    """Raised when a quorum system has too many members or quorums for its quorums to be listed."""
 
 
 class TruthTable:
@@ -62,8 +62,8 @@ class TruthTable:
         return digits[top]
 
     def survive(self, failures: int) -> None:
-        """Remove from the table every set that would stop being a quorum if some `failures` of its
-        members failed.
+        """Keep only the quorums that tolerate failures: a set stays in the table only if it is
+        still a quorum after losing any `failures` of its members.
         """
         for _ in range(min(failures, len(self.members) + 1)):
             kept = self.bits
@@ -73,7 +73,9 @@ class TruthTable:
             self.bits = kept
 
     def minimal(self) -> tuple[frozenset[int], ...]:
-        """Return the satisfying sets without a smaller satisfying subset, smallest first."""
+        """Return the minimal quorums, the smallest first.  A quorum is minimal if none of its
+        proper subsets is a quorum.
+        """
         larger = 0
         for at, without in enumerate(self.without):
             larger |= (self.bits & without) << (1 << at)
@@ -92,10 +94,10 @@ class TruthTable:
 
 
 def minimal_quorums(expression: Expression, failures: int = 0) -> tuple[frozenset[int], ...]:
-    """Return the smallest sets that satisfy `expression` even if any `failures` of their members
-    fail.
+    """Return the minimal sets of members that still satisfy `expression` after losing any
+    `failures` of their members.
 
-    Raises TooManyQuorums beyond MAX_MEMBERS members or MAX_QUORUMS quorums.
+    Raises TooManyQuorums if there are more than MAX_MEMBERS members or MAX_QUORUMS such sets.
     """
     table = TruthTable(expression, expression.members)
     table.survive(failures)

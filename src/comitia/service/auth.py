@@ -89,12 +89,11 @@ class OperatorsOnly:
 
 
 class Authenticator:
-    """Checks the passwords and access levels of a member's users.
+    """Checks the passwords and access levels of the cluster's users.
 
-    A front end must first look up a user's access level with `right`, and check the password with
-    `verifies` only if that user has access.  The reason is that `verifies` would count an unknown
-    name as a failed login, although the front end may know that name from a user database of its
-    own.
+    A front end must first look up a user's access level with `right`, and call `verifies` to check
+    the password only if that user has access.  A front end may have further users of its own, and
+    `verifies` would count each of their logins as a failed attempt.
     """
 
     def __init__(self) -> None:
@@ -103,13 +102,15 @@ class Authenticator:
         self._callbacks: list[Callable[[], None]] = []
 
     def set_source(self, source: UserSource) -> None:
-        """Look users up in `source`, which calls `users_changed` after each change."""
+        """Use `source` as the user database.  It must call `users_changed` whenever its users
+        change.
+        """
         self._source = source
         if self._passwords:
             source.set_passwords(self._passwords)
 
     def set_passwords(self, *passwords: str) -> None:
-        """Require one of these passwords from operators."""
+        """Set the operators' passwords; an operator may log in with any one of them."""
         self._passwords = passwords
         self._source.set_passwords(passwords)
 
@@ -119,7 +120,9 @@ class Authenticator:
         return self._source.protected
 
     def right(self, service: str, user: str) -> AccessLevel:
-        """Return what `user` may do at the service of this name, once it has logged in."""
+        """Return the access level that `user` has at the service named `service` after logging
+        in.
+        """
         return self._source.right(service, user)
 
     def verifies(self, user: str, password: str, source: str = "") -> bool:
@@ -130,7 +133,10 @@ class Authenticator:
         return self._source.verifies(user, password, source)
 
     def admits_operator(self, user: str, password: str, source: str = "") -> bool:
-        """Return whether `user` has this password and is an operator.  Raises TooManyAttempts."""
+        """Return whether `password` is correct for `user`, and that user is an operator.
+
+        Raises TooManyAttempts after too many wrong passwords from the address `source`.
+        """
         verified = self.verifies(user, password, source)
         return verified and self.right("", user) is AccessLevel.OPERATOR
 
@@ -162,7 +168,9 @@ class PasswordFile:
     """
 
     def __init__(self, path: str, on_change: Callable[..., None]) -> None:
-        """`on_change` receives all passwords: at once if there are any, and after each change.
+        """Read the operators' passwords from the file `path`, or from COMITIA_PASSWORD if `path` is
+        empty.  The callback `on_change` receives all passwords: now, if there are any, and again
+        whenever they change.
 
         Raises ConfigError.
         """
@@ -189,7 +197,7 @@ class PasswordFile:
             log.info("passwords renewed", count=len(found))
 
     async def keep_renewed(self) -> None:
-        """Call `renew` regularly, until cancelled."""
+        """Reread the password file at regular intervals, until this task is cancelled."""
         while self._path:
             await asyncio.sleep(aligned_delay(RELOAD_S))
             self.renew()

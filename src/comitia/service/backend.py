@@ -35,7 +35,7 @@ NO_MEMBER = NotExecuted(
 
 
 def is_member(host: HostAPI) -> bool:
-    """Return whether this node is a member of its cluster, as far as it knows."""
+    """Return whether the node on `host` is a voter or a learner in its own view of the cluster."""
     view = host.view
     return host.node.id in (*view.voters, *view.learners)
 
@@ -44,7 +44,7 @@ class Backend(Protocol):
     """Executes commands; the commands of one call take effect together, in order."""
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Execute `commands`, which took about `size` bytes, and pass the replies to `done`."""
+        """Execute `commands`, whose size is about `size` bytes, and pass the replies to `done`."""
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute the read-only `commands`, whose size is about `size` bytes, and pass the replies
@@ -128,7 +128,9 @@ class BaseService(Application):
         """Called after each turn of the host, even an empty one, to free a little memory."""
 
     def attach(self, host: HostAPI) -> None:
-        """Set the host, before clients are served; until then the service only applies the log."""
+        """Connect this service to `host`, which runs the consensus node.  Call this before serving
+        clients; until then the service only applies log entries.
+        """
         self.host = host
 
     def detach(self) -> None:
@@ -139,8 +141,9 @@ class BaseService(Application):
         return self.level
 
     def sync(self, done: ReplyCallback) -> None:
-        """The read barrier: by default, just call `done` in the next pass of the event loop.  A
-        protocol without a log needs no barrier, because each of its reads asks a quorum.
+        """Call `done` in the next pass of the event loop.  This is the default read barrier, and it
+        waits for nothing: a protocol without a log needs no barrier, because each of its reads asks
+        a quorum.
         """
         asyncio.get_running_loop().call_soon(done, ())
 

@@ -41,7 +41,9 @@ log = Logger("comitia")
 
 
 class BufferHolder(Protocol):
-    """What a pool needs from a `comitia.service.connection.ClientConnection`."""
+    """The interface that `BufferPool` requires of a client connection whose buffer it limits.
+    `comitia.service.connection.ClientConnection` implements it.
+    """
 
     address: str
 
@@ -88,7 +90,9 @@ class BufferPool:
 
     @property
     def has_room(self) -> bool:
-        """Whether the pool is less than half full, so that connections may read ahead."""
+        """Whether the buffers in this pool use less than half of its limit.  Only then may a
+        connection keep reading requests from a client that is not reading its replies.
+        """
         return self.size < self.limit // 2
 
     def note(self, holder: BufferHolder) -> None:
@@ -101,7 +105,9 @@ class BufferPool:
         self._check_later()
 
     def progressed(self, holder: BufferHolder) -> None:
-        """Record that the client of `holder` is active, even if its buffer has the same size."""
+        """Record that the client of the connection `holder` is making progress, even though the
+        size of its buffer may not have changed.  Idle clients are disconnected before active ones.
+        """
         if (held := self._held.get(holder)) is not None:
             held.progress_s = monotonic()
 

@@ -44,7 +44,9 @@ class ClusterInfo:
 
     @property
     def view(self) -> View:
-        """The protocol's view: voters, learners, leader, epoch and commit index."""
+        """The cluster's status as this member's consensus node sees it: voters, learners, leader,
+        epoch and commit index.
+        """
         return self._host.view
 
     @property
@@ -85,8 +87,8 @@ class ClusterInfo:
     async def transfer_leadership(self, target: NodeId) -> None:
         """Transfer the leadership from this member to `target`, and wait until `target` leads.
 
-        If this member is elected again instead, it repeats the transfer.  The caller must set a
-        timeout.
+        If this member is elected again instead of `target`, the transfer is repeated.  That can go
+        on indefinitely, so the caller must set a timeout.
         """
         asked_in = None
         while (view := self.view).leader != target:

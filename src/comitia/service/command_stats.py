@@ -35,7 +35,9 @@ _name, _word = itemgetter(0), itemgetter(1)
 
 
 class CommandNaming:
-    """Finds the name under which a logged command is counted; a front end may subclass it."""
+    """Determines the name under which a command from the log appears in the command statistics.  A
+    front end may subclass it.
+    """
 
     prefixes: frozenset[bytes] = frozenset()
     """Words that may precede the name of a command, such as the number of a database."""
@@ -105,7 +107,9 @@ class CommandCounters:
         self.buckets[int(each_s * 1e6).bit_length()] += calls
 
     def below_us(self, percent: float) -> int:
-        """Return this percentile of the latency, rounded up to a power of two of microseconds."""
+        """Return the latency percentile `percent` of this command, in microseconds, rounded up to a
+        power of two.
+        """
         calls = 0
         for power, count in sorted(self.buckets.items()):
             calls += count
@@ -300,10 +304,11 @@ class CommandStats:
         return iter(sorted(found.items()))
 
     def _log_slow(self, sent: Sequence[tuple[Command, object]], took_s: float) -> None:
-        """Add commands that together took `took_s` to the slow log and the latency monitor.
+        """Add slow commands to the slow log and the latency monitor.  `sent` is a list of (command,
+        sender) pairs, and `took_s` is the time that these commands took together.
 
-        `sent` pairs each command with its sender.  The time is divided equally among the commands
-        that can take long, and they are recorded only if their share reaches the threshold.
+        That time is divided equally among the commands, except those of kinds that are always fast.
+        A command is recorded only if its share reaches the configured threshold.
         """
         naming = self.naming
         sent = [each for each in sent if naming.name(each[0]) not in naming.hidden]

@@ -34,7 +34,9 @@ LINGER_S = 1.0
 
 
 class ListenerAPI(Protocol):
-    """What a connection needs from its `comitia.service.listener.Listener`."""
+    """The interface that a client connection requires of the listener that accepted it.
+    `comitia.service.listener.Listener` implements it.
+    """
 
     @property
     def intake(self) -> FlowControl:
@@ -109,7 +111,9 @@ class ClientConnection(asyncio.Protocol):
 
     @property
     def lacks(self) -> bool:
-        """Whether the connection is closing with requests that it has read but will not answer."""
+        """Whether this connection, which is closing, has read requests from its client that will
+        never be answered.
+        """
         return False
 
     @property
@@ -129,11 +133,15 @@ class ClientConnection(asyncio.Protocol):
 
     @property
     def pipelines(self) -> bool:
-        """Whether the client may send all its requests before it reads the first reply."""
+        """Whether this connection's protocol lets a client send all of its requests before reading
+        the first reply.
+        """
         return False
 
     def flush(self) -> None:
-        """Write the replies that were held back while the client did not read."""
+        """Hook for subclasses: write the replies that were buffered while the client was not
+        reading.
+        """
 
     def left(self) -> None:
         """Cancel the client's blocking commands: it has disconnected, or will send nothing more."""
@@ -276,7 +284,9 @@ class ClientConnection(asyncio.Protocol):
                 return
 
     def _take_kept(self) -> bool:
-        """Take as much buffered input as the scheduler allows; return whether that was any."""
+        """Process as much of the buffered input as the input scheduler allows now.  Return whether
+        any input was processed.
+        """
         if self._taking:
             return False
         scheduler = self.port.budget.scheduler
@@ -323,7 +333,9 @@ class ClientConnection(asyncio.Protocol):
             self.proceed()
 
     def _hang_up(self) -> None:
-        """Write the remaining replies and close; called when no reply is outstanding."""
+        """Send any buffered replies and close the connection.  Call this only when no command of
+        the client is still waiting for its reply.
+        """
         self.flush()
         if self._choked or self._transport is None or self._transport.is_closing():
             return

@@ -18,7 +18,9 @@ connections at one cannot lock clients out of the others.
 
 
 class DescriptorUser(Protocol):
-    """What the budget needs from a `comitia.service.listener.Listener`."""
+    """The interface that `DescriptorBudget`, which divides file descriptors among listeners,
+    requires of a listener.  `comitia.service.listener.Listener` implements it.
+    """
 
     @property
     def max_clients(self) -> int:
@@ -26,7 +28,7 @@ class DescriptorUser(Protocol):
 
     @property
     def open_files(self) -> int:
-        """The number of its connections, including those in a TLS handshake."""
+        """The number of connections at this listener, including those still in a TLS handshake."""
 
     @property
     def strangers(self) -> Mapping[int, Any]:

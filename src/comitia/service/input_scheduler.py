@@ -31,7 +31,9 @@ SLICE_S = 0.01
 
 
 class QueuedConnection(Protocol):
-    """What the scheduler needs from a `comitia.service.connection.ClientConnection`."""
+    """The interface that the input scheduler requires of a client connection.
+    `comitia.service.connection.ClientConnection` implements it.
+    """
 
     @property
     def port(self) -> object:

@@ -33,19 +33,19 @@ class KeyExpiry:
         self._advanced_ms: Millis | None = None
 
     def advanced(self, time_ms: Millis) -> None:
-        """Record the timestamp `time_ms` of an empty batch that is about to be executed.
+        """Record that an empty batch with the timestamp `time_ms` is about to be executed.
 
-        This member proposed the batch in order to remove expired keys.  Afterwards, `watch` checks
-        whether any keys that had expired by `time_ms` are left.
+        This member proposed that batch to advance the state machine's clock, which removes expired
+        keys.  Afterwards, `watch` checks whether any keys that had expired by `time_ms` are left.
         """
         self._advanced_ms = time_ms
 
     def watch(self) -> None:
-        """Keep the removal of expired keys going; call this after the state machine has changed.
+        """Continue the removal of expired keys; call this after the state machine has changed.
 
-        The leader proposes empty batches to remove expired keys, a limited number per batch.  If
-        the last one left some behind, this proposes another.  It also starts the periodic check if
-        any key has an expiry time.
+        The leader removes expired keys by proposing empty batches, each of which removes a limited
+        number.  If the last such batch left expired keys behind, this method proposes another.  If
+        any key has an expiry time, this method also starts the periodic check for expired keys.
         """
         if self._advanced_ms is not None:
             advanced_ms, self._advanced_ms = self._advanced_ms, None
@@ -59,7 +59,7 @@ class KeyExpiry:
         self._timer = asyncio.get_running_loop().call_later(CHECK_S, self.check)
 
     def stop(self) -> None:
-        """Stop checking."""
+        """Stop the periodic check for expired keys."""
         if self._timer is not None:
             self._timer.cancel()
 

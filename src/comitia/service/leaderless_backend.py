@@ -54,7 +54,9 @@ class RegisterAdapter(Protocol):
 
     @property
     def supported_level(self) -> int:
-        """The highest feature level that this version supports."""
+        """The highest feature level (version of the command set) that this release of the software
+        supports.
+        """
 
     @property
     def level(self) -> int:
@@ -199,7 +201,9 @@ class LeaderlessBackend(BaseService):
             call.done(replies)
 
     def _count(self, call: PendingCall) -> None:
-        """Add the commands of `call` to the statistics; their duration is not measured."""
+        """Add the commands of `call` to the command statistics, with a duration of zero: they are
+        not timed.
+        """
         replies = cast(list[Reply], call.replies)
         self.stats.answered(call.commands, replies, 0, reads=False)
         if self.stats.monitor is not None:
@@ -209,11 +213,11 @@ class LeaderlessBackend(BaseService):
     # -- the host's side: see `Application` --
 
     def requests(self) -> list[Request]:
-        """Turn queued client commands into protocol requests, and return those.  Stop when the
-        limit of requests in flight is reached.
+        """Convert queued client commands into protocol requests, and return the requests.  Stop at
+        the limit of requests in flight.
 
-        Each request needs a timestamp, so none is returned until this member knows the cluster's
-        time.
+        Each request needs a timestamp, so no requests are returned until this member knows the
+        cluster's time.
         """
         requests: list[Request] = []
         while self._waiting and self._has_room():

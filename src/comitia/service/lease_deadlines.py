@@ -63,12 +63,13 @@ class LeaseDeadlines:
     def renew(
         self, leases: Iterable[tuple[bytes, int, int]], now_ms: int, served: bool = True
     ) -> None:
-        """Advance the countdown of all leases to `now_ms`, and restart it for the renewed `leases`.
+        """Advance the countdown of every lease to `now_ms`, and then restart the countdown of each
+        lease in `leases`.  These have just been renewed; each is a tuple (name, renewal number,
+        time to live).
 
-        Each of `leases` is a tuple (name, renewal number, time to live).
-
-        `served` says whether clients could renew their leases throughout the time since the last
-        call.  If not, that time is not counted, and a grace period begins.
+        `served` says whether the cluster was available for renewals during all the time since the
+        last call.  If it was not, that time does not count against any lease, and a grace period
+        begins.
         """
         passed_ms, self._last_ms = now_ms - self._last_ms, now_ms
         if not self._leases:
@@ -86,8 +87,8 @@ class LeaseDeadlines:
             self._leases[name] = renewal, ttl_ms, end_ms
 
     def disturbed(self) -> None:
-        """Give all leases a short grace period, because a disruption may have made some renewals
-        fail.  Unlike an outage, this does not stop their countdown.
+        """Give all leases a short grace period, because a disruption such as a change of leader may
+        have made some renewals fail.  Their countdown keeps running; only an outage stops it.
         """
         self._grant(GRACE_MS)
 
@@ -112,8 +113,8 @@ class LeaseDeadlines:
     def over(self, most: float = inf) -> list[tuple[bytes, int]]:
         """Return (name, renewal number) for up to `most` expired leases, the earliest first.
 
-        Until `forget` is called for a lease, it is returned again soon, in case the command that
-        expires it was lost.
+        An expired lease is returned again at short intervals until `forget` is called for it.  This
+        lets the caller retry if its command to expire the lease was lost.
         """
         found: list[tuple[bytes, int]] = []
         while self._order and self._order[0][0] < self._running_ms and len(found) < most:
@@ -128,7 +129,7 @@ class LeaseDeadlines:
         return found
 
     def rest_ms(self, most_ms: int) -> int:
-        """Return the milliseconds until the next lease expires, capped at `most_ms`."""
+        """Return the milliseconds until the next lease expires, but at most `most_ms`."""
         order, until_ms = self._order, self._running_ms + most_ms
         while order and order[0][0] < until_ms:
             noted_ms, name = order[0]

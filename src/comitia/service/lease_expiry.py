@@ -32,7 +32,9 @@ MAX_EXPIRING = 500
 
 
 class LeaseExpiry:
-    """Times the leases of the state machine that `service` replicates, and expires them."""
+    """Tracks the time to live of the leases in the state machine that `service` replicates, and
+    expires the leases that are not renewed in time.
+    """
 
     def __init__(self, service: ReplicatedService, machine: LeaseOwner) -> None:
         self._service, self._machine = service, machine
@@ -46,11 +48,15 @@ class LeaseExpiry:
         service.leases = self
 
     def start(self) -> None:
-        """Start the checks; call this in the service's event loop."""
+        """Start checking for expired leases.  Call this from the event loop that runs the
+        service.
+        """
         self._check()
 
     def changed(self) -> None:
-        """Check soon, because the state machine may have new renewals."""
+        """Notify the lease timer that the state machine has changed.  Leases may have been renewed,
+        so their deadlines are checked again soon.
+        """
         if not self._awaits_change:
             return
         if (wait_ms := self._checked_ms + GAP_MS - elapsed_ms()) > 0:
@@ -69,7 +75,7 @@ class LeaseExpiry:
         return self._deadlines
 
     def stop(self) -> None:
-        """Stop checking."""
+        """Stop checking for expired leases."""
         self._awaits_change = False
         if self._timer is not None:
             self._timer.cancel()

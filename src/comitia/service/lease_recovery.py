@@ -30,7 +30,9 @@ _decode: Final = msgspec.msgpack.Decoder(list[RemainingTime]).decode
 
 
 class LeaseRecovery:
-    """Asks other members for the remaining times of leases, and answers their queries."""
+    """Lets a restarted member ask the other members how much time each lease has left.  It also
+    answers the same question from other members.
+    """
 
     def __init__(self, service: ReplicatedService, present: Callable[[], LeaseDeadlines]) -> None:
         """`present` is a callback that returns this member's current lease deadlines."""
@@ -38,13 +40,15 @@ class LeaseRecovery:
         self._running = False
 
     def start(self) -> None:
-        """Begin to ask and to answer; call this once the member has caught up with the log."""
+        """Ask the other members how much time each lease has left, and begin to answer the same
+        question from them.  Call this once this member has caught up with the log.
+        """
         self._running = True
         self._service.lease_queries.answer = self._answer
         self._ask(TRIES)
 
     def stop(self) -> None:
-        """Stop asking and answering."""
+        """Stop exchanging the remaining times of leases with other members."""
         self._running = False
 
     def _ask(self, tries: int) -> None:

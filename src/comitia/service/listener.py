@@ -45,7 +45,9 @@ class Listener(Reporter, Generic[C]):
     """The error that a client receives if there are too many clients."""
 
     def __init__(self, intake: FlowControl, max_clients: int = 10_000) -> None:
-        """The listener reads from its clients only while `intake` is not full."""
+        """Create a listener for at most `max_clients` clients.  `intake` counts the member's
+        commands in flight; while it is full, the listener applies backpressure to its clients.
+        """
         self.intake = intake
         self.max_clients: int = max_clients
         self.budget = ClientBudget()
@@ -87,19 +89,25 @@ class Listener(Reporter, Generic[C]):
         self.tls, self.tls_optional = tls, optional
 
     async def wait(self, listen: socket.socket) -> None:
-        """Handle clients that connect to `listen` while the member is still starting.
+        """Hook for subclasses: handle clients that connect to the socket `listen` while the member
+        is still starting.
 
-        By default this does nothing, so they wait in the socket's backlog until `open`.
+        By default this does nothing, and the clients wait in the socket's backlog until `open` is
+        called.
         """
 
     @property
     def cluster(self) -> ClusterInfo:
-        """The members, the leader and their health; available once the member serves."""
+        """Information about the cluster: its members, its leader and their health.  This is
+        available only after this member has begun to serve clients.
+        """
         assert self._cluster is not None, "the member does not serve yet"
         return self._cluster
 
     def join(self, cluster: ClusterInfo) -> None:
-        """Called when the member begins to serve, whether this listener gets a socket or not."""
+        """Store `cluster` and start the background maintenance.  This is called when the member
+        begins to serve clients, even if this listener has no socket.
+        """
         self._cluster = cluster
         self.start_maintenance()
 
@@ -163,9 +171,10 @@ class Listener(Reporter, Generic[C]):
         return self.budget.files.request(self, clients)
 
     async def close(self) -> None:
-        """Stop accepting clients and commands, answer the commands in flight, and disconnect.
+        """Shut down gracefully: stop accepting clients and commands, answer the commands in flight,
+        and then disconnect all clients.
 
-        Commands that a closed connection has not answered are left for the clients to repeat.
+        Clients must retry any command that is still unanswered then.
         """
         if self._server is None:
             return
@@ -180,7 +189,9 @@ class Listener(Reporter, Generic[C]):
         await self._server.wait_closed()
 
     async def _until(self, done: Callable[[C], bool], within_s: float) -> None:
-        """Wait until every connection is `done` or gone."""
+        """Wait until the predicate `done` is true for every open connection, but at most `within_s`
+        seconds.
+        """
         deadline_s = time.monotonic() + within_s
         while time.monotonic() < deadline_s and not all(map(done, self.connections.values())):
             await asyncio.sleep(0.01)

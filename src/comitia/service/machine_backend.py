@@ -1,4 +1,6 @@
-"""The backend of a front end whose state machine shares a log with others."""
+"""The backend through which a front end executes commands, when its state machine shares the
+replicated log with other state machines.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,9 @@ OUTDATED = NotExecuted(
 
 @old_members("glance")
 class MachineBackend:
-    """A `Backend` for one state machine of a `comitia.machines.multiplexer.Multiplexer`."""
+    """The `Backend` through which a front end executes commands on its own state machine, when
+    several state machines share one log (`comitia.machines.multiplexer.Multiplexer`).
+    """
 
     def __init__(
         self,
@@ -36,12 +40,13 @@ class MachineBackend:
         guard: Authenticator,
         quotas: QuotaManager | None = None,
     ) -> None:
-        """`name` is the state machine's name in the log, and empty for the primary one.
+        """Create the backend for the state machine that is called `name` in the log.  The primary
+        state machine has the empty name.
 
-        `needs` is the feature level that introduced this state machine.  Until all members support
-        it, as during a rolling upgrade, its commands are refused.  That includes reads, because a
-        read can end up in the log too: this happens when expired keys of another state machine must
-        be removed first.
+        `needs` is the feature level (version of the command set) that introduced this state
+        machine.  Its commands are refused until all members support that level, for example during
+        a rolling upgrade.  Even reads are refused, because a read goes through the log when another
+        state machine has expired keys that must be removed first.
         """
         self.service = service
         """The service that replicates all state machines of the log."""
@@ -68,7 +73,9 @@ class MachineBackend:
             self.service.write(self._named(commands), size, done)
 
     def write_anyway(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Execute `commands` through the log, even if the quota is full."""
+        """Replicate and execute `commands` like `write`, but even if the memory quota is used
+        up.
+        """
         if self._known or self._admits(commands, done):
             self.service.write(self._named(commands), size, done)
 
@@ -83,7 +90,9 @@ class MachineBackend:
         return packed or [[*self._prefix, *each] for each in commands]
 
     def _admits(self, commands: Sequence[Command], done: ReplyCallback) -> bool:
-        """Return whether all members have the state machine; if not, refuse `commands`."""
+        """Return whether all members run a version that has this state machine.  If not, also
+        answer `commands` with an error through `done`.
+        """
         self._known = self.service.level >= self._needs
         if self.service.usable >= self._needs:
             return True
@@ -94,16 +103,17 @@ class MachineBackend:
 
     @property
     def outdated(self) -> bool:
-        """Whether this state machine's commands are refused, because some member still runs a
-        version that lacks it.
+        """Whether this state machine's commands are refused, because some member still runs an
+        older software version that does not have this state machine.
         """
         return self.service.usable < self._needs
 
     def report(self, summary: operator_statistics.Summary, listens: bool) -> None:
-        """Add the size of this state machine's data, and its quota, to the status `summary`.
+        """Add the size of this state machine's data, and its quota, to the status report `summary`.
 
-        `listens` says whether the front end accepts clients.  If so, an alarm is added while their
-        commands are refused because some member's version lacks this state machine.
+        `listens` says whether the state machine's front end accepts clients.  If it does, and some
+        member runs an older version without this state machine, also add an alarm that those
+        clients are being refused.
         """
         summary.stored["size_bytes"] = self.quota.size
         if self.quota.limit:
@@ -168,5 +178,7 @@ class MachineBackend:
         return self.service.facts()
 
     def stored(self) -> Mapping[str, str]:
-        """Return how much data this member holds, for all state machines."""
+        """Return a short text for each database, by name, that says how much data this member holds
+        in it.  The result covers all state machines that share the log.
+        """
         return self.service.stored()

@@ -104,7 +104,9 @@ class ClusterMember:
         await self.host.start(peers)
 
     async def close(self, drain: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Hand over the leadership, await `drain` to disconnect the clients, and stop cleanly."""
+        """Shut this member down cleanly.  First hand over the leadership if it leads, then await
+        the callback `drain`, which disconnects the clients, and finally stop the node.
+        """
         try:
             await self.host.handover.leave()
             if drain is not None:

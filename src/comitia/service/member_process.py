@@ -33,7 +33,9 @@ log = structlog.get_logger("comitia")
 
 
 class ServerMember:
-    """A `ClusterMember` with a `Server`, its sockets and its password file."""
+    """A cluster member that runs as a server process.  It combines a `ClusterMember` with the
+    `Server` that serves clients, the listening sockets and the password file.
+    """
 
     def __init__(
         self, config: Config, protocol: KernelProtocol, front: Callable[[], Server]
@@ -61,7 +63,9 @@ class ServerMember:
         self._events = EventLog(self.host, Path(config.data) / datadir.EVENTS)
 
     async def open(self) -> None:
-        """Restore the state, join the cluster and serve.  Raises what `Host.start` raises."""
+        """Restore the member's state from disk, join the cluster, and begin to serve clients.
+        Exceptions from `Host.start` propagate.
+        """
         self._member.serve_operators(self._http_at, self.doors, self.server.admits, self._events)
         self._reloading = asyncio.create_task(self._passwords.keep_renewed())
         await self.server.wait(self.sockets)
@@ -97,9 +101,10 @@ def stop_signal_event() -> asyncio.Event:
 
 
 async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Server]) -> None:
-    """Serve until a signal arrives, restarting the member when it asks for that.
+    """Run a server member until the process receives a stop signal.  If the member needs a restart,
+    create it again within this process.
 
-    Raises the exception that stopped the node, if one did.
+    If an exception has stopped the node, it is raised here.
     """
     stopped = stop_signal_event()
     collector.disable_full_collections()
@@ -116,7 +121,9 @@ async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Serv
 
 
 async def _run(member: ServerMember, stopped: asyncio.Event) -> None:
-    """Serve until `stopped` is set, or until the node must restart, perhaps with another ID."""
+    """Start `member` and serve clients until the event `stopped` is set, the node fails, or the
+    node needs a restart (for example to take a new ID).
+    """
     gate = member.host.links.gate
     assert gate is not None
     waiting: asyncio.Future[Any] = asyncio.ensure_future(stopped.wait())

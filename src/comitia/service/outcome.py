@@ -40,7 +40,9 @@ _LASTING = (Reason.NOT_A_MEMBER, Reason.DISK_FULL, Reason.ELSEWHERE, Reason.OUTD
 
 @dataclass(frozen=True, slots=True)
 class NotExecuted:
-    """The command had no effect and never will: its sender may repeat it."""
+    """The outcome of a command that was not executed and never will be.  The client may safely
+    retry it.
+    """
 
     reason: Reason
     text: str
@@ -60,11 +62,11 @@ Outcome: TypeAlias = Union[Reply, NotExecuted, Unknown]  # noqa: UP007 - as `Rep
 
 @final
 class FailedOutcomes(list[Outcome]):
-    """The list of outcomes for a client's pipeline in which some command was refused or has timed
-    out.
+    """The outcomes of a client's pipelined commands, if at least one of them was refused or has
+    timed out.
 
-    The client may retry the whole pipeline.  So commands that it has already sent after the failed
-    one must not be executed: the front end refuses them with the error in the attribute `behind`.
+    The client may retry its whole pipeline, so any further commands of that pipeline must not be
+    executed now.  The front end refuses them with the error in the attribute `behind`.
     """
 
     def __init__(self, outcomes: Sequence[Outcome], behind: NotExecuted) -> None:

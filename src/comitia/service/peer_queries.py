@@ -33,7 +33,7 @@ class PeerQueries:
         self._open: dict[bytes, tuple[set[NodeId], list[bytes], AnswersCallback]] = {}
 
     def attach(self, host: HostAPI) -> None:
-        """Set the host."""
+        """Set the `host` through which questions and answers are sent to other members."""
         self._host = host
 
     def ask(self, question: bytes, done: AnswersCallback) -> None:
@@ -70,5 +70,7 @@ class PeerQueries:
                 self._close(token)
 
     def handles(self, payload: bytes) -> bool:
-        """Return whether `payload` belongs to this query channel."""
+        """Return whether the message `payload` is a question or an answer for this object, judging
+        by its first byte.
+        """
         return payload[:1] in (self._query_tag, self._answer_tag)

@@ -85,7 +85,9 @@ class ProposalQueue:
         self._timer: asyncio.TimerHandle | None = None  # ends the wait that `pacing` has asked for
 
     def attach(self, host: HostAPI) -> None:
-        """Set the host, before anything is sent."""
+        """Connect this queue to `host`, which runs the consensus node.  Call this before sending
+        any batch.
+        """
         self._host, self.member = host, host.node.id
 
     def answers_soon(self) -> bool:
@@ -97,7 +99,8 @@ class ProposalQueue:
     def follow(self, leader: NodeId | None) -> None:
         """Send batches to `leader` from now on.
 
-        All unanswered batches are sent again if the leader has changed or `resend_all` is set.
+        If the leader has changed, or the flag `resend_all` is set, also resend every batch that has
+        not been answered.
         """
         if leader != self.leader or self.resend_all:
             if leader != self.leader:
@@ -110,7 +113,9 @@ class ProposalQueue:
 
     @property
     def has_room(self) -> bool:
-        """Whether this member may send another batch."""
+        """Whether this member is below its limit of bytes in flight, and so may send another
+        batch.
+        """
         return self._sent < MAX_SENT
 
     def send(self, pending: PendingBatch) -> None:
@@ -164,7 +169,7 @@ class ProposalQueue:
 
     @property
     def has_proposals(self) -> bool:
-        """Whether the leader holds a batch that it may propose now."""
+        """Whether this member, as the leader, has a queued batch that may be proposed now."""
         if not self.held:
             return False
         now_s = time.monotonic()
@@ -211,7 +216,9 @@ class ProposalQueue:
             self._send(self.batches[0])
 
     def on_message(self, src: NodeId, payload: bytes) -> None:
-        """Handle a batch that another member forwards, or its refusal of one of ours."""
+        """Handle a message from member `src`: either a batch that `src` forwards for this member to
+        propose, or a notice that a batch from this member was refused.
+        """
         if payload.startswith(_FORWARD):
             self.held.append(with_timestamp(payload[1:], self._host.now_ms()))
             self.pacing.came(src, time.monotonic())
@@ -224,7 +231,9 @@ class ProposalQueue:
             self._on_refused(refused.incarnation, refused.sequence)
 
     def refused(self, value: bytes) -> None:
-        """Notify the sender of the batch in `value` that the protocol has refused it."""
+        """Handle the consensus protocol's refusal to propose the encoded batch `value`: notify the
+        member that sent the batch.
+        """
         self.decided(len(value))
         if (batch := decode_batch(value)) is None:
             return
@@ -262,11 +271,11 @@ class ProposalQueue:
         return first
 
     def settle(self, batch: Batch, status: BatchStatus) -> None:
-        """Arrange to resend this member's `batch`, which reached the log but was skipped by the
-        state machine.
+        """Arrange to resend this member's `batch`, which reached the log but was not executed.
 
-        `status` says why: either an earlier batch of this member is missing, or the batch has an
-        outdated incarnation (the number that identifies one run of the member's process).
+        `status` says why it was not: either an earlier batch of this member is missing from the
+        log, or the batch has an outdated incarnation number.  That number identifies one run of the
+        member's process.
         """
         if batch.incarnation != self._incarnation:
             return
@@ -292,8 +301,8 @@ class ProposalQueue:
         self.resend_all = True
 
     def restored(self) -> Iterator[tuple[PendingBatch, Sequence[Reply]]]:
-        """Call this after installing a snapshot: remove the in-flight batches that the snapshot has
-        already executed, and yield each with its replies.
+        """Call this after installing a snapshot.  It removes the in-flight batches whose effects
+        the snapshot already includes, and yields (batch, its replies) for each.
         """
         if self._incarnation and self.sessions.incarnation(self.member) > self._incarnation:
             self._renumber()

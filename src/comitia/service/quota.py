@@ -39,7 +39,9 @@ log = Logger("comitia")
 
 
 class Quota:
-    """The quota of one service, as this member sees it."""
+    """The memory quota of one service at this member: the limit on the size of the service's data,
+    and whether that limit has been reached.
+    """
 
     def __init__(self, name: str, machine: MemoryReporter | None = None) -> None:
         self.name, self._machine = name, machine
@@ -84,7 +86,9 @@ class Quota:
         self.safe = share if self.limit > share else 0
 
     def check(self) -> None:
-        """Update `full`, after a change of the data or the limit."""
+        """Recompute the flag `full`, which says whether the quota is used up.  Call this when the
+        size of the data or the limit has changed.
+        """
         self.full = self.exceeded or self.alarmed()
 
     def log_change(self) -> None:
@@ -133,8 +137,8 @@ class QuotaManager:
         return self._multiplexer.used if self._multiplexer else frozenset()
 
     def announce(self) -> MemoryReport:
-        """Return this member's memory limit and quota settings, and also include them in the status
-        reports that it sends from now on.
+        """Return a report of this member's memory limit and quota settings.  From now on, the
+        status messages that this member sends also include the report.
         """
         settings = self._service.settings
         given = {name: getattr(settings, f"{name}_quota_bytes", 0) for name in self.by_name}
@@ -152,7 +156,7 @@ class QuotaManager:
         self.check()
 
     def stop(self) -> None:
-        """Stop the regular checks."""
+        """Stop the periodic checks of the quotas."""
         self._checking.stop()
 
     def check(self) -> None:
@@ -198,10 +202,11 @@ class QuotaManager:
                     self._begin_record(quota)
 
     def _begin_record(self, quota: Quota) -> None:
-        """If this member leads, start to append the service's baseline to the replicated log.
+        """If this member is the leader, begin to record in the replicated log the baseline of the
+        service that `quota` limits.
 
-        The baseline is the size of its data when quotas were introduced.  It is written only once
-        all members support that command.
+        The baseline is the size that the service's data had when the cluster was upgraded to a
+        version with quotas.  It is not recorded until all members support the log command for it.
         """
         service = self._service
         if service.leads and service.level >= quota_baseline.NEEDS and not self._recording:

@@ -50,10 +50,14 @@ UNKNOWN = Unknown(
 
 
 class LeaseTimer(Protocol):
-    """What the service needs from `comitia.service.lease_expiry.LeaseExpiry`."""
+    """The interface through which `ReplicatedService` uses the component that expires leases.
+    `comitia.service.lease_expiry.LeaseExpiry` implements it.
+    """
 
     def changed(self) -> None:
-        """Check soon, because the state machine may have new renewals."""
+        """Notify the lease timer that the state machine has changed.  Leases may have been renewed,
+        so their deadlines are checked again soon.
+        """
 
     def left_ms(self, name: bytes) -> int | None:
         """Return the remaining time to live of a lease; None if there is no such lease."""
@@ -165,9 +169,11 @@ class ReplicatedService(BaseService):
         self.intake.came(1, 0)
 
     def withdraw(self, command: Command, instead: Command) -> bool:
-        """Replace the queued `command` with the command `instead`; return whether it was replaced.
+        """Replace `command`, which is still queued, with the command `instead`; return whether it
+        was replaced.
 
-        A command cannot be replaced while its batch is on its way into the log.
+        It is too late for that once the command's batch has been sent to the leader, unless every
+        copy of the batch was refused.
         """
         unsent = [each.pending for each in self._proposals.batches if not each.copies]
         for pending in (*self._writes, *unsent):
@@ -181,12 +187,16 @@ class ReplicatedService(BaseService):
 
     @property
     def supported_level(self) -> int:
-        """The highest feature level that this version supports."""
+        """The highest feature level (version of the command set) that this release of the software
+        supports.
+        """
         return self.machine.supported_level
 
     @property
     def level(self) -> int:
-        """The feature level that, according to the log, all members support."""
+        """The feature level (version of the command set) that all members support, as recorded in
+        the log.
+        """
         return self.machine.level
 
     @property
@@ -200,8 +210,8 @@ class ReplicatedService(BaseService):
         return max(level, self.host.known)
 
     def _raise_level(self, pending: PendingBatch) -> None:
-        """If all members now support a higher feature level than the log records, add the command
-        that raises it to the batch `pending`.
+        """If all members now support a higher feature level (version of the command set) than the
+        one recorded in the log, add a command to the batch `pending` that records the higher level.
         """
         if (usable := self.usable) > max(self.machine.level, pending.level):
             pending.level = usable
@@ -219,7 +229,9 @@ class ReplicatedService(BaseService):
 
     @property
     def takes_writes(self) -> bool:
-        """Whether writes can succeed: this member knows a leader, and no disk is full."""
+        """Whether writes can succeed now: this member knows a leader, and no full disk blocks its
+        writes.
+        """
         return bool(self.member) and self._node.leader is not None and self.no_writes is None
 
     def _begin(self) -> int:
@@ -232,14 +244,18 @@ class ReplicatedService(BaseService):
         return self.host.now_ms()
 
     def _is_outside(self) -> bool:
-        """Return whether this node is not a member, so that no leader will answer it."""
+        """Return whether this node is outside the cluster: neither its leader, nor a voter or
+        learner.  No leader answers the requests of such a node.
+        """
         return not self.leads and not is_member(self.host)
 
     @property
     def _proposer(self) -> NodeId | None:
-        """The member to which batches are sent, which is the leader; None if there is none.
+        """The member to which this one sends its batches of commands.  That is normally the leader,
+        or None if no leader is known.
 
-        If the protocol forwards proposals by itself (`relays`), it is always this member.
+        If the consensus protocol forwards proposals to the leader by itself (`relays`), it is this
+        member.
         """
         return self.member if self._node.relays else self._node.leader
 
@@ -275,7 +291,9 @@ class ReplicatedService(BaseService):
         return self.machine.read([command], self.host.now_ms())[0]
 
     def _reply_callback(self, pending: PendingBatch) -> OnReplies:
-        """Stop counting `pending` as in flight, and return the callback for its replies."""
+        """Subtract the batch `pending` from the count of commands in flight.  Return the callback
+        that delivers the batch's replies to its clients.
+        """
         self.intake.answered(len(pending.commands) + pending.syncs, pending.size)
         return pending.answer
 
@@ -378,7 +396,9 @@ class ReplicatedService(BaseService):
         self.intake.worked(timed.pending.size, timed.times[-1] - timed.times[0])
 
     def application_message(self, src: NodeId, payload: bytes) -> None:
-        """Handle another member's forwarded batch, refusal of a batch, query or answer."""
+        """Handle a message from the service on member `src`.  It is a forwarded batch of commands,
+        the refusal of such a batch, or a question or answer between members.
+        """
         if not self.member:
             return  # dropped; the sender must cope with lost messages anyway
         if self.peer_queries.handles(payload):
@@ -389,14 +409,18 @@ class ReplicatedService(BaseService):
             self._proposals.on_message(src, payload)
 
     def refused(self, request: Request, reason: str) -> None:
-        """Handle a proposal or read that the protocol refused: the next tick retries it."""
+        """Handle a proposal or a read request that the consensus protocol has refused.  The member
+        that sent it retries it at its next `tick`.
+        """
         if isinstance(request, Propose):
             self._proposals.refused(request.value)
         elif isinstance(request, Read) and request.token in self._read_requests:
             self._read_requests[request.token].asked_ms = 0
 
     def answered(self, request: Request, result: object) -> None:
-        """Record the read index `result`: the reads run once that slot has been applied."""
+        """Handle the protocol's answer to a request for a read index.  `result` is that index: the
+        reads that wait for it are executed once this member has applied the log up to that slot.
+        """
         assert isinstance(request, Read) and isinstance(result, int)
         reads = self._read_requests.pop(request.token, None)
         if reads is not None:  # otherwise the request was repeated, or has timed out
@@ -438,9 +462,9 @@ class ReplicatedService(BaseService):
         return self.stats.timed(pending, self._reply_callback(pending))
 
     def after_turn(self) -> None:
-        """At the end of an event-loop turn, execute the reads whose read index has been applied.
-        If the state machine has changed in this turn, notify key expiry, lease expiry and
-        `on_change`.
+        """At the end of an event-loop turn, execute the waiting reads whose read index this member
+        has applied.  If the state machine has changed during the turn, also call the callback
+        `on_change`, and notify the components that expire keys and leases.
         """
         self.idle()
         if self._writes and self.no_writes is not None:  # a full disk may stop `requests`
@@ -478,7 +502,9 @@ class ReplicatedService(BaseService):
             self.host.wake()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the current sessions and state machine, in chunks."""
+        """Serialize the state machine and the sessions that deduplicate retried batches; return the
+        snapshot as chunks of bytes.
+        """
         return self.sessions.snapshot()
 
     def restore(self, chunks: Iterable[bytes]) -> None:

@@ -70,7 +70,7 @@ class Server:
             listener.encrypt(tls, optional)
 
     def protect(self, *passwords: str) -> None:
-        """Require one of these passwords from clients and operators."""
+        """Require clients and operators to log in with one of `passwords`."""
         self.auth.set_passwords(*passwords)
 
     @property
@@ -79,7 +79,10 @@ class Server:
         return self.auth.protected
 
     def admits(self, user: str, password: str, source: str = "") -> bool:
-        """Return whether `user` has this password and is an operator.  Raises TooManyAttempts."""
+        """Return whether `password` is correct for `user`, and that user is an operator.
+
+        Raises TooManyAttempts after too many wrong passwords from the address `source`.
+        """
         return self.auth.admits_operator(user, password, source)
 
     def _bound(self, listen: ListenSockets) -> list[tuple[Listener[Any], socket.socket]]:

@@ -1,4 +1,6 @@
-"""Runs the long reads of all front ends in slices, so that the member can work in between."""
+"""Runs long reads in short time slices, so that the member can do other work between the slices.
+All front ends share this module.
+"""
 
 from __future__ import annotations
 

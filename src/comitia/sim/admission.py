@@ -120,7 +120,9 @@ class SimulatedAdmission:
             self.sim.injector.link()
 
     def save(self, id: NodeId) -> None:
-        """Save the identity of host `id`, with what it knows of its peers, to its disk."""
+        """Write the identity record of host `id` to its simulated disk.  The record identifies that
+        disk, and includes what the host knows about its peers' disks.
+        """
         self.identities[id] = self.running[id].identity
 
     def awake(self, id: NodeId) -> bool:
@@ -166,7 +168,9 @@ class SimulatedAdmission:
                 self.sim.let_in(self.sim.hosts[src], to)
 
     def introduction_of(self, id: NodeId) -> Introduction:
-        """Return the introduction that host `id` would send now."""
+        """Return the handshake message with which host `id` would now identify its disk to a
+        peer.
+        """
         host, admission = self.sim.hosts[id], self.running[id]
         admission.mark = host.mark
         if host.node is not None:
@@ -175,7 +179,9 @@ class SimulatedAdmission:
         return admission.introduction()
 
     def send_progress(self, src: NodeId) -> None:
-        """Send the log progress of `src` to its admitted peers, with a random delay."""
+        """Send a report of how far the log of host `src` has progressed to every peer that has
+        accepted a handshake from `src`.  Each report arrives after a random delay.
+        """
         intro = self.introduction_of(src)
         for to in sorted(self.running):
             if to != src and (src, to) not in self.unadmitted:
@@ -185,7 +191,9 @@ class SimulatedAdmission:
     def receive_progress(
         self, report: tuple[NodeId, NodeId, Admission, Admission, Introduction]
     ) -> None:
-        """Deliver a progress report, unless the connection has been closed since it was sent."""
+        """Deliver `report`, in which one host tells another how far its log has progressed.  The
+        report is dropped if the connection between the two has closed since it was sent.
+        """
         src, to, sender, receiver, intro = report
         same = self.running.get(src) is sender and self.running.get(to) is receiver
         if not same or (src, to) in self.unadmitted or not self.reaches(src, to):

@@ -117,7 +117,7 @@ class Cluster:
         raise NotImplementedError
 
     def arm(self, host: Host, timer: Timer, after: tuple[int, int]) -> None:
-        """Set a timer for a node."""
+        """Set `timer` for the node on `host`; `after` is the range of possible delays."""
         raise NotImplementedError
 
     def disarm(self, host: Host, timer: Timer) -> None:
@@ -125,7 +125,7 @@ class Cluster:
         host.timers.pop(timer, None)
 
     def draw(self, host: Host, options: Sequence[Any]) -> int:
-        """Make a node's random choice: return an index into `options`."""
+        """Make a random choice among `options` for the node on `host`; return the chosen index."""
         raise NotImplementedError
 
     def wrote(self, host: Host) -> None:
@@ -149,7 +149,9 @@ class Cluster:
         """
 
     def completed(self, op: Op) -> None:
-        """Handle the completion of `op`: its client has the result."""
+        """Hook for subclasses: called when the client has received the result of its operation
+        `op`.
+        """
 
     # Events of a host that is up.
 
@@ -160,7 +162,9 @@ class Cluster:
         self.finish(host)
 
     def receive_snapshot(self, host: Host, src: NodeId, received: Received) -> None:
-        """Store a received snapshot on `host`, and deliver the message that came with it."""
+        """Store on `host` the snapshot that has arrived from `src`, and deliver the accompanying
+        protocol message to the host's node.
+        """
         assert host.node is not None
         before = host.snapshots.get(received.slot)
         host.snapshots[received.slot] = received.state
@@ -200,7 +204,9 @@ class Cluster:
             host.saving = host.applied, host.machine.save()
 
     def saved(self, host: Host) -> None:
-        """Complete the snapshot in flight, and notify the node that it may compact its log."""
+        """Finish writing the snapshot that `host` began earlier, and notify the host's node that it
+        may compact its log.
+        """
         assert host.saving is not None
         (slot, state), host.saving = host.saving, None
         if slot > host.newest:
@@ -209,7 +215,9 @@ class Cluster:
             self.request(host, Compact(slot, digest=digest_of(host, state)))
 
     def crash(self, host: Host, survive: int) -> None:
-        """Kill the process of `host`; only the first `survive` writes in flight reach the disk."""
+        """Kill the process of `host`.  Of its unsynced disk writes, the first `survive` reach the
+        disk and the rest are lost.
+        """
         if survive:
             host.durable = host.pending[survive - 1][0]
             host.mark += survive
@@ -228,11 +236,15 @@ class Cluster:
             self.retry(op, False)
 
     def forget(self, host: Host) -> None:
-        """Erase the disk of a host that is down; its node will not know of the loss."""
+        """Erase the disk of the stopped `host`.  Its node will restart as if it were new, without
+        being told that it has lost its state.
+        """
         host.durable, host.snapshots = None, {}
 
     def lose_disk(self, host: Host) -> None:
-        """Erase the disk of a host that is down; its node will know of the loss, and rejoin."""
+        """Erase the disk of the stopped `host`.  At its restart, its node is told that it has lost
+        its state, and must rejoin the cluster.
+        """
         self.forget(host)
         self.rejoining.add(host.id)
 
@@ -261,7 +273,7 @@ class Cluster:
         """
 
     def upgrade(self, host: Host, options: Mapping[str, Any]) -> None:
-        """Set the options with which `host`, which is down, starts next time."""
+        """Set the protocol options that the stopped `host` will use at its next start."""
         host.options = options
 
     def start(self, host: Host) -> None:
@@ -281,15 +293,18 @@ class Cluster:
     # Steps, and the disk.
 
     def finish(self, host: Host) -> None:
-        """Finish a step of the node on `host`, by default with `end_turn`, which writes and sends.
+        """Finish a step of the node on `host`.  By default this calls `end_turn`, which writes the
+        node's state to disk and sends its messages.
 
-        A subclass may call `hold_turn` instead, to batch this step with the next ones.
+        A subclass may call `hold_turn` instead, so that this step shares a disk write with the
+        following steps.
         """
         self.end_turn(host)
 
     def step_released(self, node: Node) -> None:
-        """Check the invariants that observe only durable steps; `node` is a copy of the node after
-        a step whose write has now reached the disk."""
+        """Check the invariants that apply only to durable state.  `node` is a copy of a node, taken
+        after a step whose disk write has now become durable.
+        """
         nodes = self.nodes
         if any(not host.incarnation for host in self.hosts.values()):  # not all have started
             fresh = {id: self.make(id, host.options) for id, host in self.hosts.items()}
@@ -305,14 +320,15 @@ class Cluster:
         self.check_step(host, host.node)
 
     def turn_over(self, host: Host) -> None:
-        """Write the state of the node on `host` to disk, and send its outputs.  This ends a batch
-        of steps for which `hold_turn` has postponed both.
+        """End the open turn of the node on `host`: write the node's state to disk, and send its
+        messages.  A turn is a batch of steps that share one disk write; `hold_turn` keeps it open.
         """
         self.end_turn(host)
 
     def check_step(self, host: Host, node: Node) -> None:
-        """Check the invariants after a step and, if `self.laws` is set, that the node has not
-        mutated a value in place."""
+        """After a step of `node`, check the invariants.  If the flag `self.laws` is set, also check
+        that the node has not mutated any of its values in place.
+        """
         if self.liars and host.id in self.liars:
             return
         if self.disk_replaced and host.id in self.disk_replaced:
@@ -327,8 +343,10 @@ class Cluster:
                 host.law.check()
 
     def end_turn(self, host: Host) -> None:
-        """End a node's batch of steps (a turn): check the invariants, write the node's state to
-        disk, and send its messages once that write is durable."""
+        """End a turn of the node on `host`; a turn is a batch of steps that share one disk write.
+        Check the invariants, write the node's state to disk, and send the node's messages once that
+        write is durable.
+        """
         node = host.node
         assert node is not None
         self.steps += 1
@@ -396,9 +414,11 @@ class Cluster:
                 self.installed(host, subject, object)
 
     def check_sendable(self, message: Message, to: NodeId | None = None) -> None:
-        """Raise LawBroken if `message` has an unknown receiver or does not survive the codec.
+        """Raise LawBroken if the receiver `to` is unknown, or if `message` does not survive
+        encoding and decoding.
 
-        Only the first message of each class is encoded, unless `laws` is set.
+        Unless the flag `laws` is set, the encoding is checked only for the first message of each
+        class.
         """
         if to is not None and to not in self.hosts:
             who = " ".join(f"n{id}" for id in self.hosts)
@@ -415,7 +435,9 @@ class Cluster:
         self.log_checker.invoke(op, self.time)
 
     def end(self, op: Op, happened: str) -> None:
-        """Record that `op` has timed out (`info`) or has definitely failed (`fail`)."""
+        """Record that the client operation `op` has ended without a result.  `happened` is "fail"
+        if it definitely had no effect, and "info" if it timed out with an unknown outcome.
+        """
         self.log_checker.end(op, happened, self.time)
 
     def attempt(self, op: Op, host: Host) -> None:
@@ -498,7 +520,9 @@ class Cluster:
         self._serve_parked(host)
 
     def complete(self, host: Host, op: Op, place: Slot, result: Any) -> None:
-        """Answer the client of `op` from `host`, unless another host has answered it already."""
+        """Complete the client operation `op` with the `result` from `host`, unless the operation
+        has already ended.  `place` is the log slot at which it took effect.
+        """
         if self.log_checker.complete(host.id, op, place, result, self.time):
             self.completed(op)
 
@@ -509,7 +533,10 @@ class Cluster:
             self.complete(host, op, host.applied, host.machine.read(op))
 
     def answered(self, host: Host, request: Request, result: Any) -> None:
-        """Handle a node's report that `request` is done."""
+        """Handle the `result` with which the node on `host` has answered `request`.  If the request
+        came from a client, answer that client; a read first waits until the host has applied its
+        read index.
+        """
         if host.id in self.liars:
             return
         self.monitor.notify("on_answer", host.id, request, result)
@@ -523,10 +550,14 @@ class Cluster:
             self.operator_answered(request)
 
     def operator_answered(self, request: Request) -> None:
-        """Handle the answer to a request that came from an operator, and not from a client."""
+        """Hook for subclasses: a node has answered `request`, which came from an operator and not
+        from a client.
+        """
 
     def refused(self, host: Host, request: Request, reason: str) -> None:
-        """Handle a node's report that `request` had no effect."""
+        """Handle the refusal of `request` by the node on `host`.  A refused request has had no
+        effect, so a client that sent it may retry.
+        """
         if isinstance(request, Propose):
             if host.id not in self.liars:
                 self.log_checker.spent(host.id, request.value, "refuses")

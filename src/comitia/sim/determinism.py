@@ -41,7 +41,9 @@ class StepSnapshot(NamedTuple):
 
 
 class StepRecording(Recording):
-    """A recording that also keeps a copy of the node's attributes after every step."""
+    """A simulation that records its inputs, and also keeps a copy of the acting node's attributes
+    after every step.
+    """
 
     def __init__(self, *arguments: Any) -> None:
         self.noted: list[StepSnapshot] = []
@@ -54,7 +56,9 @@ class StepRecording(Recording):
 
 
 def simulate_checked(protocol: Protocol, seed: int, settings: Settings) -> Outcome:
-    """Run one seed; if it fails or `settings.twice` is set, also check that it is deterministic."""
+    """Simulate the run that `seed` determines.  If it fails, or if `settings.twice` is set, also
+    check that the run is deterministic.
+    """
     outcome = simulate(protocol, seed, settings)
     failure = outcome.failure
     if failure is None and not settings.twice:

@@ -1,4 +1,6 @@
-"""The kinds of events in the simulator's queue; plain integers, since every step compares them."""
+"""The kinds of event in the simulator's queue.  They are plain integers for speed, because the
+simulator compares them at every step.
+"""
 
 from __future__ import annotations
 

@@ -42,7 +42,9 @@ Outputs = list[tuple[int, Any, Any]]
 
 
 class Received(Message):
-    """A `message` in flight together with `state`, the snapshot of the state machine at `slot`."""
+    """A snapshot in transit between two hosts.  `state` is the state machine's state at `slot`, and
+    `message` is the protocol message that accompanies it.
+    """
 
     message: Message
     slot: Slot
@@ -50,7 +52,9 @@ class Received(Message):
 
 
 class Host(Out):
-    """The simulated host of one node: it is the node's `Out`, and holds its disk and its timers."""
+    """The simulated machine on which one node runs.  It holds the node's disk and timers, and
+    implements the interface `Out`, through which the node sends messages and sets timers.
+    """
 
     __slots__ = (
         "ahead",
@@ -125,7 +129,9 @@ class Host(Out):
         self.restore: StableCodec | None = None
 
     def boot(self, node: Node) -> None:
-        """Restore the fresh `node` from the disk, and the state machine from its snapshot."""
+        """Start `node`, a newly created object, on this host.  Its stable state is restored from
+        the host's disk, and the host's state machine from the stored snapshot.
+        """
         check_node(node)
         if self.restore is None:
             kind: Any = type(node)

@@ -88,8 +88,8 @@ class InvariantMonitor:
         return concerned
 
     def released(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
-        """Check the invariants that apply only to durable state, now that a step of `node` has been
-        written to disk.
+        """Check the invariants that apply only to durable state.  This is called once the state of
+        `node` after a step has been written to disk.
         """
         for invariant in self.late:
             self.current = invariant

@@ -43,7 +43,9 @@ LeaderView = Callable[[], View | None]
 
 
 def recover(sim: Simulation, latest: LeaderView, bound: int = LIVENESS_BOUND) -> None:
-    """Heal all faults, and raise Violation unless the cluster recovers in `bound` base timeouts."""
+    """Heal all faults, and raise Violation unless the cluster then recovers within `bound` base
+    timeouts.  The base timeout is the longest timer that a node sets at startup.
+    """
     core, since = sim.injector.heal(), sim.time
     last, changes = _last_step(sim), not set(CHANGES).isdisjoint(sim.plan.faults)
     while sim.time - since <= bound * 1000 * sim.unit and sim.steps <= last:

@@ -128,7 +128,9 @@ class LogChecker:
         return True
 
     def end(self, op: Op, happened: str, time: int) -> None:
-        """Record that `op` has definitely failed (`fail`) or has timed out (`info`)."""
+        """Record that the client operation `op` has ended without a result.  `happened` is "fail"
+        if it definitely had no effect, and "info" if it timed out with an unknown outcome.
+        """
         del self.open[op.client]
         self.history.append(Event(happened, op.client, op.f, None, op.key, time * 1000))
 
@@ -140,7 +142,9 @@ class LogChecker:
 
 
 class _SearchBudget:
-    """A deadline for the history checker that counts calls, not time, to stay deterministic."""
+    """A substitute for a timeout of the linearizability checker.  It expires after a fixed number
+    of calls instead of a fixed time, which keeps the simulation deterministic.
+    """
 
     def __init__(self, questions: int = 20) -> None:
         self.left = questions

@@ -40,7 +40,7 @@ class Mutant:
         return self.says
 
     def of(self, sane: type[Node]) -> type[Node]:
-        """Return a subclass of `sane` that has the mutation."""
+        """Return a subclass of the node class `sane` that contains this mutant's bug."""
         return type(sane.__name__, (sane,), self.attributes)
 
     def infect(self, protocol: Protocol) -> Protocol:
@@ -82,7 +82,9 @@ class Mutant:
 
 
 def replaced(says: str, **attributes: Any) -> Mutant:
-    """Return a mutant that overrides attributes of a node class, such as methods or `stable`."""
+    """Return a mutant (a deliberate bug) that overrides methods or other attributes of a node class
+    with the keyword arguments.  `says` describes the bug.
+    """
     return Mutant(says, attributes)
 
 
@@ -101,7 +103,9 @@ def edited(says: str, method: FunctionType, old: str, new: str) -> Mutant:
 
 
 class Survived(AssertionError):
-    """No seed killed the mutant: neither the simulator nor the invariants notice this mistake."""
+    """Raised when a mutant (a deliberately injected bug) passes all simulated runs, which means
+    that the tests cannot detect this bug.
+    """
 
 
 def kill(

@@ -45,7 +45,9 @@ class Rng:
     """Returns the next 32 random bits."""
 
     def __init__(self, seed: int, purpose: str) -> None:
-        """Each `purpose` has its own stream, so extra draws for one do not shift the others."""
+        """Create the random stream for `seed` and the label `purpose`.  Streams with different
+        labels are independent: drawing more numbers from one does not change the others.
+        """
         self.bits = _stream(f"{purpose}/{seed}/".encode()).__next__
 
     def below(self, n: int) -> int:

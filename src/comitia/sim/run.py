@@ -1,4 +1,6 @@
-"""Simulates one seed: draws its plan, runs it, and reports the outcome."""
+"""Runs one simulation: draws the run's random parameters from a seed, executes it, and reports the
+outcome.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ DEFAULT_STEPS = 1_000
 
 @dataclass(frozen=True)
 class Settings:
-    """The settings that all seeds of a campaign share."""
+    """The settings of a simulation, which are the same for every seed that is tried."""
 
     faults: tuple[str, ...] = ALL
     """The faults that a seed may draw; see `faults/kinds.py`."""
@@ -91,7 +93,9 @@ class Settings:
 
 @dataclass(frozen=True)
 class Failure:
-    """The violation of an invariant by one seed, with its message and its step number."""
+    """A violation of an invariant in one simulated run: the run's seed, the invariant's name, the
+    error message, and the number of steps taken until then.
+    """
 
     seed: int
     promise: str
@@ -104,7 +108,9 @@ class Failure:
 
 @dataclass(frozen=True)
 class Outcome:
-    """The outcome of one seed."""
+    """The result of one simulated run: its seed, its statistics, and its failure if there was
+    one.
+    """
 
     seed: int
     steps: int
@@ -126,7 +132,9 @@ def build(
     kind: type[Simulation] = Simulation,
     adversary: Adversary | None = None,
 ) -> Simulation:
-    """Draw the plan of `seed`, and return its simulation, not yet started."""
+    """Create the simulation for `seed`, without starting it.  The seed determines the run's random
+    parameters, such as the cluster size and the faults.
+    """
     rng = Rng(seed, "plan")
     faults = tuple(fault for fault in settings.faults if fault not in protocol.spared)
     idle = not serves(protocol, settings)
@@ -202,7 +210,7 @@ def corrupt(sim: Simulation, lies: ByzantineFaults, id: NodeId) -> None:
 
 
 def simulate(protocol: Protocol, seed: int, settings: Settings | None = None) -> Outcome:
-    """Run one seed."""
+    """Simulate one run of `protocol`, determined by `seed`, and return its outcome."""
     settings = settings or Settings()
     sim = build(protocol, seed, settings)
     violation = run_to_end(protocol, sim, settings)

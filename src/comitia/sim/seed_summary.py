@@ -1,4 +1,4 @@
-"""Sums up the outcomes of many seeds."""
+"""Aggregates the outcomes of many simulated runs, one per seed."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ from comitia.sim.run import Failure, Outcome
 
 @dataclass
 class Tally:
-    """The totals over many seeds, with the first failure of each invariant."""
+    """The totals over many simulated runs (one per seed), and the first failure found for each
+    invariant.
+    """
 
     seeds: int = 0
     steps: int = 0
@@ -25,7 +27,7 @@ class Tally:
     decided: int = 0
 
     def add(self, outcome: Outcome) -> None:
-        """Count one seed."""
+        """Add the `outcome` of one simulated run to the totals."""
         one = Tally(1, outcome.steps, outcome.events, outcome.served, outcome.virtual_ms)
         one.decided = outcome.decided
         if (failure := outcome.failure) is not None:
@@ -33,7 +35,7 @@ class Tally:
         self.merge(one)
 
     def merge(self, other: Tally) -> None:
-        """Count the seeds of `other`."""
+        """Add the totals of `other` to this tally."""
         self.seeds += other.seeds
         self.steps += other.steps
         self.events += other.events

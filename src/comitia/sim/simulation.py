@@ -59,10 +59,11 @@ class Simulation(Cluster):
         adversary: Adversary | None = None,
         rolling: Mapping[str, Sequence[Any]] | None = None,
     ) -> None:
-        """`view` is a function that returns a node's status, such as its role and its leader.
+        """Create the simulation for `seed`, with the cluster size and the faults in `plan`.
 
-        `rolling` maps each protocol option that a simulated rolling upgrade may change to its
-        possible values.
+        `view` is a function that returns a node's status, such as its role and its leader.
+        `rolling` maps each protocol option that a simulated rolling upgrade may change to the
+        option's possible values.
         """
         ids = range(1, plan.voters + plan.spares + 1)
         liars = adversary.liars if adversary else frozenset()
@@ -132,15 +133,17 @@ class Simulation(Cluster):
         self.injector.begin()
 
     def keep_pace(self, unit: int) -> None:
-        """Set the time unit of the plan to `unit` microseconds, and convert the plan's network and
-        disk delays to it.  The unit is a thousandth of the nodes' base timeout."""
+        """Set the simulation's time unit to `unit` microseconds, and scale the network and disk
+        delays by it.  The unit is a thousandth of the base timeout, which is the longest timer that
+        a node sets at startup.
+        """
         plan, self.unit = self.plan, unit
         self.delay, self.delay_tail = plan.delay[0] * unit, plan.delay[1] * unit
         self.sync_least, self.sync_tail = plan.sync[0] * unit, plan.sync[1] * unit
 
     def run(self, steps: int) -> None:
         """Handle events until the nodes have taken `steps` more steps.  Stop early if no events are
-        left, or if very many events have been handled without reaching that number.
+        left, or if too many events pass without the nodes taking that many steps.
         """
         heap = self.heap
         until = self.steps + steps
@@ -169,12 +172,17 @@ class Simulation(Cluster):
             self.handle_host_event(kind, host, event[4], event[5])
 
     def at(self, delay: int, kind: int, host: Host | None, a: Any, b: Any) -> None:
-        """Schedule an event after `delay`."""
+        """Schedule an event of type `kind` for `host`, `delay` microseconds from now.  `a` and `b`
+        are the event's arguments.
+        """
         self.number += 1
         heappush(self.heap, (self.time + delay, self.number, kind, host, a, b))
 
     def handle_host_event(self, kind: int, host: Host, a: Any, b: Any) -> None:
-        """Handle an event of a running host other than a message or a timer."""
+        """Handle an event of the running `host`: a finished disk sync or snapshot write, the end of
+        a batch of steps, or the arrival of a forwarded operation or a snapshot.  Messages and
+        timers are handled elsewhere.
+        """
         if kind == SYNC:
             if a == host.incarnation:
                 self.sync_done(host)
@@ -192,7 +200,9 @@ class Simulation(Cluster):
                 self.saved(host)
 
     def handle_global_event(self, kind: int, a: Any, b: Any) -> None:
-        """Handle events that belong to no host."""
+        """Handle an event that is not addressed to a host: a client's action, a scheduled callback
+        or a fault.
+        """
         if kind == CLIENT:
             self.client_acts(a, b)
         elif kind == CALL:
@@ -202,7 +212,7 @@ class Simulation(Cluster):
             self.injector.strike(a, b)
 
     def lost(self, kind: int, host: Host, event: tuple[Any, ...]) -> None:
-        """Discard an event of a host that is down."""
+        """Discard an event that is addressed to `host` while that host is down."""
         if kind == SNAPSHOT:
             self.streaming.discard((event[4], host.id))
 
@@ -263,7 +273,9 @@ class Simulation(Cluster):
         self.post(src, to, op, FORWARD)
 
     def take_forwarded(self, host: Host, op: Op) -> None:
-        """Propose a client's forwarded operation at `host`, which may no longer be the leader."""
+        """Propose at `host` the client operation `op`, which another host has forwarded to it as
+        the leader.  `host` may have lost the leadership meanwhile.
+        """
         self.request(host, Propose(op.data))
 
     def keep(self, host: Host) -> None:
@@ -272,7 +284,9 @@ class Simulation(Cluster):
             self.injector.save_later(host)
 
     def snapshot_arrived(self, host: Host, src: NodeId, received: Received) -> None:
-        """End the transfer of a snapshot from `src`, and deliver it to the node of `host`."""
+        """Complete the transfer of a snapshot from host `src`, and deliver the snapshot to the node
+        on `host`.
+        """
         self.streaming.discard((src, host.id))
         self.receive_snapshot(host, src, received)
 
@@ -331,7 +345,9 @@ class Simulation(Cluster):
             self.begin_sync(host)
 
     def begin_sync(self, host: Host) -> None:
-        """Begin one sync for all writes in flight; later writes wait for the next one."""
+        """Begin a disk sync (fsync) that covers all pending writes of `host`.  Later writes wait
+        for the next sync.
+        """
         self.syncing[host.id] = len(host.pending)
         delay = self.sync_least + self.rng.waiting(self.sync_tail)
         delay *= self.slow_sync[host.id]
@@ -339,7 +355,9 @@ class Simulation(Cluster):
         self.at(delay, SYNC, host, host.incarnation, None)
 
     def sync_done(self, host: Host) -> None:
-        """Complete the sync in flight, and begin the next one if more writes are waiting."""
+        """Complete the disk sync (fsync) that is in progress on `host`, and begin the next sync if
+        more writes are waiting.
+        """
         self.sync(host, self.syncing.pop(host.id))
         if host.pending:
             self.begin_sync(host)
@@ -436,7 +454,9 @@ class Simulation(Cluster):
             client.refused = True
 
     def give_up(self, client: SimulatedClient, op: Op) -> None:
-        """Time out `op`, whose outcome stays unknown; the client continues under a new ID."""
+        """Let the operation `op` time out, with an unknown outcome.  Its client continues with
+        further operations under a new client ID.
+        """
         self.end(op, "info")
         del self.by_process[client.process]
         client.op, client.seq = None, 0

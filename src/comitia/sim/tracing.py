@@ -23,7 +23,9 @@ INITIAL_VIEW: dict[str, Any] = {"proposer": 0, "state": ""}
 
 
 class TracingCluster(Cluster):
-    """A mixin for any `Cluster` that records its events as a trace in `told`."""
+    """A mixin for any `Cluster`: it records the cluster's events as a trace, in the attribute
+    `told`.
+    """
 
     def __init__(self, *arguments: Any, view: Callable[[Any], View]) -> None:
         super().__init__(*arguments)

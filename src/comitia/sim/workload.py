@@ -17,7 +17,9 @@ from comitia.sim.rng import Rng
 
 @dataclass(frozen=True, slots=True)
 class Op:
-    """One operation of one client; `data` is the proposed value, empty for a read."""
+    """One operation of a simulated client.  `data` holds the bytes that are proposed to the log,
+    and is empty for a read.
+    """
 
     client: int
     seq: int
@@ -90,7 +92,9 @@ class Registers:
 
 
 class RegisterMachine:
-    """A state machine of registers; it deduplicates by each client's last operation."""
+    """A state machine that holds read/write registers.  It remembers each client's last operation,
+    so that a retried operation is not executed twice.
+    """
 
     def __init__(self) -> None:
         self.registers: dict[str, Any] = {}
@@ -116,7 +120,9 @@ class RegisterMachine:
 
 
 class RequestWorkload(Registers):
-    """The register workload for a protocol without a log: each operation is a direct request."""
+    """A workload of operations on registers, for protocols without a log.  Each operation is passed
+    to a node as a request of that protocol, instead of being proposed as a log entry.
+    """
 
     alone = True
 

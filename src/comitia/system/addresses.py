@@ -26,7 +26,9 @@ class Address(Record, order=True):
 
     @property
     def numeric(self) -> Address:
-        """The address with `localhost` replaced by 127.0.0.1, so that the two compare equal."""
+        """This address, with the host `localhost` replaced by 127.0.0.1.  Use it to compare
+        addresses that may be spelt either way.
+        """
         return Address("127.0.0.1", self.port) if self.host == "localhost" else self
 
     @classmethod

@@ -1,7 +1,7 @@
-"""The state of a replica: figure 2.
+"""The state of a Viewstamped Replication replica (figure 2 of "Viewstamped Replication Revisited").
 
-`status` is not stored, but derived after a restart: it is normal if `last_normal_view` equals
-`view`, and view-change otherwise.  The log starts after the checkpoint (section 5.1).  `groups`
+`status` is not stored, but derived after a restart: it is "normal" if `last_normal_view` equals
+`view`, and "view-change" otherwise.  The log starts after the checkpoint (section 5.1).  `groups`
 holds the configuration at the checkpoint and all later configurations (section 7).
 """
 
@@ -121,7 +121,7 @@ class State(Replica):
 
     @property
     def op_number(self) -> int:
-        """The last op in the log."""
+        """The op-number of the last operation in this replica's log."""
         return self.log.last
 
     @property
@@ -178,8 +178,8 @@ class State(Replica):
         return sum(map(size_of, self.uncommitted())) // BYTES_A_MS
 
     def ops_after(self, base: int, limit_bytes: int) -> tuple[Op, ...]:
-        """Return the ops from `base` + 1 on that fit into `limit_bytes`, at least
-        one if any exist.
+        """Return the log's operations after op-number `base`, as many as fit into `limit_bytes`.
+        The first one is included even if it is too large.
         """
         if base == self.log.last:
             return ()

@@ -33,7 +33,9 @@ With less, a slow replica would receive less than clients write meanwhile, and n
 
 
 class StateTransfer(Section):
-    """Lets a replica catch up."""
+    """The state transfer protocol, by which a lagging replica fetches missing operations from
+    another replica.
+    """
 
     def transfer_to(self, view: View, of: NodeId, out: Out) -> None:
         """Fetch the log of `view`, which has started without this replica, from `of`."""

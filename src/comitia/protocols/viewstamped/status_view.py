@@ -14,7 +14,9 @@ LOOK = Appearance(
 
 
 def view(node: State) -> View:
-    """Summarise the replica: its role (its status unless it is normal), view and log positions."""
+    """Return the status of the replica `node` for display: its role, its view number and its log
+    positions.  If the replica's protocol status is not "normal", that status is shown as its role.
+    """
     role = node.status
     if not node.is_member:
         role = "outsider"

@@ -22,13 +22,13 @@ from comitia.protocols.viewstamped.state import NORMAL, RECOVERING, VIEW_CHANGE
 
 
 class ViewChange(Section):
-    """Replaces the primary."""
+    """The view change protocol, which replaces a failed primary."""
 
     # Detecting that the primary has failed.
 
     def hear(self, out: Out) -> None:
-        """Restart the timer that detects a failed primary.  A backup does so when it hears from the
-        primary, and the primary when it hears from a quorum.
+        """Restart the timer that detects a failed primary.  A backup calls this when it hears from
+        the primary.  The primary calls it when it hears from a quorum of replicas.
         """
         low = self.options.view_change_timeout_ms
         self.loyal = True
@@ -46,8 +46,9 @@ class ViewChange(Section):
             out.set_timer("view-change", after=(1, self.options.view_change_timeout_ms))
 
     def timeout(self) -> tuple[int, int]:
-        """Return the range of the random timeout, so that replicas seldom start view changes
-        together.
+        """Return the (minimum, maximum) of the view change timeout, in milliseconds.  The timeout
+        is drawn at random from this range, so that replicas seldom start view changes at the same
+        time.
         """
         low, more = self.options.view_change_timeout_ms, self.carrying_ms()
         return low + more, 2 * low + more

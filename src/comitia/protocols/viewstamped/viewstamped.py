@@ -32,7 +32,7 @@ class ViewstampedReplica(
     """One replica of Viewstamped Replication Revisited, with all its state on disk."""
 
     def __init__(self, *args: Any) -> None:
-        """Take the arguments of `State`: id, members, options.
+        """Create a replica; the arguments are those of `State`: id, members, options.
 
         Pass them by position, since their names may change.
         """
@@ -65,8 +65,8 @@ class ViewstampedReplica(
             self.start_view_change(self.next_view(), self.view, out)
 
     def on_turn(self, out: Out) -> None:
-        """Send at most one PREPARE, one heartbeat round for reads and one ReadRequest per
-        event-loop turn.
+        """At the end of an event-loop turn, send the messages that were batched during the turn: at
+        most one PREPARE, one round of heartbeats to confirm waiting reads, and one ReadRequest.
         """
         self.prepare(out)
         if self.round_due and self.is_primary:
@@ -88,8 +88,9 @@ class ViewstampedReplica(
         )
 
     def leave_normal(self, reason: str, out: Out) -> None:
-        """Drop the state that only a primary or a replica with status normal may have, and refuse
-        the waiting requests with `reason`.
+        """Clean up when this replica leaves the protocol status "normal".  Drop the state that is
+        valid only in that status or only for a primary, and refuse the waiting requests with
+        `reason`.
         """
         self.drop_reads(reason, out)
         self.end_reconfigure(reason, out)

@@ -33,7 +33,9 @@ from comitia.protocols.zab.state import LEADING, Learner, joined
 
 
 class Broadcast(Section):
-    """Delivers the primary's transactions on all servers, in the primary's order."""
+    """Phase 3 of ZAB (broadcast): replicates the leader's transactions, and delivers them on all
+    servers in the order in which the leader proposed them.
+    """
 
     # The primary.
 
@@ -118,11 +120,11 @@ class Broadcast(Section):
         return self.learners.get(peer)
 
     def advance(self, out: Out) -> None:
-        """Commit the transactions that a quorum has on disk.
+        """As the leader, commit the transactions that a quorum has on disk.
 
-        Only servers that have adopted this epoch's history are counted, so their histories agree up
-        to the committed slot.  The leader becomes established (may serve clients) as soon as a
-        quorum holds the history with which the epoch began.
+        Only servers that have adopted this epoch's history count towards the quorum, which ensures
+        that their histories agree up to the committed slot.  As soon as a quorum holds the history
+        with which the epoch began, the leader becomes established, that is, it may serve clients.
         """
         slot = self.configuration.reached(self.acked_by)
         if slot < self.initial:

@@ -8,7 +8,7 @@ from comitia.protocols.zab.section import Section
 
 
 class Compaction(Section):
-    """Discards the prefix of the history."""
+    """Log compaction for ZAB: discards the transactions that a snapshot covers."""
 
     def on_compact(self, request: Compact, out: Out) -> None:
         """Discard the history up to `request.slot`, where the state machine's snapshot is now on

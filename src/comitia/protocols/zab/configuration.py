@@ -12,7 +12,9 @@ from comitia.quorums import Electorate
 
 
 class Configuration(Electorate):
-    """The members of the ensemble; every tuple is sorted."""
+    """The membership of a ZAB ensemble: its voters, its outgoing voters during a membership change,
+    and its observers.  Each is a sorted tuple of IDs.
+    """
 
     observers: tuple[NodeId, ...] = ()
     """Servers that receive all transactions and do not vote; the kernel calls them learners."""

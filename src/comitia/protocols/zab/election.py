@@ -28,8 +28,8 @@ class Election(Section):
     """Chooses a leader by Fast Leader Election."""
 
     def own_vote(self) -> Vote:
-        """Return this server's vote for itself, or the lowest possible vote if it has just failed
-        to lead.
+        """Return the vote by which this server proposes itself as the leader.  If it has recently
+        failed to keep a quorum as the leader, return the lowest possible vote instead.
         """
         if self.id in self.vain:
             return Vote(0, 0, False, self.id)
@@ -257,11 +257,11 @@ class Election(Section):
             self.tell_vote(out)
 
     def hear(self, out: Out) -> None:
-        """Commit to the current leader: accept no other leader's epoch for one timeout (set
-        `loyal`).
+        """Promise to follow only the current leader for one timeout.  This sets the flag `loyal`,
+        which makes this server refuse any other leader's epoch.
 
-        A follower calls this before it answers its leader, whose read lease relies on this
-        commitment.
+        A follower calls this before it answers its leader, because the leader's read lease relies
+        on this promise.
         """
         self.loyal = True
         self.vain = frozenset()
@@ -277,7 +277,9 @@ class Election(Section):
 
     @fired("quorum")
     def on_quorum_timer(self, out: Out) -> None:
-        """Step down if no quorum has answered: the others may have found a new leader."""
+        """As the leader, step down unless a quorum has been heard from during the last timeout.
+        The other servers may have elected a new leader meanwhile.
+        """
         assert self.role == LEADING
         if not self.configuration.is_quorum(self.active):
             self.look(out)

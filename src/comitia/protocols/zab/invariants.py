@@ -133,7 +133,9 @@ class Delivered(Invariant):
 
 
 class Agreement(DeliveriesAgree):
-    """No two servers deliver different values at one slot; each delivers all, in order."""
+    """No two servers deliver different values at the same slot, and each server delivers the slots
+    in order, without gaps.
+    """
 
     watch: ClassVar[tuple[str, ...]] = ("snapshot",)
 
@@ -157,8 +159,8 @@ class TotalOrder(Delivered):
 
 
 class PrimaryIntegrity(Delivered):
-    """A primary's history begins with all transactions delivered in earlier epochs, so it delivers
-    them before its own.
+    """The history of a primary begins with every transaction that was delivered in an earlier
+    epoch.  The primary therefore delivers those transactions before any new ones that it proposes.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("committed", "established", "discovered")
@@ -235,15 +237,16 @@ class EpochsOnlyGrow(Invariant):
 
 
 class MonotonicReads(ReadsAreCurrent):
-    """A read on any server sees all that any server had delivered when the read began.
+    """A read on any server reflects every transaction that some server had delivered before the
+    read began.
 
-    So it never sees an older state than an earlier read.
+    So a read never sees an older state than an earlier read did.
     """
 
 
 class SameConfiguration(ConfigurationsAgree):
-    """Servers that have delivered the same transactions have the same members, also where a
-    snapshot has replaced the transaction that named them.
+    """Servers that have delivered the same transactions agree on the ensemble's membership.  This
+    holds even if a snapshot has replaced the transaction that set the membership.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("committed", "snapshot", "configurations")

@@ -15,7 +15,7 @@ from comitia.protocols.zab.state import LEADING
 
 
 class LeadershipTransfer(Section):
-    """Hands leadership over by naming the next leader."""
+    """Leadership transfer for ZAB: the leader names its successor, and no election takes place."""
 
     def on_transfer(self, request: Transfer, out: Out) -> None:
         if self.role != LEADING or not self.established:
@@ -68,9 +68,10 @@ class LeadershipTransfer(Section):
             self.follow(heir, out)
 
     def renew_epoch(self, out: Out) -> None:
-        """Begin a new epoch under the same leader.
+        """Begin a new epoch in which this server remains the leader.
 
-        This is needed when a member has accepted a later epoch, or the zxid counter runs out.
+        This is needed when another server has accepted a later epoch than the current one, or when
+        the current epoch has used up its transaction numbers (zxids).
         """
         self.designate(self.id, out)
 

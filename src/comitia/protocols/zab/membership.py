@@ -21,11 +21,13 @@ from comitia.quorums.reconfiguration import changes_in, configuration_at, may_be
 
 
 class Membership(Section):
-    """Changes the members of the ensemble."""
+    """Reconfiguration for ZAB: adds servers to the ensemble and removes servers from it."""
 
     @property
     def configuration_slot(self) -> Slot:
-        """The slot of the configuration in use."""
+        """The slot of the transaction that holds the current membership configuration, or the slot
+        of the snapshot if that transaction has been compacted.
+        """
         return self.configurations[-1][0] if self.configurations else self.snapshot.slot
 
     def configuration_at(self, slot: Slot) -> Configuration:
@@ -40,8 +42,9 @@ class Membership(Section):
         return may_be_needed(self.id, self.committed, founded, self.configurations)
 
     def adopt_configurations(self, since: Slot) -> None:
-        """Update the list of configurations after the history has changed beyond slot `since`, and
-        switch to the latest one, committed or not.
+        """Rebuild this server's list of membership configurations, because its history (log) has
+        changed after slot `since`.  The server then uses the latest configuration, even if it is
+        not committed yet.
         """
         kept = tuple(c for c in self.configurations if self.snapshot.slot < c[0] <= since)
         since = max(since, self.snapshot.slot)
@@ -89,8 +92,10 @@ class Membership(Section):
     def on_committed(self, out: Out) -> None:
         """Take the next step of a membership change, if the latest configuration is now committed.
 
-        After a joint configuration, append the final one.  After the final one, answer the request,
-        drop the removed servers, and hand over the leadership if this server no longer votes.
+        If that configuration is joint (it has the old and the new voters), append the final
+        configuration.  If it is the final one, answer the request for the change, and stop
+        replicating to the removed servers.  If this server is no longer a voter, also hand over its
+        leadership.
         """
         if self.configuration_slot > self.committed:
             return

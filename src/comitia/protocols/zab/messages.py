@@ -26,7 +26,7 @@ def epoch_of(zxid: Zxid) -> int:
 
 
 def counter_of(zxid: Zxid) -> int:
-    """Return the number of `zxid` within its epoch."""
+    """Return the counter part of `zxid`: the transaction's sequence number within its epoch."""
     return zxid & MAX_COUNTER
 
 
@@ -55,7 +55,9 @@ class Snapshot(Record):
 
 
 class Vote(Record, order=True):
-    """A vote for a leader: the greater vote wins (Fast Leader Election)."""
+    """A vote for a candidate in Fast Leader Election.  Votes are ordered, first by the candidate's
+    epoch and then by its last zxid, and the greatest vote wins.
+    """
 
     epoch: int
     """The candidate's f.a, the last epoch whose history it took over."""

@@ -87,7 +87,9 @@ class OracleServer(ZabServer):
 
 
 def broadcast(servers: int = 3, txns: int = 1, crashes: int = 0) -> Model:
-    """n1 leads epoch 1, and clients send it proposals."""
+    """Return a model of ZAB's broadcast phase for the model checker: server n1 leads epoch 1, and
+    clients send it `txns` proposals.
+    """
     return model(
         dict.fromkeys(range(1, servers + 1), OracleServer),
         (1,),
@@ -114,9 +116,9 @@ def recovery(crashes: int = 0) -> Model:
 
 
 class InTurn(OracleServer):
-    """A server for model checking that chooses its leaders in a fixed order.  Its first leader is
-    the server with the ID `first`, and its next one is the server `first + 1`.  After a crash it
-    skips the first leader.
+    """A ZAB server for model checking that picks its leaders in a fixed order, without an election.
+    It first picks the server whose ID is `first`, and then the server `first + 1`.  After a crash
+    it never picks `first`.
 
     The server with the ID n leads epoch n.
     """
@@ -131,8 +133,8 @@ class InTurn(OracleServer):
 
 
 class Latecomer(InTurn):
-    """A server for model checking that has missed epoch 1, and so starts by choosing the second
-    leader.
+    """A ZAB server for model checking that has missed epoch 1.  The first leader that it chooses is
+    therefore the leader of epoch 2.
     """
 
     looked = 1
@@ -299,7 +301,9 @@ def model(
 
 
 def established(nodes: Nodes) -> bool:
-    """Is some leader established by a quorum?"""
+    """Return whether some server is an established leader: one whose history a quorum has
+    adopted.
+    """
     return any(node.established for node in nodes.values())
 
 

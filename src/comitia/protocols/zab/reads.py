@@ -27,13 +27,16 @@ ROUNDS: Final = 16
 
 
 class Reads(Section):
-    """Decides when a read may be served."""
+    """Linearizable reads for ZAB: gets a read index from the leader, which says when a server may
+    serve a read.
+    """
 
     def begin_round(self, out: Out) -> None:
-        """Begin a round of pings: ping every server that has acknowledged the leader.
+        """As the leader, begin a round of heartbeats: ping every server that has acknowledged this
+        leader.
 
-        A ping may be sent before the disk is synced, since it claims nothing about this server's
-        disk.
+        A ping may be sent before this server's disk is synced, because it makes no claim about what
+        is on that disk.
         """
         self.ping_round += 1
         # Keep older rounds too: otherwise slow answers would never start a lease.
@@ -124,7 +127,9 @@ class Reads(Section):
         self.answer_questions(message.sequence, message.slot, out)
 
     def ask(self, leader: NodeId, out: Out) -> None:
-        """Send the leader one Sync for all reads that wait on this server."""
+        """Ask the leader for a read index, with a single `Sync` message that covers all reads
+        waiting at this server.
+        """
         out.send(leader, Sync(self.incarnation, self.sequence))
         out.set_timer("ask", after=(2 * self.options.ping_ms,) * 2)
 

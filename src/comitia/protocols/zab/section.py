@@ -47,18 +47,20 @@ class Section(State, ABC):
 
     @abstractmethod
     def hear(self, out: Out) -> None:
-        """Commit to the current leader: accept no other leader's epoch for one timeout (set
-        `loyal`).
+        """Promise to follow only the current leader for one timeout.  This sets the flag `loyal`,
+        which makes this server refuse any other leader's epoch.
 
-        A follower calls this before it answers its leader, whose read lease relies on this
-        commitment.
+        A follower calls this before it answers its leader, because the leader's read lease relies
+        on this promise.
         """
 
     # discovery.py
 
     @abstractmethod
     def propose_epoch(self, out: Out) -> None:
-        """Propose a new epoch, if a quorum has sent CEPOCH."""
+        """As the prospective leader, propose a new epoch once a quorum of servers has reported its
+        last accepted epoch (CEPOCH).
+        """
 
     # synchronisation.py
 
@@ -78,7 +80,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def send_snap(self, peer: NodeId, learner: Learner, out: Out) -> None:
-        """Send a snapshot to `peer`, which needs compacted transactions."""
+        """Send a snapshot to `peer`, because transactions that it lacks have already been removed
+        from the log by compaction.
+        """
 
     @abstractmethod
     def send_new_leader(self, peer: NodeId, slot: Slot, out: Out) -> None:
@@ -110,7 +114,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def note_acked(self, peer: NodeId, slot: Slot, out: Out) -> Learner | None:
-        """Record that `peer` has this epoch's history on disk up to `slot`."""
+        """As the leader, record that `peer` has acknowledged this epoch's history up to `slot`, and
+        so has it on disk.
+        """
 
     @abstractmethod
     def commit_to(self, slot: Slot, out: Out) -> None:
@@ -118,7 +124,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def on_ping_timer(self, out: Out) -> None:
-        """Ping, and repeat messages that may have been lost."""
+        """As the leader, ping the followers and resend messages that may have been lost."""
 
     @abstractmethod
     def ping_of(self, learner: Learner) -> Ping:
@@ -140,13 +146,18 @@ class Section(State, ABC):
 
     @abstractmethod
     def drop_reads(self, reason: str, out: Out) -> None:
-        """Refuse the reads that wait on this server."""
+        """Refuse all read requests that are waiting at this server, with the error text
+        `reason`.
+        """
 
     # membership.py
 
     @abstractmethod
     def adopt_configurations(self, since: Slot) -> None:
-        """Update the configurations after the history has changed beyond slot `since`."""
+        """Rebuild this server's list of membership configurations, because its history (log) has
+        changed after slot `since`.  The server then uses the latest configuration, even if it is
+        not committed yet.
+        """
 
     @abstractmethod
     def configuration_at(self, slot: Slot) -> Configuration:
@@ -168,7 +179,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def designate(self, heir: NodeId, out: Out) -> None:
-        """Tell all servers to follow `heir`."""
+        """Tell all servers to follow the server `heir` as their next leader, without an
+        election.
+        """
 
     @abstractmethod
     def renew_epoch(self, out: Out) -> None:

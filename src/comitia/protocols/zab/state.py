@@ -52,8 +52,8 @@ class Learner(Record):
 
 
 class Waiting(Record):
-    """A read that waits for the leader to confirm its leadership.  Once a quorum has answered the
-    ping numbered `round`, the leader gives the read `slot` as its read index.
+    """A read that waits until the leader has confirmed that it still leads.  Once a quorum has
+    answered the ping with the number `round`, the read is answered, with `slot` as its read index.
     """
 
     round: int
@@ -160,7 +160,9 @@ class State(Replica):
 
     @property
     def leader(self) -> NodeId | None:
-        """The server to send proposals to; None outside phase 3."""
+        """The ID of the leader, to which proposals are sent.  None until this server has finished
+        synchronisation (phase 2 of ZAB).
+        """
         if self.role == LEADING:
             return self.id if self.established else None
         return self.leader_id if self.is_synchronised else None
@@ -182,7 +184,9 @@ class State(Replica):
         return history[history.last].zxid
 
     def is_from_leader(self, src: NodeId, epoch: int) -> bool:
-        """Does a message of `epoch` come from this server's leader, in the epoch it accepted?"""
+        """Return whether this server follows `src`, and `epoch` is the epoch that it has accepted
+        from that leader.
+        """
         return self.role == FOLLOWING and src == self.leader_id and epoch == self.epoch
 
     def received_history(self) -> Log[Txn]:
@@ -192,7 +196,9 @@ class State(Replica):
         return self.history if self.incoming is None else self.incoming
 
     def peers(self) -> list[tuple[NodeId, Learner]]:
-        """Return all other servers that have accepted the epoch, ascending."""
+        """As the leader, return an (ID, replication state) pair for every other server that has
+        accepted this leader's epoch, sorted by ID.
+        """
         return [item for item in sorted(self.learners.items()) if item[0] != self.id]
 
     def acked_by(self, voter: NodeId) -> Slot:

@@ -85,7 +85,9 @@ class Synchronisation(Section):
         self.learners = self.learners.set(peer, learner)
 
     def send_snap(self, peer: NodeId, learner: Learner, out: Out) -> None:
-        """Send a snapshot to `peer`, which needs compacted transactions."""
+        """Send a snapshot to `peer`, because transactions that it lacks have already been removed
+        from the log by compaction.
+        """
         out.send_snapshot(peer, Snap(self.epoch, self.snapshot))
         learner = replace(learner, next=0, needs_snapshot=True, inflight=(), told=False)
         self.learners = self.learners.set(peer, learner)

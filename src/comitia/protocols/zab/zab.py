@@ -27,7 +27,7 @@ class ZabServer(
     Membership,
     LeadershipTransfer,
 ):
-    """One server of the ensemble."""
+    """One ZAB server: a complete protocol node, which can act as leader, follower or observer."""
 
     def on_start(self, out: Out) -> None:
         """Rebuild the volatile state from the stored state, then begin leader election."""
@@ -46,8 +46,9 @@ class ZabServer(
             self.replicate(out)
 
     def may_wait(self, message: Message) -> bool:
-        """May the runtime delay `message` until this server has other input?  True only for an
-        answer to a ping while this server is an idle leader.
+        """Return whether the runtime may postpone delivering `message` until this server has other
+        work.  That is so only if this server is an idle leader, and `message` merely answers a
+        ping.
         """
         return (
             type(message) is Ack

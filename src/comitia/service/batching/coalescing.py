@@ -24,7 +24,9 @@ class Coalescing:
         """The moving average of the time from sending a batch to its decision."""
 
     def answered(self, sent_s: float) -> None:
-        """Update the average latency: a batch sent at `sent_s` (monotonic clock) is decided."""
+        """Record that a batch has just been decided, and update the moving average of the latency.
+        `sent_s` is the time at which the batch was sent, on the monotonic clock.
+        """
         self.latency_s += (time.monotonic() - sent_s - self.latency_s) / 8
 
     def answers_soon(self, sent_s: float) -> bool:

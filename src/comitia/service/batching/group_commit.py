@@ -1,12 +1,14 @@
-"""Group commit for embedded objects: calls are handled in rounds, with one fsync per round.
+"""Group commit for replicated objects that are embedded in a program.  Calls are proposed in
+rounds, and each round needs only one fsync.
 
-The threads of a program wait for an answer and then call again.  If each command were proposed at
-once, the disks would sync a few at a time, and every answer would wait for the earlier syncs.  So
-the commands that arrive during a round go together in the next, and callers that were just answered
-get a moment to call again.  Each member does this with its callers (`CallerRounds`), and the leader
-with the batches of all members (`LeaderRounds`).
+Each thread of the program waits for its answer and then calls again.  If every command were
+proposed immediately, each fsync would cover only a few commands, and later commands would queue
+behind these many fsyncs.  Instead, all commands that arrive during one round are proposed together
+in the next round.  That round starts after a short wait, in which the threads that were just
+answered can call again.  Each member groups the calls of its own threads in this way
+(`CallerRounds`), and the leader groups the batches of all members (`LeaderRounds`).
 
-Between distant members, where the network takes most of a round, no command waits for another.
+If the members are so far apart that network latency dominates a round, commands are not delayed.
 """
 
 from __future__ import annotations
@@ -29,9 +31,10 @@ LONGEST_S = 0.25
 
 
 class CallerRounds:
-    """Decides when a member submits the commands that its program's threads have queued.
+    """Group commit for a member that is embedded in a program: decides when the commands queued by
+    the program's threads are submitted as one batch.
 
-    Only `due` is thread-safe.
+    Only the method `due` is thread-safe.
     """
 
     def __init__(self, take: Callable[[], None], distant: Callable[[], bool]) -> None:
@@ -48,14 +51,17 @@ class CallerRounds:
         self._began_s = self._round_s = 0.0
 
     def due(self, waiting: int) -> bool:
-        """Return whether enough commands are queued to submit them now; `waiting` is their number.
+        """Return whether the queued commands are numerous enough to be submitted now as one batch.
+        `waiting` is the number of queued commands.
 
         If there are too few, a timer submits them after a short wait.
         """
         return waiting >= self._expected
 
     def taken(self, commands: int) -> None:
-        """Record that this many commands were handed to the service."""
+        """Record that a batch of queued commands was submitted for replication; `commands` is their
+        number.
+        """
         self._in_flight += commands
         self._began_s = time.monotonic()
         if not self._in_flight or self._distant():

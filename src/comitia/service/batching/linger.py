@@ -18,7 +18,9 @@ PAUSE_S = 0.0005
 
 
 class GatewayLinger:
-    """Decides whether the gateway's next request waits for more commands."""
+    """Decides whether the BFT gateway, which forwards clients' commands to the replicas, delays its
+    next request to collect more commands.
+    """
 
     def __init__(self, intake: FlowControl) -> None:
         self._intake = intake

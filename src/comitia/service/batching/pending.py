@@ -64,7 +64,7 @@ class PendingBatch:
         """For reads: when their read index was last requested."""
 
     def has_room(self, size: int) -> bool:
-        """Return whether there is room for `size` more bytes."""
+        """Return whether `size` more bytes fit into this batch without exceeding `MAX_BATCH`."""
         return self.size + size <= MAX_BATCH
 
     def add(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
@@ -119,7 +119,9 @@ class PendingBatch:
         self._waiting = [(count, partial(wrapper, done)) for count, done in self._waiting]
 
     def with_senders(self) -> Iterator[tuple[Command, object]]:
-        """Yield each command with its sender, which is the object that its callback is bound to."""
+        """Yield (command, sender) for each command.  The sender is the object, usually a client
+        connection, whose method is the command's reply callback; None if the callback is no method.
+        """
         commands = iter(self.commands)
         for count, done in self._waiting:
             sender = getattr(done, "__self__", None)
@@ -136,7 +138,10 @@ class PendingBatch:
             done(FailedOutcomes([outcome] * count, behind))
 
     def answer(self, replies: Sequence[Reply]) -> None:
-        """Deliver the next `replies`; each call gets all of its replies at once."""
+        """Pass `replies`, which belong to the next unanswered commands of this batch, to the
+        clients' callbacks.  Each callback is called once, when the replies to all of its commands
+        are there.
+        """
         if self._replies:
             replies = [*self._replies, *replies]
         told, begin, last = self._answered, 0, len(replies)
@@ -150,7 +155,9 @@ class PendingBatch:
 
 
 class InFlightBatch:
-    """A numbered batch that was not answered yet, with the state of its retries."""
+    """A batch of commands that was sent but not answered yet, with its sequence number and its
+    retry state.
+    """
 
     __slots__ = ("copies", "pending", "refused", "resend_ms", "sends", "sent_s", "sequence")
 

@@ -38,8 +38,8 @@ class ClientPolling:
         """Return whether to poll the clients' sockets once more before proposing the queued
         commands.
 
-        `heard` is true if this event-loop turn began with messages from other members.  These may
-        have produced replies, so the clients may be about to send their next commands.
+        `heard` is true if messages from other members arrived in this event-loop turn.  Such
+        messages may have completed earlier commands, whose clients will soon send new ones.
         """
         if not self.enabled or (not heard and not self._passes):
             return False

@@ -25,10 +25,16 @@ class ProposalRule:
         """Record that a batch of member `origin` has arrived at the leader."""
 
     def proposed(self, batches: int, now_s: float) -> None:
-        """Record that the leader has proposed this many batches together."""
+        """Record that the leader has just proposed several batches together; `batches` is their
+        number.
+        """
 
     def decided(self, origin: NodeId, commands: int, now_s: float) -> None:
-        """Record that a batch of member `origin` with this many commands was decided."""
+        """Record that a batch from member `origin` was decided; `commands` is the number of its
+        commands.
+        """
 
     def drained(self, held: int, now_s: float) -> None:
-        """Record that no proposal is in flight any more, while `held` batches wait."""
+        """Record that the leader's last proposal in flight has finished.  `held` is the number of
+        batches that still wait to be proposed.
+        """

@@ -11,7 +11,9 @@ from comitia.sim.rng import Rng
 def draw_byzantine_nodes(
     lies: ByzantineFaults, seed: int, voters: tuple[NodeId, ...], count: int | None
 ) -> frozenset[NodeId]:
-    """Choose the Byzantine nodes for `seed`: `count` of them, or a random tolerated number."""
+    """Choose which of `voters` are Byzantine in the run with `seed`.  `count` says how many; if it
+    is None, their number is random, but no more than the protocol tolerates.
+    """
     rng = Rng(seed, "liars")
     drawn = rng.between(0, lies.borne(len(voters)))
     return frozenset(rng.some(list(voters), drawn if count is None else count))

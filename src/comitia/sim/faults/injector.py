@@ -110,7 +110,9 @@ class FaultInjector:
         self.sim.at(1 + self.rng.waiting(mean), CHAOS, None, name, None)
 
     def strike(self, name: str, target: Any) -> None:
-        """Inject the fault `name`; after healing, only restarts and link repairs still happen."""
+        """Inject the fault `name`.  Once fault injection has ended, only the events that undo a
+        fault ("restart" and "mend") still take effect.
+        """
         if name in ("restart", "mend"):
             getattr(self, f"do_{name}")(target)
         elif self.sim.faults_on and name == "cut":
@@ -135,7 +137,9 @@ class FaultInjector:
         return [host for host in self.sim.hosts.values() if host.node is not None]
 
     def victim(self) -> Host | None:
-        """Choose a running host to hit; half of the time a leader, where a fault does most harm."""
+        """Choose a running host for the next fault; None if no host is running.  Half of the time
+        the choice is limited to leaders, because a fault does most harm there.
+        """
         up, leaders, often = self.up(), self.leaders(), self.rng.below(2)
         if not up:
             return None
@@ -206,7 +210,7 @@ class FaultInjector:
         sim.clear_at[src * sim.width + to] = sim.time + self.lasting()
 
     def part(self, host: NodeId) -> None:
-        """Isolate `host` from all others until `do_mend` is called."""
+        """Partition `host` from all other hosts, until `do_mend` heals the partition."""
         self.cuts += 1
         self.pairs = {
             pair for id in self.sim.hosts if id != host for pair in ((id, host), (host, id))
@@ -228,7 +232,9 @@ class FaultInjector:
             self.crash(host)
 
     def crash(self, host: Host) -> None:
-        """Crash `host`, possibly damaging its disk; unless it is damaged, schedule its restart."""
+        """Crash `host` and schedule its restart.  The crash may instead corrupt the host's disk,
+        and then the host stays down permanently.
+        """
         sim, rng = self.sim, self.rng
         survive = rng.between(0, len(host.pending))
         if "torn" in self.on:
@@ -294,10 +300,10 @@ class FaultInjector:
     # Disks.
 
     def do_lost_disk(self, _: None = None) -> None:
-        """Crash a random host and restart it with an empty disk.  This fault is for Byzantine
-        protocols that let such a host rejoin.
+        """Crash a random host and restart it with an empty disk.  This fault is only for Byzantine
+        fault-tolerant protocols in which a node can rejoin after losing its disk.
 
-        Until the host has rejoined, it counts as one of the faulty nodes that the protocol
+        Until the host has rejoined, it counts against the number of faulty nodes that the protocol
         tolerates.
         """
         sim = self.sim
@@ -349,7 +355,9 @@ class FaultInjector:
         return [host for host in self.up() if getattr(host.node, "leader", None) == host.id]
 
     def do_upgrade(self) -> None:
-        """Begin a rolling upgrade to new options, and half of the time to a new wire format."""
+        """Begin a rolling upgrade in which all hosts get new, random protocol options.  In half of
+        the upgrades they also get a new wire format.
+        """
         if not self.outdated:
             rng = self.rng
             self.options = {name: rng.choose(values) for name, values in self.rolling.items()}
@@ -359,7 +367,9 @@ class FaultInjector:
             self.roll()
 
     def roll(self) -> None:
-        """Upgrade the next host: stop it cleanly, and schedule its restart and the next upgrade."""
+        """Continue a rolling upgrade with the next host: stop that host cleanly and install the new
+        version.  Then schedule its restart, and the upgrade of the following host.
+        """
         if self.outdated:
             host = self.sim.hosts[self.outdated.pop()]
             self.install(host)
@@ -368,7 +378,9 @@ class FaultInjector:
             sim.at(self.lasting(), CHAOS, None, "roll", None)
 
     def install(self, host: Host) -> None:
-        """Stop `host` if it is up, and give it the new version for its next start."""
+        """Install the new version of a rolling upgrade (protocol options and wire format) on
+        `host`, for its next start.  If the host is running, stop it first.
+        """
         if host.node is not None:
             self.sim.crash(host, len(host.pending))
         self.sim.upgrade(host, self.options)

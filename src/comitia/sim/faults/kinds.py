@@ -164,10 +164,11 @@ def draw_plan(
 
 
 def _with_lost_disks(rng: Rng, faults: tuple[str, ...], allowed: set[str]) -> tuple[str, ...]:
-    """Return `faults`, adding in up to half of the runs some of the disk-loss faults (`IDENTITY`).
+    """Return the list `faults`, to which some of the disk-loss faults (`IDENTITY`) are added with a
+    probability of at most one half.
 
-    Such a run has no `membership` fault, because the simulator must know the members to decide
-    which of them may lose a disk.
+    If any are added, the `membership` fault is removed: to decide which hosts may safely lose a
+    disk, the simulator must know the current members.
     """
     lost = tuple(name for name in IDENTITY if rng.below(4) and name in allowed)
     if rng.below(2) or not lost or ("membership" in faults and rng.below(2)):

@@ -42,7 +42,9 @@ class CatchUpScenario:
         self.laggards = {id: LaggingMembers() for id in members}
 
     def play(self, last_step: int) -> None:
-        """Run the scenario.  Raises Violation if the member needs too many snapshots."""
+        """Isolate one member while clients write, then reconnect it.  Raises Violation if that
+        member needs too many snapshots to catch up.
+        """
         sim, began = self.sim, self.sim.time
         sim.resume_writes(think=5)
         sim.members = [id for id in self.members if id != self.away]
@@ -75,9 +77,9 @@ class CatchUpScenario:
         return True
 
     def compact_logs(self) -> None:
-        """Tell each host how much of the log its peers have applied.  Then begin a snapshot on each
-        host that has applied enough entries since its last one, unless that host sees a lagging
-        peer.
+        """Simulate the hosts' decisions to compact their logs.  First tell each host how far its
+        peers have applied the log.  Then begin a snapshot on each host that has applied enough
+        entries since its previous snapshot, unless that host knows of a lagging peer.
         """
         sim = self.sim
         now = sim.time / sim.unit  # a fast clock: simulated logs may keep no entries
@@ -93,8 +95,8 @@ class CatchUpScenario:
 
 
 def check_catch_up(sim: Simulation, latest: Callable[[], View | None], last_step: int) -> None:
-    """Isolate a random follower under load, and check that it catches up afterwards.  This is
-    skipped unless the other members form a quorum without that follower.
+    """Isolate a random follower while clients write, then reconnect it and check that it catches
+    up.  The check is skipped unless the other members form a quorum without that follower.
     """
     view = latest()
     if view is None or view.leader is None or sim.liars:

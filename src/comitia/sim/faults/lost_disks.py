@@ -68,7 +68,9 @@ class DiskLossInjector:
         return not spared and len(lost) <= (len(self.voters) - 1) // 2
 
     def others(self, host: Host) -> list[NodeId]:
-        """The hosts that might talk to `host`."""
+        """Return the IDs of all hosts other than `host`, except those that are permanently dead or
+        whose disk was replaced.
+        """
         return [id for id in self.sim.hosts if id != host.id and id not in self.gone]
 
     def begin(self) -> None:
@@ -91,7 +93,9 @@ class DiskLossInjector:
         self.sim.later(what[0], self.strike, what, self.rng)
 
     def strike(self, what: tuple[int, Callable[[], None]]) -> None:
-        """Inject the fault `what` and schedule it again, unless the faults are over."""
+        """Inject the fault `what`, a pair (mean interval, function), and schedule its next
+        occurrence.  Do nothing if fault injection has ended.
+        """
         if self.sim.faults_on:
             what[1]()
             self.again(what)
@@ -99,7 +103,9 @@ class DiskLossInjector:
     # Faults.
 
     def do_lost_disk(self) -> None:
-        """Restart a host with an empty disk and its old ID, if all others would detect that."""
+        """Restart a random host with an empty disk but the same node ID.  Do nothing unless all
+        other hosts would detect that the disk was replaced.
+        """
         tolerable = [host for host in self.sim.hosts.values() if self.tolerable(host)]
         if not tolerable:
             return
@@ -122,8 +128,9 @@ class DiskLossInjector:
             self.sim.later(300, self.copy, (host, identity), self.rng)
 
     def copy(self, begun: tuple[Host, DiskIdentity]) -> None:
-        """Finish a backup that has so far copied only the disk's identity: `begun` is the host and
-        that identity.  This adds the host's current log and snapshots."""
+        """Finish a backup of a host's disk by copying the host's current log and snapshots.
+        `begun` is the pair (host, disk identity) that was copied when the backup began.
+        """
         host, identity = begun
         count = self.rng.between(0, len(host.pending))
         values = host.pending[count - 1][0] if count else host.durable
@@ -163,7 +170,9 @@ class DiskLossInjector:
         return True
 
     def alone(self, host: Host, copy: DiskCopy) -> bool:
-        """Return whether `host` was the only voter when `copy` was made."""
+        """Return whether `host` was the cluster's only voter when the backup `copy` of its disk was
+        made.
+        """
         node = self.sim.make(host.id, host.options)
         assert host.restore is not None
         host.restore.restore(node, copy.values)
@@ -172,7 +181,9 @@ class DiskLossInjector:
     def swap(
         self, host: Host, values: Values | None, snapshots: Any, identity: DiskIdentity, mark: int
     ) -> None:
-        """Kill the process of `host`, and start it again with another disk."""
+        """Kill the process of `host`, replace its disk with one that has the given contents and
+        `identity`, and schedule its restart.
+        """
         sim = self.sim
         if host.node is not None:
             sim.crash(host, self.rng.between(0, len(host.pending)))
@@ -204,7 +215,8 @@ class DiskLossInjector:
     def ask(self, target: frozenset[NodeId]) -> None:
         """Ask a running member to change the set of voters to `target`.
 
-        Callers repeat the request, since that member may crash.
+        That member may crash before the change is made, so callers must repeat the request until it
+        succeeds.
         """
         sim = self.sim
         asked = [sim.hosts[id] for id in sorted(self.voters & target - self.gone)]
@@ -216,7 +228,9 @@ class DiskLossInjector:
             sim.ask(self.rng.choose(asked), Reconfigure(-sim.tokens, target))
 
     def done(self, request: Request) -> None:
-        """If `request` is the pending membership change, complete it and stop the removed hosts."""
+        """Handle the completion of an operator's `request`.  If it is the membership change in
+        progress, adopt the new set of voters, and stop the lost hosts that it has removed.
+        """
         if isinstance(request, Reconfigure) and request.voters == self.target:
             self.voters, self.target = self.target, None
             for id in sorted(self.gone - self.voters):

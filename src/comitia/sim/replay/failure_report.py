@@ -88,7 +88,9 @@ class ShrunkFailure:
         yield f"replay:  {self.header.replay}"
 
     def _event_lines(self, events: list[TraceEvent]) -> Iterator[str]:
-        """Yield a line for each event, except the `HIDDEN` kinds and the nodes' first starts."""
+        """Yield a line of text for each of `events`.  Skip events whose kind is in `HIDDEN`, and
+        the event that starts each node for the first time.
+        """
         for event in events:
             if event.kind not in HIDDEN and (event.kind != "start" or event.text):
                 changes = event.view if self.has_view else event.patch
@@ -204,7 +206,9 @@ def _unrecovered(
 
 
 def record(protocol: Protocol, seed: int, settings: Settings) -> tuple[Header, list[TraceEvent]]:
-    """Run one seed and return its whole trace, whether it fails or not."""
+    """Simulate the run that `seed` determines, and return its whole trace, whether the run fails or
+    not.
+    """
     recording = build(protocol, seed, settings, Recording)
     assert isinstance(recording, Recording)
     violation = run_to_end(protocol, recording, settings)
@@ -291,7 +295,9 @@ def _line(event: TraceEvent, changes: Mapping[str, Any], defaults: Defaults) -> 
 
 
 def _brief(value: Any, defaults: Defaults) -> Any:
-    """Return `value` without the record fields that have their declared default."""
+    """Return a shortened copy of the JSON-like `value`: at any depth, omit the fields that equal
+    their default.  `defaults` gives the default field values for each record type.
+    """
     match value:
         case dict():
             usual = defaults.get(str(value.get("type")), {})

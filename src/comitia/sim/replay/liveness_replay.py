@@ -24,7 +24,7 @@ FIRST_NEW_CLIENT = 1_000_000
 
 
 class HealingReplay(Replay):
-    """A replay that continues without faults after its last input, and checks that it recovers."""
+    """Replays recorded inputs, then runs on without faults and checks that the cluster recovers."""
 
     sim: Recording
     """The simulation after the replay, which records its own inputs."""

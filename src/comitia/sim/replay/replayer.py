@@ -33,7 +33,10 @@ class Replay(Cluster):
         workload: Workload,
         liars: frozenset[NodeId] = frozenset(),
     ) -> None:
-        """Messages from the Byzantine nodes `liars` are delivered even if they were never sent."""
+        """Create a cluster for replaying recorded inputs.  `liars` are the IDs of the Byzantine
+        nodes: their recorded messages are delivered even if these nodes do not send them during the
+        replay.
+        """
         super().__init__(ids, make, invariants, workload, False, liars)
         self.in_flight: dict[tuple[NodeId, NodeId], list[Any]] = defaultdict(list)
         self.arrived: dict[tuple[NodeId, NodeId], list[Any]] = defaultdict(list)

@@ -47,8 +47,8 @@ class Shrinker:
         self.fresh, self.promise, self.attempts = fresh, promise, attempts
 
     def fails(self, tape: Tape) -> Tape | None:
-        """Replay `tape`; return the inputs that took effect if it violates the invariant, else
-        None.
+        """Replay the recorded inputs `tape`.  If the replay violates the invariant under
+        investigation, return the inputs that took effect; otherwise return None.
         """
         self.attempts -= 1
         replay = self.fresh()
@@ -56,7 +56,9 @@ class Shrinker:
         return replay.applied if violation and violation.promise == self.promise else None
 
     def shrink(self, tape: Tape) -> Tape:
-        """Return the shortest tape found; `tape` itself must break the invariant."""
+        """Shrink `tape`, a list of recorded inputs that violates the invariant, and return the
+        shortest list found that still violates it.
+        """
         best = self.fails(tape)
         assert best is not None, f"the tape does not break {self.promise}"
         self.take(best, self.groups)
