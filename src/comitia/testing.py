@@ -74,7 +74,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 class Simulate:
-    """The value of the fixture `sim`: call it with a protocol to simulate that protocol."""
+    """The callable that the pytest fixture `sim` provides: `sim(protocol)` simulates a protocol."""
 
     def __init__(
         self,
@@ -83,14 +83,21 @@ class Simulate:
         seed: int | None = None,
         node: str = "",
     ) -> None:
-        """`node` is the test's name in pytest, for the command that replays a seed."""
+        """Prepare to simulate the seeds 0 to `seeds - 1`, or only `seed` if it is given.
+
+        `node` is pytest's ID of the test.  A failure prints it in the command that replays the
+        seed.
+        """
         if seeds < 1:
             raise ValueError(f"{seeds} seeds show nothing")
         self.settings, self.node, self.called = settings, node, False
         self.seeds = range(seeds) if seed is None else range(seed, seed + 1)
 
     def __call__(self, protocol: Protocol) -> Tally:
-        """Run every seed; fail the test with the counterexample of the first one that fails."""
+        """Simulate `protocol` once for each random seed, and return the combined statistics.
+
+        The first run that fails makes the test fail with that run's counterexample.
+        """
         self.called = True
         tally = Tally()
         for seed in self.seeds:
@@ -116,7 +123,10 @@ class Simulate:
 
 
 def _wanted(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
-    """Return the keyword arguments of the test's mark `name`; positional ones raise an error."""
+    """Return the keyword arguments of the pytest mark `name` on the current test.
+
+    Raises ValueError if the mark has positional arguments.
+    """
     mark = request.node.get_closest_marker(name)
     if mark is not None and mark.args:
         said = ", ".join(map(repr, mark.args))
@@ -126,7 +136,10 @@ def _wanted(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
 
 @pytest.fixture
 def sim(request: pytest.FixtureRequest) -> Simulate:
-    """Simulates a protocol, with the settings in the test's mark `simulate`."""
+    """A pytest fixture: `sim(protocol)` simulates a protocol under fault injection.
+
+    The settings come from the test's `@pytest.mark.simulate(...)`.
+    """
     wanted = _wanted(request, "simulate")
     seeds = wanted.pop("seeds", DEFAULT_SEEDS)
     faults = parse_faults(wanted.pop("faults", "all"))

@@ -96,7 +96,7 @@ def _encoding(data: bytes) -> tuple[bytes, str]:
 
 
 class _Prefixed(io.RawIOBase):
-    """A stream that returns the bytes already read from a file, and then the rest of it."""
+    """A stream that first replays the bytes already read from a file, and then reads the rest."""
 
     def __init__(self, head: bytes, file: IO[bytes]) -> None:
         self._head = head

@@ -207,7 +207,7 @@ class TransactionProcess(Application):
             del self._awaited[request.token]
 
     def _awaiting(self, request: Request) -> asyncio.Future[Any] | None:
-        """Return the future of a caller that still waits for the answer to `request`."""
+        """Return the future on which a caller awaits the answer to `request`; None if none does."""
         assert isinstance(request, Start | Look | Transact)
         answer = self._awaited.get(request.token)
         return None if answer is None or answer.done() else answer
@@ -224,7 +224,7 @@ class TransactionProcess(Application):
         return asked
 
     def answered(self, request: Request, result: object) -> None:
-        """Hand `result` to the caller that waits for it."""
+        """Pass `result` to the coroutine that awaits the answer to `request`, if there is one."""
         if (answer := self._awaiting(request)) is not None:
             answer.set_result(result)
 
@@ -394,7 +394,9 @@ class DataCentre(TransactionProcess):
         tls: Path | str | None = None,
         **options: Any,
     ) -> None:
-        """`members` maps the ID of each data centre to its address; all must use the same mapping.
+        """Create the data centre with the ID `node`.
+
+        `members` maps each data centre's ID to its address; all must use the same mapping.
 
         `directory` is this one's data directory, and `tls` the directory of its certificate.
         `options` are `patience_ms`, how long to wait for an outcome before taking a transaction
@@ -441,10 +443,11 @@ class Transaction:
         self._written[key] = None
 
     async def commit(self) -> bool:
-        """Return True if the transaction is committed, and False if it is aborted.
+        """Try to commit the transaction; return True if it commits, and False if it aborts.
 
-        The call waits while no majority of the centres answers.  If it is cancelled, the outcome
-        is unknown here.  Raises NotBegun, NotCommitted, and ValueError for too many bytes.
+        The call waits until a majority of the data centres answers.  If the call is cancelled, the
+        outcome is unknown.  Raises NotBegun, NotCommitted, and ValueError if the transaction is too
+        large.
         """
         self._check_usable()
         self._ended = True

@@ -47,7 +47,7 @@ def forked(work: Callable[[int], None]) -> tuple[int, int]:
 
 
 def _work(there: int, work: Callable[[int], None]) -> NoReturn:
-    """Run `work` in the child process, and exit."""
+    """In a forked child, call `work` with the pipe's write end `there`, and then exit."""
     code = 1
     gc.disable()  # a collection would touch, and so copy, all memory
     try:
@@ -74,7 +74,7 @@ def _close_all_but(kept: int) -> None:
 
 
 def write(there: int, data: bytes) -> None:
-    """Write all of `data` to a pipe."""
+    """Write all of `data` to the pipe with the file descriptor `there`."""
     rest = memoryview(data)
     while rest:
         rest = rest[os.write(there, rest) :]

@@ -23,7 +23,10 @@ NEVER = 1 << 30
 
 @contextmanager
 def paused() -> Iterator[None]:
-    """Pause Python's garbage collector while many lasting objects are made, as by imports."""
+    """Disable Python's garbage collector inside a `with` block.
+
+    Use it around code that creates many long-lived objects, such as imports.
+    """
     enabled = gc.isenabled()
     gc.disable()
     try:

@@ -20,7 +20,7 @@ class Durations:
         self._recent: deque[float] = deque(maxlen=RECENT)
 
     def add(self, seconds: float) -> None:
-        """Count one sample."""
+        """Record one latency sample in the histogram."""
         self.buckets[bisect_left(BOUNDS_S, seconds)] += 1
         self.total_s += seconds
         self._recent.append(seconds)
@@ -31,7 +31,7 @@ class Durations:
         return sum(self.buckets)
 
     def percentile_ms(self, percent: float, newest: int = RECENT) -> float | None:
-        """Return the percentile of the `newest` samples, in ms; None if there are none."""
+        """Return a percentile of the last `newest` samples, in ms; None if there are none."""
         if not self._recent:
             return None
         ordered = sorted(islice(reversed(self._recent), newest))

@@ -28,7 +28,7 @@ class Logger:
         return structlog.get_logger(self._name)
 
     def debug(self, event: str, **facts: Any) -> None:
-        """Log details for finding a mistake."""
+        """Log `event` at the level DEBUG."""
         self._say("debug", event, facts)
 
     def info(self, event: str, **facts: Any) -> None:

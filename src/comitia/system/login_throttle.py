@@ -23,7 +23,7 @@ class TooManyAttempts(Exception):
 
 
 class LoginThrottle:
-    """The recent wrong passwords at one member, by address."""
+    """Throttles password guessing at one node, by tracking recent failed logins per IP address."""
 
     def __init__(self) -> None:
         self._wrong: dict[str, dict[int, float]] = {}  # fingerprints, with their times
@@ -44,7 +44,7 @@ class LoginThrottle:
             )
 
     def wrong(self, source: str, user: bytes, password: bytes) -> None:
-        """Record a wrong password."""
+        """Record a failed login from the IP address `source`, so that guessing can be throttled."""
         home = _home(source)
         if home not in self._wrong and len(self._wrong) >= SOURCES:
             del self._wrong[next(iter(self._wrong))]

@@ -62,7 +62,7 @@ class Usage(msgspec.Struct, kw_only=True):
 
 
 class KeyExcerpt(msgspec.Struct, kw_only=True):
-    """A key in the form that the dashboard shows."""
+    """A summary of one stored key and its value, for display in the operator's dashboard."""
 
     name: str
     type: str
@@ -99,11 +99,11 @@ class Reporter:
     """Reports on one service to operators; a subclass overrides the methods that it needs."""
 
     def summary(self) -> Summary:
-        """Return the current statistics and alarms; they are shown without a password."""
+        """Return the service's current statistics and alarms, which anybody may read."""
         return Summary()
 
     def metrics(self) -> Iterable[Metric]:
-        """Return metrics under the names of the system that the service replaces."""
+        """Return metrics with the names that the emulated system, such as Redis or etcd, uses."""
         return ()
 
     def excerpt(self, prefix: bytes) -> Excerpt | None:

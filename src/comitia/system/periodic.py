@@ -16,10 +16,10 @@ PHASE_S: Final = random.random()
 
 
 def aligned_delay(every_s: float) -> float:
-    """Return the seconds until a timer with the period `every_s` should fire next, so that all
-    timers with that period fire together.
+    """Return the seconds until a periodic timer with the period `every_s` should next fire.
 
-    The delay is at least half a period, so a timer that fires slightly early does not fire twice.
+    The time is aligned so that all timers with the same period fire together.  The delay is at
+    least half a period, so a timer that fires slightly early does not fire twice.
     """
     now_s = asyncio.get_running_loop().time() - PHASE_S
     return (round(now_s / every_s) + 1) * every_s - now_s
@@ -29,7 +29,7 @@ class PeriodicTimer:
     """Calls `callback` periodically, from `start` until `stop`."""
 
     def __init__(self, every_s: Callable[[], float], callback: Callable[[], None]) -> None:
-        """`every_s` returns the period in seconds; it is called again before each wait."""
+        """Create a stopped timer.  `every_s()` gives the period in seconds, anew for each wait."""
         self._every_s, self._callback = every_s, callback
         self._timer: asyncio.TimerHandle | None = None
 

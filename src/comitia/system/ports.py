@@ -38,7 +38,7 @@ def free_ports(count: int) -> list[int]:
 
 
 def free_block(distances: Collection[int]) -> int:
-    """Return a base port such that the ports at the offsets `distances` from it are free.
+    """Find a base port such that `base + d` is a free port for every `d` in `distances`.
 
     Raises OSError if there is none.
     """

@@ -11,7 +11,7 @@ log = Logger("comitia.systemd")
 
 
 def notify(state: str) -> None:
-    """Notify systemd, if it started this process (Type=notify)."""
+    """Send `state`, such as "READY=1", to systemd; do nothing unless NOTIFY_SOCKET is set."""
     path = os.environ.get("NOTIFY_SOCKET")
     if not path:
         return

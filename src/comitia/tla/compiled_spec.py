@@ -139,8 +139,7 @@ class CompiledSpec:
     # Names in the configuration.
 
     def _replace(self, name: str) -> None:
-        """Replace the definition `name` with the value or definition that the configuration
-        gives."""
+        """Apply the .cfg file's override for `name`: `name = value` or `name <- Other`."""
         config, former = self.config, self.scope.get(name.split("!")[0])
         if former is None and name in config.values:
             if config.values[name] is not ModelValue(name):  # `x = x` declares a model value
@@ -288,10 +287,10 @@ class CompiledSpec:
 
     @contextmanager
     def searching(self, **settings: Any) -> Iterator[None]:
-        """Return a context manager for one model-checking run, whose `settings` TLCGet reports.
+        """Return a context manager that encloses one model-checking run.
 
-        ASSUME statements that read the settings could not be checked at load time.  They are
-        checked on entering the context.
+        Inside it, the specification can read the run's `settings` with TLC's operator TLCGet.
+        ASSUME statements that read those settings are checked on entry, and not at load time.
         """
         self.context.settings = self._settings(**settings)
         with self.context:
@@ -416,8 +415,11 @@ class CompiledSpec:
     # States and steps.
 
     def first(self) -> list[State]:
-        """Return the initial states.  A state is repeated if it satisfies `Init` in several
-        ways."""
+        """Return the initial states of the specification, possibly with duplicates.
+
+        A state occurs once for each way in which it satisfies `Init`, such as for each true
+        disjunct.
+        """
         if self._first is None:
             formulas = {f"init {i}": f for i, f in enumerate(self.behaviour.initial)}
             scope = self.scope.within(formulas)
@@ -446,7 +448,10 @@ class CompiledSpec:
         return by_variables(self.actions, self.behaviour.steps[0][0])
 
     def named_after(self, state: State) -> Iterator[tuple[Step, State]]:
-        """Yield each labelled step from `state`, with its successor as a tuple."""
+        """Yield (step, successor state) for each transition that is possible from `state`.
+
+        The `Step` names the action and its arguments.  The successor is a tuple of variable values.
+        """
         if not self.behaviour.steps:
             return
         if self._named is None:
@@ -487,11 +492,14 @@ class CompiledSpec:
             raise SpecError(str(error)) from error
 
     def shown(self, state: State) -> Function:
-        """Convert a state tuple into a mapping from variables to values."""
+        """Convert the tuple `state` to a mapping from TLA+ variable names to Python values."""
         return Function(zip(self.variables, map(as_python, state), strict=True))
 
     def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
-        """Call a compiled `function`; an evaluation error becomes a SpecError with its position."""
+        """Call `function`, which was compiled from TLA+, and return its result.
+
+        An evaluation error is raised as a SpecError with the position in the TLA+ source.
+        """
         try:
             return function(*arguments)
         except EVALUATION_ERRORS as error:

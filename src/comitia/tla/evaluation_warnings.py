@@ -27,7 +27,7 @@ class Notes(dict[NoteTopic, str]):
 
 
 def note(topic: NoteTopic, text: Callable[[], str]) -> None:
-    """Record the result of `text()` as a note, unless `topic` already has one."""
+    """Record the warning that `text()` returns, unless one of the kind `topic` exists already."""
     if Notes.now is not None and topic not in Notes.now:
         if not Numbering.allowed:
             raise NumberingFrozenError  # a child process leaves this to its parent

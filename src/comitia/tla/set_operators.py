@@ -21,10 +21,10 @@ def is_large(value: Any) -> bool:
 
 
 def held(value: Any) -> Any:
-    """Return the TLA+ `value` in the form in which operator arguments and LET names store it.
+    """Expand `value` into its elements if it is a small symbolic TLA+ set.
 
-    A small symbolic set is expanded into its elements.  Large sets and lazily computed functions
-    are returned unchanged.
+    Large sets and lazily computed functions are returned unchanged.  Operator arguments and LET
+    definitions are stored in this form.
     """
     kind = type(value)
     if kind in v.PLAIN or kind is v.LazyFunction or (v.is_set(value) and is_large(value)):

@@ -1,4 +1,7 @@
-"""Steps through a behaviour by the names of its steps, as the explorer and saved files do."""
+"""Converts between a TLA+ behaviour (a list of states) and the names of its steps.
+
+The interactive explorer and saved behaviour files identify steps by these names.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +30,10 @@ def initial_states(spec: Spec) -> dict[str, State]:
 
 
 def steps(spec: Spec, state: State) -> dict[str, State]:
-    """Return the successors of `state`, keyed by step name.  Repeated names get a suffix like
-    #2."""
+    """Return the successors of `state`, keyed by the label of the action that leads to each.
+
+    If several successors have the same label, the later ones get the suffixes " #2", " #3", etc.
+    """
     found: dict[str, State] = {}
     seen: dict[tuple[str, State], None] = {}
     for step, after in spec.named_after(state):
@@ -57,7 +62,10 @@ def follow(spec: Spec, names: Iterable[str]) -> list[State]:
 
 
 def step_names(spec: Spec, run: Sequence[State]) -> list[str]:
-    """Return the names of the steps of the behaviour `run`; the inverse of `follow`."""
+    """Convert `run`, a list of TLA+ states, to the names of the steps that lead through them.
+
+    The first name is the number of the initial state.  `follow` does the reverse conversion.
+    """
     first = next(name for name, state in initial_states(spec).items() if state == run[0])
     found = [first]
     for before, after in pairwise(run):

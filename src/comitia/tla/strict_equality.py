@@ -38,11 +38,11 @@ def same(one: Any, other: Any) -> bool:
 
 
 def becomes(one: Any, other: Any) -> bool:
-    """Evaluate `x' = other`, where x' already has the value `one`.
+    """Evaluate the TLA+ formula `x' = other` when x' has already been assigned the value `one`.
 
-    Unlike the strict comparison `same`, this raises no error for two values of the same type with
-    incomparable elements, such as {1} and {"a"}; it returns False.  The reason is that `one` may
-    come from a different action, which uses other types.
+    Comparing {1} with {"a"} is normally an error.  Here, two values of the same type with
+    incomparable elements are simply unequal, because `one` may come from a different action, which
+    stores other types in x.
     """
     return bool(one == other) if type(one) is type(other) else same(one, other)
 
@@ -89,8 +89,10 @@ def must_be_comparable(items: frozenset[Any], whole: frozenset[Any]) -> None:
 
 
 def distinct(items: frozenset[Any]) -> frozenset[Any]:
-    """Return `items`; raise EvalError unless TLA+ specifies that they all differ from each
-    other."""
+    """Check that the elements of the set `items` are comparable in TLA+, and return the set.
+
+    Raises EvalError for a set like {1, "a"}: TLA+ does not say whether its elements differ.
+    """
     if len(items) < 2:
         return items
     kinds = {*map(type, items)}
@@ -138,9 +140,10 @@ def _exceeds(part: Any, whole: Any) -> bool:
 
 
 def is_outside(item: Any, whole: Any) -> bool:
-    r"""Return whether `item \notin whole` is provable in TLA+, given that Python's `in` said False.
+    """Return whether TLA+ can prove that `item` is not an element of the set `whole`.
 
-    It is not provable for 1 and {"a"}, because TLA+ leaves that comparison unspecified.
+    The caller has already found that `item in whole` is False in Python.  The result is False for 1
+    and {"a"}, because TLA+ leaves the comparison of 1 with "a" unspecified.
     """
     kind = type(item)
     if kind is ModelValue:

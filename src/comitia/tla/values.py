@@ -32,7 +32,7 @@ class EvalError(ValueError):
 
 
 class LimitError(EvalError):
-    """An expression may have a value, but the checker cannot compute it."""
+    """Raised when the model checker cannot evaluate an expression that may be valid TLA+."""
 
 
 OPERAND_ERRORS = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
@@ -42,7 +42,10 @@ EVALUATION_ERRORS = (*OPERAND_ERRORS, *LIMIT_ERRORS)
 
 
 class Truth(bytes):
-    """TRUE or FALSE inside a value.  It works in Python conditions, and equals no number."""
+    """The type of the TLA+ values TRUE and FALSE.
+
+    They work in Python conditions, but unlike Python's `bool`, they are not equal to 1 and 0.
+    """
 
     __slots__ = ()
 
@@ -94,7 +97,10 @@ def _typed(letter: str) -> type[ModelValue]:
 
 
 class Function(dict[Any, Any]):
-    """An immutable function whose domain is not 1..n.  A record is a function on strings."""
+    """An immutable TLA+ function, stored as a dict.  A record is a function with string keys.
+
+    A function whose domain is 1..n is represented as a tuple instead.
+    """
 
     __slots__ = ("_hash",)
 
@@ -137,7 +143,7 @@ class Function(dict[Any, Any]):
 
 
 def function(pairs: Mapping[Any, Any]) -> Any:
-    """Return the function with these values: a tuple if its domain is 1..n."""
+    """Build a TLA+ function from the dict `pairs`; the result is a tuple if the keys are 1..n."""
     size = len(pairs)
     if not size:
         return ()
@@ -232,7 +238,7 @@ BOOLEAN = frozenset((FALSE, TRUE))
 
 
 class Subsets(SymbolicSet):
-    """`SUBSET S`"""
+    """The TLA+ power set `SUBSET S`, represented symbolically."""
 
     def __init__(self, of: Any) -> None:
         self.of = as_set(of)
@@ -258,7 +264,7 @@ class Subsets(SymbolicSet):
 
 
 class Functions(SymbolicSet):
-    """`[S -> T]`"""
+    """The TLA+ set `[S -> T]` of all functions from S to T, represented symbolically."""
 
     def __init__(self, domain: Any, range_: Any) -> None:
         self.domain, self.range = as_set(domain), as_set(range_)
@@ -294,7 +300,7 @@ class Functions(SymbolicSet):
 
 
 class Records(SymbolicSet):
-    """`[a : S, b : T]`"""
+    """The TLA+ set of records `[a : S, b : T]`, represented symbolically."""
 
     def __init__(self, fields: Mapping[str, Any]) -> None:
         self.fields = {name: as_set(kind) for name, kind in fields.items()}
@@ -328,7 +334,7 @@ class Records(SymbolicSet):
 
 
 class Tuples(SymbolicSet):
-    """`S \\X T`"""
+    r"""The TLA+ Cartesian product `S \X T`, represented symbolically."""
 
     def __init__(self, *factors: Any) -> None:
         self.factors = tuple(map(as_set, factors))
@@ -360,7 +366,7 @@ class Tuples(SymbolicSet):
 
 
 class Sequences(SymbolicSet):
-    """`Seq(S)`"""
+    """The TLA+ set `Seq(S)` of all finite sequences of elements of S, represented symbolically."""
 
     infinite = True
 
@@ -491,7 +497,7 @@ def true(value: Any) -> bool:
 
 
 def as_python(value: Any) -> Any:
-    """Return `value` with `bool` for TRUE and FALSE, for programs that use this package."""
+    """Convert a TLA+ value for Python callers: TRUE and FALSE become `bool`, at any depth."""
     kind = type(value)
     if kind is Truth:
         return bool(value)
@@ -522,8 +528,10 @@ def is_set(value: Any) -> bool:
 
 
 def as_set(value: Any) -> Any:
-    """Return `value`, or raise EvalError if it is no set; Python's `in` also accepts other
-    types."""
+    """Check that `value` is a TLA+ set, and return it; otherwise raise EvalError.
+
+    Python's `in` would silently accept other values, such as tuples and strings.
+    """
     return value if isinstance(value, SETS) else no_value(f"{show(value)} is no set")
 
 
@@ -565,7 +573,7 @@ def beyond_limit(text: str) -> NoReturn:
 
 
 def included(value: Any, whole: Any) -> bool:
-    """`value \\subseteq whole`"""
+    r"""Evaluate `value \subseteq whole`: return whether the set `value` is a subset of `whole`."""
     if type(value) is frozenset and type(whole) is frozenset:
         return value <= whole
     if value is whole or (isinstance(value, InfiniteSet) and value == whole):
@@ -635,7 +643,7 @@ def _rank_of_function(value: Function) -> tuple[Any, ...]:
 
 
 def apply(what: Any, argument: Any) -> Any:
-    """`what[argument]`"""
+    """Evaluate `what[argument]`: apply a TLA+ function or index a sequence.  Raises EvalError."""
     kind = type(what)
     if kind is Function:
         found = dict.get(what, argument)  # quicker than `what.get`, which passes `__getattr__`
@@ -653,7 +661,7 @@ def apply(what: Any, argument: Any) -> Any:
 
 
 def domain(what: Any) -> Any:
-    """`DOMAIN what`"""
+    """Evaluate `DOMAIN what`: return the domain of a TLA+ function or sequence."""
     if type(what) is tuple:
         return frozenset(range(1, len(what) + 1))
     if type(what) is Function:
@@ -664,8 +672,11 @@ def domain(what: Any) -> Any:
 
 
 def changed(what: Any, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
-    """Evaluate `[what EXCEPT !path = new(@)]`.  As in TLA+, a key outside the domain has no
-    effect."""
+    """Evaluate the TLA+ expression `[what EXCEPT !path = new(@)]`.
+
+    Returns a copy of the function `what` in which the entry at `path` is replaced by
+    `new(old value)`.  As in TLA+, a key outside the domain has no effect.
+    """
     key = path[0]
     if type(what) is LazyFunction:
         return _changed_lazily(what, path, new)

@@ -58,17 +58,17 @@ class KeyValueAPI(ConnectionAPI, Protocol):
     """Reads and writes of single keys, through any front end."""
 
     async def read(self, key: bytes) -> object:
-        """Return the value as text, or None."""
+        """Return the value of `key` as text, or None if the key does not exist."""
 
     async def write(self, key: bytes, value: bytes) -> None:
-        """Set the value."""
+        """Set `key` to `value`."""
 
 
 class CounterAPI(ConnectionAPI, Protocol):
-    """Counters that start at 0."""
+    """The interface through which test clients increment and read counters, which start at 0."""
 
     async def increment(self, key: bytes) -> int:
-        """Add one, and return the new value."""
+        """Increment the counter `key`, and return its new value."""
 
     async def count(self, key: bytes) -> int:
         """Return the counter's value."""
@@ -148,7 +148,10 @@ class RegisterClient(WorkloadClient[KeyValueAPI]):
         await self.operate(key, self.rng.random() < 0.4)
 
     async def operate(self, key: str, write: bool) -> None:
-        """Read or write `key`, and record the result."""
+        """Write a random value to `key` if `write` is true, and otherwise read `key`.
+
+        The operation is recorded in the history for the linearizability check.
+        """
         self.process = self.process or self.results.new_process()
         value = f"{self.process}-{self.rng.getrandbits(40)}" if write else None
         f, note = "write" if write else "read", self.results.recorder.note
@@ -184,14 +187,14 @@ class CounterClient(WorkloadClient[CounterAPI]):
 
     @property
     def key(self) -> bytes:
-        """The key of this client."""
+        """The key of the counter that only this client increments."""
         return b"counter:%d" % self.number
 
     def check(self, value: int, least: int) -> None:
-        """Record a violation if the counter's `value` is below `least`, or otherwise impossible.
+        """Record a violation if `value`, as read from the counter, is impossible.
 
-        The value must include every acknowledged increment.  It may also include increments whose
-        outcome is unknown.
+        It must be at least `least`, and must include every acknowledged increment.  Beyond those,
+        it may include only increments whose outcome is unknown.
         """
         most = self.acknowledged + self.unknown
         if not max(least, self.acknowledged) <= value <= most:
@@ -254,7 +257,7 @@ class RedisLockClient(WorkloadClient[RedisClient]):
 
 
 class LargeValueClient(WorkloadClient[KeyValueAPI]):
-    """Writes large values, so that nodes compact their logs and send snapshots."""
+    """A test client that writes large values, to provoke log compaction and snapshot transfers."""
 
     def __init__(
         self, connection: KeyValueAPI, results: WorkloadResults, number: int, rng: Random
@@ -274,7 +277,7 @@ class LargeValueClient(WorkloadClient[KeyValueAPI]):
         self.possible[key] = {value}
 
     def name(self, key: int) -> bytes:
-        """Return the Redis key for this client's key number `key`."""
+        """Return the name under which this client stores its large value number `key`."""
         return b"bulk:%d:%d" % (self.number, key)
 
     def value(self, value: int) -> bytes:

@@ -97,7 +97,10 @@ class FaultInjector:
         return [name for name in FAULTS if name not in left_out]
 
     async def run(self, names: list[str], finished: Callable[[], bool]) -> None:
-        """Inject random faults among `names` until `finished` is true.  Raises RecoveryTimeout."""
+        """Inject faults, chosen at random from `names`, one by one until `finished()` is true.
+
+        Raises RecoveryTimeout if the cluster does not recover from a fault in time.
+        """
         while not finished():
             name = self.rng.choice(names)
             self.log.append(f"{time.strftime('%H:%M:%S')} {name}")
@@ -138,7 +141,11 @@ class FaultInjector:
         )
 
     def victim(self) -> int:
-        """Choose a node.  At least half of the time it is a leader, where faults hurt most."""
+        """Choose the node for the next fault, and return its ID.
+
+        If there is a leader, it is chosen at least half of the time, because faults hurt most
+        there.
+        """
         leading = [
             id
             for id in self.cluster.ids
@@ -296,7 +303,10 @@ class FaultInjector:
         await self.replace(id)
 
     async def restore(self) -> None:
-        """Take a backup, wipe all disks, and restore it as a new cluster at the same ports."""
+        """Back up the cluster, wipe all disks, and restore the backup as a new cluster.
+
+        The new cluster uses the same ports.
+        """
         assert self.gate is not None
         cluster = self.cluster
         backup, made = cluster.data / "backup", cluster.data / "restored"

@@ -106,7 +106,10 @@ class LockObserver(WorkloadClient[LockSessionAPI]):
             self.results.holds.append(HoldInterval(name, *holder, time.monotonic(), sent_s))
 
     async def final_check(self) -> None:
-        """Check that no lock is held any more: the sessions of crashed holders must expire."""
+        """Check that all locks are free at the end of the test.
+
+        Even a holder that crashed must have lost its lock by then, because its session expires.
+        """
         for name in (LOCK, ELECTION):
             if (holder := await self.connection.holder(name)) is not None:
                 raise IndeterminateOutcome(

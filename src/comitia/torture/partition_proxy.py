@@ -16,7 +16,7 @@ class PartitionProxy:
     """Listens on one port for each node, and forwards connections to that node's peer port."""
 
     def __init__(self, peers: dict[int, int]) -> None:
-        """`peers` maps each node to its peer port on 127.0.0.1."""
+        """Create the proxy; `peers` maps each node ID to the node's peer port on 127.0.0.1."""
         self.peers = peers
         self.ports: dict[int, int] = {}
         """The proxy's port for each node, which the other nodes must connect to."""
@@ -28,12 +28,15 @@ class PartitionProxy:
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self) -> None:
-        """Start listening, and fill in `ports`."""
+        """Open one listening port for each node, and record the port numbers in `self.ports`."""
         for node, port in self.peers.items():
             await self.move(node, port)
 
     async def move(self, node: int, port: int) -> int:
-        """Proxy the traffic for `node` to its new `port`; return the proxy's new port for it."""
+        """Forward the traffic for `node` to `port` from now on.
+
+        The proxy also opens a new listening port for that node, and returns its number.
+        """
         self.peers[node] = port
         if (server := self._servers.get(node)) is not None:
             server.close()

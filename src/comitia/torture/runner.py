@@ -49,7 +49,7 @@ MAX_VIOLATIONS = 10
 
 
 class TorturePlan(msgspec.Struct, kw_only=True, frozen=True):
-    """The settings of a run."""
+    """The settings for one fault-injection test of a real cluster (`comitia torture`)."""
 
     protocol: str
     nodes: int
@@ -73,7 +73,7 @@ class TorturePlan(msgspec.Struct, kw_only=True, frozen=True):
 
 
 class TortureReport(msgspec.Struct, kw_only=True):
-    """The outcome of a run."""
+    """The result of one fault-injection test of a real cluster (`comitia torture`)."""
 
     protocol: str
     door: str
@@ -96,7 +96,7 @@ class TortureWorkload:
     """The clients for one front end, and the checks of the histories that they record."""
 
     def __init__(self, plan: TorturePlan, targets: Callable[[], Sequence[Address]]) -> None:
-        """`targets` returns the addresses of the front end."""
+        """Create the test clients for `plan`; `targets()` returns the server addresses they use."""
         self._plan = plan
         self.results, self.gate = WorkloadResults(), RequestGate()
         self._histories: etcd.Histories = {}
@@ -130,7 +130,10 @@ class TortureWorkload:
                 client.connection.disconnect()
 
     def check_histories(self) -> None:
-        """Save the histories in the plan's directory, and add their violations to `results`."""
+        """Check the recorded histories of operations, and add any violations to `self.results`.
+
+        The histories are also saved in the test's data directory.
+        """
         data, results = self._plan.data, self.results
         events = results.recorder.events
         (data / "history.jsonl").write_text("".join(f"{e}\n" for e in to_json_lines(events)))

@@ -110,7 +110,10 @@ class LoadBalancer:
 
 
 async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Forward bytes, then half-close: a side that has finished sending may still await a reply."""
+    """Copy bytes from `reader` to `writer` until EOF, and then half-close `writer`.
+
+    The opposite direction stays open, because the sender may still be waiting for a reply.
+    """
     try:
         while data := await reader.read(1 << 16):
             writer.write(data)

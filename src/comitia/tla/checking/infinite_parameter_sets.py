@@ -42,7 +42,10 @@ class WitnessSet(InfiniteSet):
         return self._now
 
     def set_witnesses(self, values: Iterable[Any]) -> None:
-        """Make enumeration yield those of `values` that belong to this set."""
+        """Choose the finite sample that iterating over this infinite set yields.
+
+        The sample consists of those `values` that belong to the set.
+        """
         self._now = frozenset([value for value in values if type(value) is self.kind])
 
 
@@ -165,7 +168,7 @@ def parts(node: Any) -> Iterator[tuple[s.Node, bool]]:
 
 
 def _inside(value: Any) -> Iterator[s.Node]:
-    """Yield the outermost expressions in the fields of the dataclass `value`."""
+    """Yield the TLA+ expression nodes directly below `value`, a dataclass of the syntax tree."""
     for field in fields(value):
         yield from _nearest(getattr(value, field.name))
 

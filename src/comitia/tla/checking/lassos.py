@@ -23,8 +23,10 @@ Edges = dict[int, list[int]]
 
 
 class Lasso(NamedTuple):
-    """A behaviour that ends in a cycle.  It has no stuttering steps, unless the cycle is one
-    state."""
+    """A TLA+ behaviour that consists of a finite prefix and a cycle that repeats for ever.
+
+    No state is repeated immediately (stuttering), unless the cycle is a single state.
+    """
 
     path: list[Any]
     """The states before the loop."""
@@ -104,10 +106,10 @@ class Product:
         return found
 
     def accepting(self, edges: Edges) -> Edges | None:
-        """Return a strongly connected subgraph of `edges` that has an accepting cycle, or None.
+        """Find a strongly connected subgraph of `edges` that the automaton accepts, or None.
 
-        The automaton must accept a behaviour that takes all edges of the subgraph infinitely often.
-        Subgraphs near the initial states are preferred.
+        A subgraph is accepted if the automaton accepts a behaviour that takes all edges of the
+        subgraph infinitely often.  Subgraphs near the initial states are preferred.
         """
         strong = sorted(components(edges, lambda node: edges.get(node, ())), key=min)
         for count, component in enumerate(strong, 1):
@@ -142,7 +144,10 @@ class Product:
         return edges
 
     def loop(self, edges: Edges) -> list[int]:
-        """Return a short accepting cycle within the accepting component `edges`."""
+        """Return the nodes of a short cycle in `edges` that the tableau automaton accepts.
+
+        `edges` must be a strongly connected subgraph that the method `accepting` has returned.
+        """
         states, obligations, found = self.states, self.obligations, [min(edges)]
         for _, must in self.tableau.pairs(obligations[found[0]]):
             if must and not any(must(states[a], states[b]) for a, b in pairwise(found)):
@@ -175,8 +180,11 @@ def _shortest_path(edges: Edges, begin: int, wanted: Callable[..., Any]) -> list
 
 
 def _shortened(path: list[Any], loop: list[Any]) -> Lasso:
-    """Return the lasso of `path` and `loop` without stuttering steps, with its cycle starting as
-    early as possible.  Neither change affects the truth of any TLA+ formula."""
+    """Build a `Lasso` from the prefix `path` and the cycle `loop`, and shorten it.
+
+    Stuttering steps are removed, and the cycle is rotated to start as early as possible.  Neither
+    change affects the truth of any TLA+ formula.
+    """
     path = [state for state, _ in groupby([*path, loop[0]])][:-1]
     loop = [state for state, _ in groupby([*loop, loop[0]])][:-1] or loop[:1]
     while path and path[-1] == loop[-1]:

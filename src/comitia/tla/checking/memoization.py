@@ -49,7 +49,7 @@ class MemoTable:
         self._most, self._began = MIN_ENTRIES, 0
 
     def keep(self, key: Any, answer: Any) -> None:
-        """Cache `answer`, unless the hit rate has been too low to justify the memory."""
+        """Cache `answer` under `key`, unless caching has been disabled, as for a low hit rate."""
         known = self.known
         if not self.remembers:
             return
@@ -63,7 +63,7 @@ class MemoTable:
 
 
 class MemoizedEvaluator:
-    """Compiles a specification's formulas to memoized functions of packed states."""
+    """Compiles TLA+ formulas to memoized functions of states that are packed into integers."""
 
     def __init__(self, spec: CompiledSpec, space: SystemSpace) -> None:
         self.spec, self.space = spec, space
@@ -75,22 +75,22 @@ class MemoizedEvaluator:
         self._last: tuple[Packed, Any] = (-1, None)
 
     def value(self, state: Packed) -> Any:
-        """Unpack `state` into a tuple; the last result is cached."""
+        """Decode the integer-encoded `state` into a tuple of values; the last result is cached."""
         if self._last[0] != state:
             self._last = state, self.space.unpack(state)
         return self._last[1]
 
     def fields(self, depends: int) -> int:
-        """Return the bit mask of the fields that hold certain variables in a packed state.
+        """Return a mask that selects, in a packed state, the variables that a formula depends on.
 
-        A packed state is an integer with one bit field per variable.  The variables are those in
-        `depends`, a result of `Analysis.dependencies`.
+        A packed state is an integer with one bit field per variable.  `depends` is the formula's
+        set of dependencies, as `Analysis.dependencies` returns it.
         """
         places = range(len(self.spec.variables))
         return sum(MASK << BITS * at for at in places if depends >> FIRST_VARIABLE + at & 1)
 
     def is_impure(self, formula: Closure) -> bool:
-        """Return whether `formula` may have different values in equal states."""
+        """Return whether `formula` is impure: its value does not depend on the state alone."""
         return bool(self.analysis.dependencies(formula.node, formula.scope) & IMPURE)
 
     def _memory(self, depends: int) -> MemoTable:
@@ -153,8 +153,9 @@ class MemoizedEvaluator:
         def learn(state: Packed, memory: MemoTable, code: Any, mine: Any) -> tuple[int, ...]:
             """Handle a cache miss: compute the successors of `state` with `code`, and cache them.
 
-            `mine` describes the variables that `code` reads or changes.  The result has one integer
-            per successor, with a bit field for the new value of each of those variables.
+            Each successor is returned as an integer with one bit field per variable.  Only the
+            variables that `code` reads or changes are filled in; `mine` describes how to encode
+            those.
             """
             found = []
             for after in code(self.value(state)):

@@ -37,8 +37,10 @@ from comitia.tla.values import Function, apply, as_python, changed, function, pl
 
 
 def refining(protocol: Protocol, file: str | Path | None = None) -> Protocol:
-    """Return `protocol` with the invariant that its steps are allowed by the specification in
-    `file`, by default its own.  Raises SpecError."""
+    """Return a copy of `protocol` with an added invariant: it must refine a TLA+ specification.
+
+    `file` is that specification, by default the one shipped with the protocol.  Raises SpecError.
+    """
     spared = protocol.spared.union(*(each.spared for each in protocol.specifications))
     invariant = refinement(protocol, file)
     return replace(protocol, invariants=(*protocol.invariants, invariant), spared=spared)
@@ -76,7 +78,7 @@ def sees_messages(protocol: Protocol) -> bool:
 
 
 def path_of(specification: Specification) -> Path:
-    """Return the file of a protocol's own specification."""
+    """Return the path of the TLA+ file that is shipped with a protocol's Python module."""
     found = find_spec(specification.module)
     if found is None or found.origin is None:
         raise SpecError(f"{specification.file}: there is no module {specification.module}")
@@ -89,7 +91,10 @@ constants."""
 
 
 class Refinement(Invariant):
-    """Every step of a node is one or more steps of the specification, or a stuttering step."""
+    """Every step of a node is one or more steps of the TLA+ specification, or a stuttering step.
+
+    This invariant thus checks that the implementation refines its specification.
+    """
 
     released: ClassVar[bool] = True
     mappings: ClassVar[tuple[Specification, ...]]
@@ -161,7 +166,10 @@ class Refinement(Invariant):
 
     @classmethod
     def left_out(cls) -> list[str]:
-        """Return a warning for each specification that has actions which no step has taken."""
+        """Return warnings that name the TLA+ actions which the implementation never performed.
+
+        There is one warning for each specification that has such actions.
+        """
         return [
             f"no step took {', '.join(each.coverage.names)} of {each.spec.module.name}"
             for each in cls.known.values()
@@ -190,10 +198,10 @@ class Refinement(Invariant):
 
 
 class ActionRefinement(Refinement):
-    """Checks that each step of a node corresponds to specific actions of the TLA+ specification.
+    """A refinement check that matches each step of a node with specific, named TLA+ actions.
 
-    The protocol's refinement mapping names those actions.  For that purpose, this class gives the
-    mapping the messages that the node received and sent in the step.
+    The protocol's refinement mapping chooses those actions.  To let it do so, this class passes it
+    the messages that the node received and sent in the step.
     """
 
     def __init__(self) -> None:
@@ -364,10 +372,10 @@ class RefinementChecker:
         return self.spec.allowed(before, after)
 
     def _update_witnesses(self, before: State, after: State) -> None:
-        r"""Choose the candidates that `\E` tries for infinite sets, in a step that ends in `after`.
+        r"""Choose the values that `\E` tries in place of an infinite set, for one TLA+ step.
 
-        An infinite set (`WitnessSet`) cannot be enumerated.  The candidates are therefore only the
-        values that occur in the changed parts of `after`.
+        An infinite set (`WitnessSet`) cannot be enumerated.  So `\E` tries only the values that
+        occur in those parts of the state `after` that differ from the state `before`.
         """
         if self.witness_sets:
             brought = introduced_values(before, after)
@@ -375,12 +383,12 @@ class RefinementChecker:
                 each.set_witnesses(brought)
 
     def farthest_allowed(self, paths: ValuePaths) -> Positions | None:
-        """Search for a series of TLA+ steps that together have the effect of one step of a node.
+        """Check whether a series of TLA+ steps reproduces one step of the implementation.
 
-        `paths` lists, for each variable, the values that the variable takes during the node's step.
-        Each TLA+ step advances one or more variables to their next values, and must be allowed by
-        the specification.  Returns None if such a series is found.  Otherwise returns the farthest
-        point reached, as one index into each variable's list.
+        Returns None if so.  `paths` lists, for each TLA+ variable, the values that it takes during
+        the implementation's step.  Each TLA+ step must be allowed by the specification, and
+        advances one or more variables to their next values.  If no series is found, the result is
+        the farthest point reached, as one index into each variable's list.
         """
         moving = [index for index, path in enumerate(paths) if len(path) > 1]
         if not moving:
@@ -427,7 +435,10 @@ def state_at(paths: ValuePaths, positions: Iterable[int]) -> State:
 
 
 def describe_changes(spec: CompiledSpec, id: NodeId, before: State, after: State) -> str:
-    """Return one line for each variable that a step changes, with its old and new value."""
+    """Describe how a step of node `id` changes the TLA+ state from `before` to `after`.
+
+    The text has one line for each changed variable, with its old and new value.
+    """
     lines = []
     for name, old, new in zip(spec.variables, before, after, strict=True):
         if old != new:
@@ -440,7 +451,10 @@ def describe_changes(spec: CompiledSpec, id: NodeId, before: State, after: State
 
 
 def _change(old: Any, new: Any) -> str:
-    """Format an old and a new value; for large sets and sequences, only the parts that differ."""
+    """Format the change from the TLA+ value `old` to `new` as text.
+
+    For large sets and sequences, the text shows only the parts that differ.
+    """
     if type(old) is type(new) is frozenset and len(old & new) > MAX_UNCHANGED_SHOWN:
         parts = (("loses", old - new), ("gains", new - old))
         return ", ".join(f"{word} {show(part)}" for word, part in parts if part)
@@ -452,7 +466,7 @@ def _change(old: Any, new: Any) -> str:
 
 
 def _differ_only_at(id: NodeId, old: Any, new: Any) -> bool:
-    """Return whether the functions `old` and `new` differ only at `id`."""
+    """Return whether the TLA+ functions `old` and `new` agree on every key other than `id`."""
     return in_domain(new, id) and bool(changed(old, (id,), _constantly(apply(new, id))) == new)
 
 

@@ -15,7 +15,7 @@ from comitia.tla.values import EvalError
 
 
 class RefinementCoverage(NamedActions):
-    """The actions of a specification that no step has taken so far."""
+    """Tracks which actions of a TLA+ specification the implementation has not performed yet."""
 
     def __init__(self, spec: CompiledSpec) -> None:
         super().__init__(spec.actions, spec.behaviour.steps[0][0])

@@ -18,7 +18,10 @@ DEPTH = 100
 
 
 class Simulation(BaseSpecSearch):
-    """Generates and checks random behaviours.  A state is counted each time that it is visited."""
+    """Checks a TLA+ specification by random walks through its states, like TLC's simulation mode.
+
+    The state count includes repeated visits to the same state.
+    """
 
     def __init__(
         self, space: SpecSpace, limits: Limits, on_progress: OnProgress | None, seed: int
@@ -49,7 +52,10 @@ class Simulation(BaseSpecSearch):
         return report
 
     def _walk(self, path: list[Packed]) -> None:
-        """Extend `path`, which holds an initial state, by random steps, and check each state."""
+        """Perform one random walk: append random successor states to `path`, and check each state.
+
+        On entry, `path` holds just an initial state.
+        """
         self._runs += 1
         self.context.level, self.context.seed = 1, self._rng.getrandbits(64)
         while True:

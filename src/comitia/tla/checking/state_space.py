@@ -62,7 +62,10 @@ class SpecCounterexample(list[tuple[str, Function]]):
     def __init__(
         self, spec: CompiledSpec, steps: list[tuple[str, State]], again: int | None
     ) -> None:
-        """`again` is the index of the state at which the final cycle begins, if there is one."""
+        """Build the counterexample from `steps`, a list of (action label, state) pairs.
+
+        If it ends in a cycle, `again` is the index of the state at which the cycle begins.
+        """
         super().__init__((label, spec.shown(state)) for label, state in steps)
         self.again, self.note = again, ""
         self._labels = {name: at for each in spec.algorithms for name, at in each.actions.items()}
@@ -173,8 +176,11 @@ class SpecSpace(SystemSpace):
             self.expand = cache(self.expand)  # type: ignore[method-assign]
 
     def _witness(self, name: str) -> Callable[[Packed | None, Packed], bool]:
-        """Return a function of (previous state, state) that evaluates the formula `name`: on the
-        step between them if the formula is an action, and otherwise on the second state."""
+        """Compile the TLA+ formula `name` to a predicate of (previous state, state).
+
+        An action is evaluated on the step between the two states, and any other formula on the
+        second state.
+        """
         formula = self.spec.named(name)
         if self.properties.depends(formula) & ACTION:
             allows = self.evaluator.allows(formula)
@@ -286,7 +292,7 @@ class SpecSpace(SystemSpace):
         )
 
     def _advice(self, stuck: Packed) -> str:
-        """Return what the author can do about a deadlock."""
+        """Return a hint for the specification's author about the deadlock in the state `stuck`."""
         at = self.spec.shown(self.unpack(stuck)).get(PC) if self.spec.algorithms else None
         if NO_RETURN in (values_of(at) if isinstance(at, tuple | Function) else [at]):
             return f'{PC} is "{NO_RETURN}" after a procedure has reached its end without a return'
@@ -351,7 +357,10 @@ class SpecSpace(SystemSpace):
         return SpecCounterexample(self.spec, steps, again)
 
     def _matching(self, key: Packed, states: list[State]) -> State:
-        """Return the first of `states` equal to the packed state `key`, up to SYMMETRY or VIEW."""
+        """Return the first of `states` that is equivalent to the integer-encoded state `key`.
+
+        States are equivalent if they are equal, or if TLC's SYMMETRY or VIEW counts them as one.
+        """
         return next(state for state in states if self._equivalent(self.pack(state), key))
 
     def _equivalent(self, one: Packed, other: Packed) -> bool:
@@ -420,7 +429,10 @@ class BaseSpecSearch(Search):
         return report
 
     def liveness_violation(self, graph: Graph, first: list[Packed]) -> Report | None:
-        """Report a fair behaviour in `graph` that violates a property, or return None."""
+        """Search the state `graph` for a fair behaviour that violates a liveness property.
+
+        Behaviours start at the states `first`.  Returns a report with the counterexample, or None.
+        """
         for name, formula in self.space.properties.negations():
             if (found := lasso(formula, graph, first, self._look)) is not None:
                 run = [*found.path, *found.loop]
@@ -472,8 +484,10 @@ def check_postconditions(spec: CompiledSpec, report: Report) -> None:
 
 
 class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
-    """The breadth-first search of a specification.  It checks liveness after it has seen all
-    states."""
+    """An exhaustive breadth-first search of the states of a TLA+ specification.
+
+    Liveness properties are checked at the end, once all states have been found.
+    """
 
     def __init__(self, space: SpecSpace, *more: Any) -> None:
         super().__init__(space, *more)
@@ -497,7 +511,10 @@ class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
         return len(successors) + self.space.excluded + self.space.actions.intermediate_states
 
     def surpassed(self, state: Packed) -> bool:
-        """Return whether `state` is redundant: an earlier state had the same VIEW value."""
+        """Return whether the search can skip `state` as a duplicate under TLC's VIEW.
+
+        That is so if the VIEW expression had the same value in a different state seen earlier.
+        """
         return self._view is not None and self._seen.setdefault(self._view(state), state) != state
 
     def verdict(self) -> Report:
@@ -528,7 +545,10 @@ class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
 
 
 def check_constant_module(spec: CompiledSpec) -> Report:
-    """Check a module that specifies no behaviours.  Loading it has checked its assumptions."""
+    """Check a TLA+ module that has no behaviours to explore, by evaluating its invariants once.
+
+    Its ASSUME statements were already checked when it was loaded.
+    """
     config, name = spec.config, spec.module.name
     if config.properties or config.possible or not (config.invariants or spec.has_assumptions):
         raise SpecError(f"there is nothing to check: {name} has no variables", spec.module.place)

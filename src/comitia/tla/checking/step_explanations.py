@@ -28,7 +28,7 @@ one."""
 
 
 class ActionMismatch(NamedTuple):
-    """An action that does not allow a step, with the text and position of its false conjuncts."""
+    """The reason why a TLA+ action does not allow a step: the action's false conjuncts."""
 
     action: str
     label: str
@@ -41,7 +41,7 @@ class ActionMismatch(NamedTuple):
 
 
 class StepExplainer(NamedActions):
-    """Evaluates each conjunct of each action separately, to find those that a step violates."""
+    """Explains why a TLA+ specification rejects a step: finds each action's false conjuncts."""
 
     def __init__(self, spec: CompiledSpec) -> None:
         self.spec, self._lines = spec, dict[str, list[str]]()
@@ -52,8 +52,9 @@ class StepExplainer(NamedActions):
 
         Returns the actions with the fewest false conjuncts, the closest match first.
 
-        `node` is the ID of the node that took the step.  An action may have many possible argument
-        lists, but is reported with only one: the list in which `node` appears earliest.
+        `node` is the ID of the cluster node that took the step.  Each action is reported with only
+        one choice of arguments: the one that has `node` in the earliest position, such as
+        `Send(node, x)` rather than `Send(x, node)`.
         """
         found: dict[str, tuple[tuple[int, int], ActionMismatch]] = {}
         for part, asked, shown in self.parts:
@@ -127,7 +128,10 @@ class StepExplainer(NamedActions):
 
 
 def nearest(refusals: list[ActionMismatch]) -> list[ActionMismatch]:
-    """Return the mismatches with the fewest false conjuncts, sorted by that number."""
+    """Select the TLA+ actions that come closest to allowing a rejected step, closest first.
+
+    Each of `refusals` names an action and its false conjuncts; fewer false conjuncts is closer.
+    """
     refusals = sorted(refusals, key=lambda refusal: len(refusal.false))
     return [r for r in refusals if len(r.false) <= len(refusals[0].false) + EXTRA_FALSE_CONJUNCTS]
 

@@ -68,7 +68,10 @@ TRUE, FALSE = And(()), Or(())
 
 
 def _joined(kind: type[And] | type[Or], parts: Iterable[Formula]) -> Formula:
-    """Join `parts` with And or Or, and stop reading them at the first that decides the result."""
+    """Build the conjunction or disjunction of `parts`; `kind` is the class And or Or.
+
+    It short-circuits at the first FALSE in a conjunction, or the first TRUE in a disjunction.
+    """
     found: dict[Formula, None] = {}
     for part in parts:
         if part == (FALSE if kind is And else TRUE):
@@ -152,7 +155,7 @@ def is_temporal(formula: Formula) -> bool:
 
 
 def as_test(formula: Formula) -> Test:
-    """Return a function that evaluates a formula without temporal operators on a step."""
+    """Compile `formula`, which has no temporal operators, to a predicate of (state, next state)."""
     if isinstance(formula, Atom):
         test = formula.test
         return test if formula.expected else lambda state, after: not test(state, after)
@@ -194,7 +197,10 @@ class StreettTests(NamedTuple):
 
 
 class Tableau:
-    """The automaton of a formula, built lazily as the search needs it."""
+    """The tableau automaton that accepts the behaviours which satisfy a temporal formula.
+
+    Its states are built lazily, as the search for a counterexample reaches them.
+    """
 
     def __init__(self, formula: Formula) -> None:
         self._bits: dict[Formula, Obligations] = {}
@@ -220,9 +226,10 @@ class Tableau:
         return [formula for formula, bit in self._bits.items() if bit & obligations]
 
     def pairs(self, obligations: Obligations) -> list[StreettTests]:
-        """Return the fairness conditions in the formula set `obligations`, compiled to predicates.
+        """Return the fairness conditions among `obligations`, each compiled to step predicates.
 
-        Weak fairness conditions come last.
+        `obligations` is a state of the automaton: the set of temporal formulas that the rest of a
+        behaviour must satisfy.  Weak fairness conditions come last in the result.
         """
         if obligations not in self._pairs:
             found = [each for each in self._formulas(obligations) if isinstance(each, StreettPair)]

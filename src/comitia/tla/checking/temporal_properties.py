@@ -21,7 +21,10 @@ from comitia.tla.values import true
 
 @dataclass
 class PropertyParts:
-    """The conjuncts of one PROPERTY: initial predicates, invariants, `[][A]_v`, and liveness."""
+    """The conjuncts of one TLA+ PROPERTY, grouped by how the model checker verifies them.
+
+    The groups are initial predicates, invariants, step conditions `[][A]_v`, and liveness.
+    """
 
     name: str
     initial: list[Callable[[Packed], bool]] = field(default_factory=list)
@@ -31,7 +34,7 @@ class PropertyParts:
 
 
 class TemporalProperties:
-    """The properties that the configuration names, and the fairness of the specification."""
+    """The temporal properties to check and the fairness conditions of a TLA+ specification."""
 
     def __init__(self, evaluator: MemoizedEvaluator) -> None:
         self.evaluator, self.spec = evaluator, evaluator.spec
@@ -48,7 +51,10 @@ class TemporalProperties:
         )
 
     def _decompose(self, name: str) -> PropertyParts:
-        """Split the property `name` into its parts."""
+        """Split the TLA+ PROPERTY `name` into its conjuncts, grouped by kind.
+
+        The kinds are initial predicates, invariants, step conditions `[][A]_v`, and liveness.
+        """
         prop, parts, spec = PropertyParts(name), BehaviourSpec(), self.spec
         spec.take_apart(spec.named(name), parts)
         prop.initial = [self.evaluator.holds(formula) for formula in parts.initial]
@@ -69,8 +75,11 @@ class TemporalProperties:
         return None if self.depends(inside) & (TEMPORAL | ACTION) else inside
 
     def negations(self) -> Iterator[tuple[str, t.Formula]]:
-        """Yield (property name, formula) pairs; a behaviour that satisfies the formula is fair and
-        violates the property."""
+        """Yield (property name, formula) pairs that describe violations of liveness properties.
+
+        Each formula is a disjunct of the negated property, conjoined with the specification's
+        fairness.  A behaviour that satisfies the formula is therefore a counterexample.
+        """
         for prop in self.parts:
             for case in t.cases(t.negated(t.both(prop.liveness))):
                 yield prop.name, t.both([case, self.fairness])
@@ -142,7 +151,7 @@ class TemporalProperties:
         return t.Atom(lambda state, _: holds(state), of_step=False)
 
     def fair(self, node: s.SubscriptedAction, formula: Closure) -> t.Formula:
-        """Translate `WF_v(A)` or `SF_v(A)` into a Streett pair."""
+        """Translate `WF_v(A)` or `SF_v(A)` into the form `[]<>P => []<>Q` (a Streett pair)."""
         angle = s.SubscriptedAction(node.place, "<>", node.action, node.subscript)
         enabled = self.atom(Closure(s.Apply(node.place, "ENABLED", [angle]), formula.scope))
         allows = self.evaluator.allows(Closure(angle, formula.scope))

@@ -42,7 +42,10 @@ def vacuity_warnings(spec: CompiledSpec, first: State) -> Iterator[str]:
 
 
 def _shared_identifiers(spec: CompiledSpec, first: State) -> Iterator[str]:
-    """Warn about PlusCal processes with the same identifier: they share `pc`, so only one runs."""
+    """Yield a warning if two PlusCal processes have the same identifier.
+
+    Such processes share one entry of the program counter `pc`, so only one of them runs.
+    """
     everybody = spec.scope.get("ProcSet")
     if not isinstance(everybody, Operator):
         return

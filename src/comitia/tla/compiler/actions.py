@@ -91,30 +91,31 @@ class Actions:
         compiler.enabled, compiler.between = self.enabled, self.between
 
     def steps(self, node: s.Node, scope: Scope, action: str = "") -> list[ast.stmt]:
-        """Return statements that append each successor under the action `node` to the list `out`.
+        """Compile the TLA+ action `node` to Python statements that compute successor states.
 
-        They read the current state from the Python variable `s`.  `action` is the action's name; if
-        it is given, they also record coverage for it and for the actions that it calls.
+        The statements read the current state from the variable `s`, and append each successor to
+        the list `out`.  If the action's name is given as `action`, they also record coverage for
+        this action and for the actions that it calls.
         """
         here = self._begin(scope, SearchMode(primes=True, covers=bool(action)))
         return self.branch(node, self._covering(action, here) if action else here)
 
     def listing(self, steps: list[ast.stmt]) -> Callable[[Any], list[Any]]:
-        """Build a function that maps a state to the list of its successors.
+        """Compile the generated statements `steps` to a function from a state to its successors.
 
-        `steps` are its generated statements, which append each successor to the list `out`.
+        The statements must append each successor state to the list `out`.
         """
         return self.code.build(["s"], _listed(steps))
 
     def searched(self, node: s.Node, scope: Scope) -> list[ast.stmt]:
-        """Return statements that compute and return the list of successors under the action `node`.
+        """Compile the TLA+ action `node` to the body of a Python function that lists successors.
 
-        They form the body of a function whose parameter `s` is the current state.
+        That function takes the current state as its parameter `s`.
         """
         return _listed(self.steps(node, scope))
 
     def initial(self, node: s.Node, scope: Scope) -> Callable[[], list[Any]]:
-        """Return a function that lists the states for which the predicate `node` is true."""
+        """Compile the initial predicate `node` to a function that lists all initial states."""
         body = _listed(self.branch(node, self._begin(scope, SearchMode(primes=False))))
         return self.code.build([], body)
 
@@ -123,9 +124,10 @@ class Actions:
         return BranchContext(Environment(scope, CURRENT, None), search, slots, StateEmitter())
 
     def _covering(self, action: str, here: BranchContext) -> BranchContext:
-        """Return a copy of the context `here` that records coverage for `action`.
+        """Return a copy of the compiler context `here`, with coverage tracking for `action` added.
 
-        Code compiled in that context marks `action` as taken whenever it finds a successor state.
+        Code that is compiled in the new context marks the TLA+ action as taken whenever the code
+        finds a successor state.
         """
         self.coverage.actions[action] = None
         if isinstance(here.then, StateEmitter):
@@ -140,7 +142,7 @@ class Actions:
         return replace(here, then=then)
 
     def enabled(self, node: s.Node, around: Environment) -> ast.expr:
-        """Compile `ENABLED A` to a call of a function that searches for one successor."""
+        """Compile `ENABLED A` to Python code that tests whether action A has a successor state."""
         search = SearchMode(primes=True, bars=around.scope.barred, eager=True)
         nothing = (UNASSIGNED,) * len(self.variables)
 
@@ -185,8 +187,11 @@ class Actions:
     # Variables.
 
     def _environment(self, here: BranchContext) -> Environment:
-        """Return the environment for compiling expressions at the point `here` of an action, in
-        which they can read the variables that the action has assigned so far."""
+        """Return the environment for compiling an expression at the point `here` of a TLA+ action.
+
+        In that environment, the expression can read the variables that the action has assigned so
+        far.
+        """
         env, search, values = here.env, here.search, here.values
         parts: dict[int, ast.expr] = {}
         # Slots of an instance's variables may follow.
@@ -218,9 +223,10 @@ class Actions:
     def _variable(
         self, node: s.Node, scope: Scope, search: SearchMode, primed: bool
     ) -> Variable | BarredVariable | None:
-        """Return the variable that `node` names, looking through definitions, or else None.
+        """Return the state variable that the TLA+ expression `node` refers to, or None.
 
-        With `primed`, `node` must be a primed variable; without it, an unprimed one.
+        Definitions are expanded on the way.  If `primed` is true, `node` must have the form `x'`;
+        otherwise it must be unprimed.
         """
         if isinstance(node, s.Let):
             return self._variable(node.body, self.analysis.let_scope(node, scope), search, primed)
@@ -287,7 +293,7 @@ class Actions:
         return self._test(node, here)
 
     def _test(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
-        """Compile `node` as a plain condition: the rest of the action runs only if it is true."""
+        """Compile `node` to an `if` statement that guards the rest of the TLA+ action."""
         test = self.compiler.truth(node, self._environment(here))
         if isinstance(test, ast.Constant):
             return here.continuation() if test.value is True else [ast.Pass()]
@@ -369,8 +375,10 @@ class Actions:
         return [loop]
 
     def _for_all(self, node: s.Quantifier, here: BranchContext) -> list[ast.stmt]:
-        """Compile `\\A x \\in S : P(x)` where P may branch, as a recursion over the elements of
-        S."""
+        r"""Compile `\A x \in S : P(x)` inside an action, where P may be true in several ways.
+
+        The generated code is a recursive function that handles one element of S per call.
+        """
         compiler, values = self.compiler, here.values
         loops, inner = compiler.loops(node.bounds, self._environment(here), node.place)
         every, rest = self.code.fresh("D"), self.code.fresh("v")
@@ -588,7 +596,10 @@ class Actions:
         ]
 
     def _composed(self, node: s.Apply, here: BranchContext) -> list[ast.stmt]:
-        """Compile `A \\cdot B`: the B steps from each state that an A step leads to."""
+        r"""Compile the TLA+ action composition `A \cdot B`.
+
+        The generated code runs action B from each state that action A can reach in one step.
+        """
         middle, second = self.code.fresh(), node.arguments[1]
         rest = replace(here, env=Environment(here.env.scope, StateAccess(name(middle)), None))
         over = self.between(node, here.env)
@@ -603,9 +614,9 @@ class Actions:
     def _inlined(
         self, meaning: Operator, arguments: list[s.Node], here: BranchContext
     ) -> list[ast.stmt]:
-        """Compile a call of the action `meaning` by inlining its body.
+        """Compile a call of the TLA+ action operator `meaning` by inlining the operator's body.
 
-        Where possible, an argument becomes a thunk, so that it is computed at most once.
+        Where possible, each argument is wrapped in a caching thunk, so it is computed at most once.
         """
         compiler, steps, outside = self.compiler, list[ast.stmt](), here.env.scope
         body, inner = self.analysis.inlined(meaning, arguments, outside)
@@ -673,10 +684,10 @@ class Actions:
         over: ast.expr | None,
         here: BranchContext,
     ) -> list[ast.stmt]:
-        """Return code that assigns to `variable` and then runs the rest of the action.
+        """Generate code that assigns a TLA+ `variable`, and then runs the rest of the action.
 
-        It assigns `value`, or else each element of the set `over` in turn.  If the variable already
-        has a value, the code tests equality or membership instead.
+        The code assigns `value`; if that is None, it loops over the elements of the set `over`.  If
+        the variable already has a value, the code tests equality or membership instead.
         """
         values, index = here.values, self._index(variable)
         known, former = slot_at(values, index)
@@ -726,7 +737,10 @@ def _listed(steps: list[ast.stmt]) -> list[ast.stmt]:
 
 
 def _free(body: list[ast.stmt]) -> set[str]:
-    """Return the variables of the enclosing generated code that `body` reads."""
+    """Return the free variables of the generated Python statements `body`.
+
+    Only the compiler's local variables, whose names begin with `v_`, are included.
+    """
     read, bound = set[str](), set[str]()
     for step in body:
         for node in ast.walk(step):

@@ -117,7 +117,10 @@ class Analysis:
     def inlined(
         self, meaning: Operator, arguments: list[s.Node], scope: Scope
     ) -> tuple[s.Node, Scope]:
-        """Return an operator's body, and a scope that binds its parameters to the `arguments`."""
+        """Prepare to inline a call of the TLA+ operator `meaning`; return (its body, a scope).
+
+        The scope binds the operator's parameters to `arguments`.
+        """
         body, parameters = meaning.definition.body, meaning.definition.parameters
         assert isinstance(body, s.Node)
         given = {
@@ -165,8 +168,11 @@ class Analysis:
     # Dependencies.
 
     def dependencies(self, node: s.Node, scope: Scope) -> int:
-        """Return the dependency mask of `node`: its level, its effects and the variables it
-        uses."""
+        """Return a bit mask that describes what the TLA+ expression `node` depends on.
+
+        The bits give its level (such as state or action), its side effects and the variables that
+        it uses.
+        """
         match node:
             case s.Literal():
                 return 0
@@ -199,9 +205,9 @@ class Analysis:
         return found
 
     def touched(self, node: s.Node, scope: Scope) -> int:
-        """Return a bit mask of the variables that the action `node` reads or changes.
+        """Return a bit mask of the variables that the TLA+ action `node` reads or changes.
 
-        It is the result of `dependencies`, without the variables that appear only under UNCHANGED.
+        Unlike the method `dependencies`, this omits variables that appear only under UNCHANGED.
         """
         self._skips_unchanged, self._dependencies, self._touched = (
             True,
@@ -218,7 +224,7 @@ class Analysis:
             )
 
     def dependencies_of(self, meaning: Meaning | None) -> int:
-        """Return the dependency mask of whatever a name refers to."""
+        """Return a bit mask of the dependencies (such as variables) of a resolved TLA+ name."""
         match meaning:
             case Variable():
                 return STATE | 1 << FIRST_VARIABLE + meaning.index
@@ -301,7 +307,11 @@ class Analysis:
     # definition is used under a prime, the compiler must substitute its expression.
 
     def primed_arguments(self, meaning: Meaning, arguments: list[s.Node], scope: Scope) -> set[int]:
-        """Return the positions of the arguments that the operator `meaning` may use primed."""
+        """Return the indexes of those `arguments` that a call of a TLA+ operator may prime.
+
+        `meaning` is the operator.  For example, `Op(a, b) == b' = a` primes the argument at index
+        1.
+        """
         called = self.operator_of(meaning) if arguments else None
         if called is None:
             return set()
@@ -312,7 +322,7 @@ class Analysis:
         return self.primed_parameters(called)
 
     def primed_parameters(self, operator: Operator) -> set[int]:
-        """Return the positions of the parameters that the body of `operator` uses primed."""
+        """Return the indexes of the parameters that a TLA+ `operator` primes, as in `x' = 0`."""
         definition = operator.definition
         if not definition.parameters or not isinstance(definition.body, s.Node):
             return set()
@@ -364,10 +374,10 @@ class Analysis:
 
 
 def _forwarded(node: s.Node, scope: Scope) -> Meaning:
-    """Return what an operator's parameter is bound to when the argument `node` is passed by name.
+    """Return the call-by-name binding for `node`, an argument of a TLA+ operator.
 
     Normally that is a closure of `node` and `scope`.  If `node` is just an identifier, the
-    identifier's existing binding is returned instead, which avoids long chains of closures.
+    identifier's existing binding is reused, which avoids long chains of closures.
     """
     if isinstance(node, s.Apply) and not node.arguments and not node.path:
         found = scope.get(node.name)

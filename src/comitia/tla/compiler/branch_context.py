@@ -17,7 +17,7 @@ from comitia.tla.syntax.scopes import BarredVariable, Scope
 
 
 class SlotState(Enum):
-    """Whether a primed variable is assigned at some point of the generated code."""
+    """Whether a primed TLA+ variable has a value yet at a point of an action: yes, no or maybe."""
 
     NO = 0
     YES = 1
@@ -25,8 +25,10 @@ class SlotState(Enum):
 
 
 class Slot(NamedTuple):
-    """The Python variable that holds the new value of one TLA+ variable, and whether it is
-    assigned."""
+    """The compiler's record of a primed TLA+ variable at one point of an action.
+
+    It names the Python variable that holds the value, and says whether that has been assigned yet.
+    """
 
     known: SlotState
     python: str
@@ -73,7 +75,10 @@ class StateEmitter:
 
 @dataclass(frozen=True, slots=True)
 class BranchContext:
-    """Everything that the compiler knows at one point inside an action."""
+    """The compiler's state at one point of a TLA+ action.
+
+    It includes the names in scope, the variables assigned so far, and the code that must follow.
+    """
 
     env: Environment
     search: SearchMode
@@ -88,14 +93,14 @@ class BranchContext:
         return replace(self, values=values, then=then)
 
     def continuation(self) -> list[ast.stmt]:
-        """Return the code that follows this point."""
+        """Generate the Python statements for the rest of the TLA+ action, from this point on."""
         return self.then(self.values)
 
     def returns(self, found: ast.expr) -> list[ast.stmt]:
-        """Return statements that run `found`, a generated call that searches for successor states.
+        """Wrap the generated call `found`, which searches for successor states, in statements.
 
-        For ENABLED, one successor is enough.  In that case the statements return True as soon as
-        the call returns True.
+        Normally the statements just make the call.  Inside TLA+'s ENABLED, one successor is enough,
+        so they return True if the call returns True.
         """
         if self.search.eager:
             return [ast.If(found, [ast.Return(const(True))], [])]

@@ -40,9 +40,9 @@ def records() -> Callable[..., v.Function]:
 
 
 def orders() -> Callable[[Any], Sequence[Any]]:
-    """Return a memoized function that sorts the elements of a set, as `values.ordered` does.
+    """Return a memoized version of `values.ordered`, which sorts the elements of a TLA+ set.
 
-    Its results are shared, so callers must not modify them.
+    The sorted lists are cached, so callers must not modify them.
     """
     shared = lru_cache(maxsize=SETS)(v.ordered)
     subsets = lru_cache(maxsize=SETS)(lambda of: v.ordered(v.Subsets(of)))

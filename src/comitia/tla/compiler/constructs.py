@@ -66,7 +66,10 @@ def junction(compiler: Compiler, node: s.Junction, env: Environment) -> ast.expr
 
 
 def _is_frame(compiler: Compiler, node: s.Node, scope: Scope) -> bool:
-    """Return whether `node` is an UNCHANGED of variables only, which is cheap to evaluate."""
+    """Return whether `node` has the form `UNCHANGED x` or `UNCHANGED <<x, y>>` for variables.
+
+    Such a frame condition is cheap to evaluate.
+    """
     return (
         isinstance(node, s.Apply)
         and node.name == "UNCHANGED"
@@ -268,7 +271,11 @@ def infix_junction(compiler: Compiler, node: s.Apply, env: Environment) -> ast.e
 
 
 def composition(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr:
-    """Compile `A \\cdot B`: some A step leads to a state from which a B step leads to the next."""
+    r"""Compile the TLA+ action composition `A \cdot B` to a Boolean test of a step.
+
+    The test is true if there is an intermediate state that action A reaches from the current state,
+    and from which action B reaches the next state.
+    """
     middle, second = compiler.code.fresh(), node.arguments[1]
     loop = ast.comprehension(target(middle), compiler.between(node, env), [], 0)
     rest = Environment(env.scope, StateAccess(name(middle)), env.next_state(node))
@@ -327,10 +334,10 @@ def temporal(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr:
 
 
 def _arity(meaning: Meaning) -> int:
-    """Return the arity of the operator `meaning` if it must be wrapped in a LAMBDA, or else 0.
+    """Return the arity of a TLA+ operator that needs a LAMBDA wrapper; 0 for any other.
 
-    Two kinds of operators need such a wrapper when they are passed as an argument: built-in
-    operators, and operators that are stored in a variable of the generated Python code.
+    `meaning` is an operator that is passed as an argument.  It needs the wrapper if it is built in,
+    or if it is stored in a variable of the generated Python code.
     """
     match meaning:
         case Builtin():

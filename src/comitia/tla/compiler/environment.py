@@ -13,7 +13,7 @@ from comitia.tla.syntax.scopes import BarredVariable, Scope, Variable
 
 @dataclass(slots=True)
 class StateAccess:
-    """Tells the generated code where to read the variables of one state."""
+    """The Python expressions with which generated code reads the variables of one TLA+ state."""
 
     whole: ast.expr
     """Code for the whole state, as a tuple."""
@@ -34,7 +34,11 @@ CURRENT, NEXT = StateAccess(name("s")), StateAccess(name("t"))
 
 @dataclass(slots=True)
 class Environment:
-    """The scope of an expression, the current state, and the next state if primes are allowed."""
+    """The context in which a TLA+ expression is compiled.
+
+    It holds the names in scope, and says how to read the current state and, if primed variables are
+    allowed, the next state.
+    """
 
     scope: Scope
     current: StateAccess
@@ -44,7 +48,10 @@ class Environment:
         return Environment(scope, self.current, self.next)
 
     def next_state(self, node: s.Node) -> StateAccess:
-        """Return the next state for the primed `node`; raise SpecError if there is none."""
+        """Return the accessor through which the primed expression `node` reads the next state.
+
+        Raises SpecError if primes are not allowed in this environment.
+        """
         if self.next is None:
             raise SpecError("there is no next state here for a primed variable", node.place)
         return self.next

@@ -41,9 +41,10 @@ class Compiler:
         """Compiles the list of intermediate states of `A \\cdot B`; `Actions` sets it too."""
 
     def expression(self, node: s.Node, env: Environment) -> ast.expr:
-        """Return Python code for `node`.
+        """Compile the TLA+ expression `node` to a Python expression.
 
-        A constant expression is evaluated now, or on first use if it reads a file.
+        A constant expression is evaluated at compile time.  If it reads a file, it is instead
+        evaluated once, on first use.
         """
         is_literal = isinstance(node, s.Literal)  # it needs no folding
         depends = LOCAL if is_literal else self.analysis.dependencies(node, env.scope)
@@ -100,11 +101,10 @@ class Compiler:
         return self.code.mark(call("plain", found), node.place)
 
     def held(self, node: s.Node, env: Environment) -> tuple[ast.expr, bool]:
-        """Compile the expression `node` for use as an operator argument or as a LET definition.
+        """Compile `node`, a TLA+ operator argument or LET definition, to a Python expression.
 
-        The generated code expands a small set into its elements, and leaves a large set symbolic.
-        Returns the code, and a flag that is True if the code's result is certain to be fully
-        expanded.
+        That expression expands a small set into its elements, and leaves a large set symbolic.
+        Returns the expression and a flag, which is True if the value is always fully expanded.
         """
         found = self.expression(node, env)
         if (known := self.code.known(found)) is not None:
@@ -126,7 +126,7 @@ class Compiler:
         return delayed(self.held(node, env)[0])
 
     def unchanged(self, node: s.Node, env: Environment) -> ast.expr:
-        """Return code that tests whether `node` has the same value in both states."""
+        """Compile `UNCHANGED node` to a test that `node` is equal in the current and next state."""
         after = Environment(env.scope, env.next_state(node), None)
         return ast.Compare(self.plain(node, env), [ast.Eq()], [self.plain(node, after)])
 
@@ -140,8 +140,10 @@ class Compiler:
     def loops(
         self, bounds: list[s.Bound], env: Environment, place: Place
     ) -> tuple[list[ast.comprehension], Environment]:
-        """Return Python loops over `bounds`, and the environment in which their variables are
-        bound."""
+        r"""Compile TLA+ bounds like `x \in S, y \in T` to the `for` clauses of a comprehension.
+
+        Returns the clauses, and `env` extended by the bound variables.
+        """
         found, names = [], dict[str, Meaning]()
         for bound in bounds:
             for pattern in bound.patterns:

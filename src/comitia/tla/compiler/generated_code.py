@@ -55,7 +55,11 @@ class GeneratedCode:
         return f"{stem}_{self._fresh}"
 
     def constant(self, value: Any) -> ast.expr:
-        """Return code for a compile-time value: a literal, or a new global that holds the value."""
+        """Return a Python expression for the constant `value`.
+
+        A Boolean, number or string becomes a literal.  Any other value is stored in a new global
+        variable of the generated code, and the expression reads that variable.
+        """
         if type(value) in (bool, int, str):
             return const(value)
         if type(value) is v.Truth:
@@ -65,15 +69,16 @@ class GeneratedCode:
         return name(key)
 
     def known(self, found: ast.expr) -> Any:
-        """Return the value of the expression `found` if it is a compile-time constant, else None.
+        """Return the value of the generated expression `found` if it is known at compile time.
 
-        Only the globals made by the method `constant` are recognised, not literals.
+        Only a reference to a global that the method `constant` created counts as known.  For
+        anything else, even a literal, the result is None.
         """
         is_known = isinstance(found, ast.Name) and found.id.startswith("K_")
         return self.globals[found.id] if is_known else None  # type: ignore[attr-defined]
 
     def define(self, parameters: Sequence[str], body: ast.expr | list[ast.stmt]) -> str:
-        """Define a function and return its name."""
+        """Add a function with `parameters` and `body` to the generated code; return its name."""
         key = self.fresh("F")
         steps: list[ast.stmt] = body if isinstance(body, list) else [ast.Return(body)]
         definition = ast.FunctionDef(key, signature(parameters), steps, [], lineno=1, col_offset=0)
@@ -108,10 +113,10 @@ class GeneratedCode:
     # Code that enumerates a set.
 
     def enumerated(self, found: ast.expr) -> ast.expr:
-        """Optimise `found`, code for a set, given that all elements of the set will be needed.
+        r"""Optimise the generated set expression `found` for a caller that needs every element.
 
-        Code for a lazy `{x \\in S : P}` becomes code that builds the set eagerly.  Other code is
-        returned unchanged.
+        A lazily filtered set `{x \in S : P}` is built eagerly instead, if S is already enumerated.
+        Any other expression is returned unchanged.
         """
         match found:
             case ast.Call(func=ast.Name(id="Filtered"), args=[over, _, ast.Lambda(body=made)]):
@@ -168,7 +173,10 @@ class GeneratedCode:
         return isinstance(found, ast.BinOp) or callee(found) in self.numeric
 
     def is_plain(self, found: ast.expr) -> bool:
-        """Return whether the code `found` always evaluates to a plain (fully enumerated) value."""
+        """Return whether the generated expression `found` always gives a fully expanded value.
+
+        Such a value contains no symbolic finite set and no lazily computed function.
+        """
         match found:
             case ast.Name(id=python) if python.startswith(("v_", "p_")):
                 return python not in self.held_names

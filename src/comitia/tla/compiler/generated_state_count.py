@@ -17,7 +17,10 @@ from comitia.tla.syntax.scopes import Local
 
 
 def is_application_of(node: s.Node, definition: s.Definition) -> bool:
-    """Return whether `node` is `f[x]` and `definition` is `f[y \\in S] == ...`."""
+    r"""Return whether the expression `node` applies the TLA+ function that `definition` defines.
+
+    Only one-argument functions count: `node` is `f[x]`, and `definition` is `f[y \in S] == ...`.
+    """
     return (
         isinstance(node, s.FunctionApplication)
         and isinstance(node.function, s.Apply)

@@ -57,8 +57,11 @@ class OperatorCalls:
     def applied(
         self, meaning: Meaning, arguments: list[s.Node], env: Environment, node: s.Apply
     ) -> ast.expr:
-        """Return code that applies `meaning` to `arguments`; `node` is the call, for error
-        messages."""
+        """Compile a use of a TLA+ variable, constant or operator to a Python expression.
+
+        `meaning` is what the name refers to, and `arguments` are the arguments of the call, if any.
+        The syntax node `node` supplies the source position for error messages.
+        """
         match meaning:
             case Variable():
                 return env.current.variable(meaning)
@@ -192,11 +195,11 @@ class OperatorCalls:
     def _has_lazy_operator_argument(
         self, meaning: Operator, arguments: list[s.Node], scope: Scope
     ) -> bool:
-        """Return whether a call of the operator `meaning` must be inlined to keep it lazy.
+        """Return whether a call of the higher-order TLA+ operator `meaning` must be inlined.
 
-        That is so if one of `arguments` is a non-strict operator: one that may leave an argument
-        unevaluated.  There are two exceptions, which give False: `meaning` is recursive, or the
-        non-strict operator uses primed variables.
+        Inlining preserves lazy evaluation if one of `arguments` is a non-strict operator, which may
+        leave its own arguments unevaluated.  The result is nevertheless False if `meaning` is
+        recursive, or if that non-strict operator uses primed variables.
         """
         analysis = self.analysis
         for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
@@ -274,7 +277,7 @@ class OperatorCalls:
         return call("recursive", over, function([own], rule))
 
     def _operator_argument(self, meaning: Operator, env: Environment) -> ast.expr:
-        """Compile an operator that is passed to another operator, as a Python lambda."""
+        """Compile the TLA+ operator `meaning` to a Python lambda, for passing it as an argument."""
         definition = meaning.definition
         assert isinstance(definition.body, s.Node)
         whole = s.Lambda(definition.place, definition.parameters, definition.body)
@@ -333,19 +336,21 @@ class OperatorCalls:
 
 
 def _reads_barred(env: Environment, depends: int) -> bool:
-    """Return whether an expression may read a `BarredVariable` that has its own value in `env`.
+    """Return whether an expression may read an INSTANCE variable that is not in the state tuple.
 
-    A `BarredVariable` is a variable of an instantiated module, for which INSTANCE substitutes an
-    expression.  The state tuple does not hold its value.  `depends` is the expression's dependency
-    bit mask, from `Analysis.dependencies`.
+    With `INSTANCE M WITH x <- e`, ENABLED treats x as a variable of its own (`BarredVariable`), and
+    `env` then holds its value separately.  `depends` is the bit mask of what the expression depends
+    on.
     """
     barred = env.current.barred or (env.next is not None and env.next.barred)
     return bool(depends & (STATE | ACTION) and barred)
 
 
 def _is_costly(found: ast.expr) -> bool:
-    """Return whether `found` is worth caching: it loops, contains a lambda or builds a symbolic
-    set."""
+    """Return whether the generated Python expression `found` is costly enough to be cached.
+
+    That is so if it contains a comprehension or a lambda, or builds a symbolic set.
+    """
     return callee(found) in SYMBOLIC_SETS or any(
         isinstance(part, ast.comprehension | ast.Lambda) for part in ast.walk(found)
     )

@@ -38,7 +38,7 @@ def target(pattern: str | tuple[str, ...]) -> ast.expr:
 
 
 def loaded(node: ast.expr) -> ast.expr:
-    """Return an expression that reads the variables of the assignment target `node`."""
+    """Convert `node`, a Python assignment target like `(a, b)`, to an expression that reads it."""
     if isinstance(node, ast.Tuple):
         return tuple_([loaded(part) for part in node.elts])
     assert isinstance(node, ast.Name)
@@ -50,7 +50,7 @@ def assign(variable: str, value: ast.expr) -> ast.stmt:
 
 
 def callee(found: ast.expr) -> str:
-    """Return the name of the function that `found` calls, or "" unless it is a call by name."""
+    """Return "f" if the Python syntax tree `found` is a call `f(...)`, and otherwise ""."""
     return found.func.id if isinstance(found, ast.Call) and isinstance(found.func, ast.Name) else ""
 
 
@@ -82,6 +82,9 @@ def by_value(item: ast.expr, loops: list[ast.comprehension]) -> ast.expr:
 
 
 def spread(names: Sequence[str], body: ast.expr, whole: str) -> ast.expr:
-    """Return code that unpacks the tuple variable `whole` into `names` and evaluates `body`."""
+    """Return Python code that evaluates `body` with `names` bound to the elements of a tuple.
+
+    `whole` is the name of the Python variable that holds the tuple.
+    """
     parts = call("unpacked", name(whole), const(len(names)))
     return call(function(names, body), ast.Starred(parts, ast.Load()))

@@ -53,15 +53,17 @@ def choose(values: Any, test: Callable[[Any], Any]) -> Any:
 
 
 def mapping(over: Any, rule: Callable[[Any], Any]) -> Any:
-    """`[x \\in over |-> rule(x)]`"""
+    r"""Build the TLA+ function `[x \in over |-> rule(x)]`; a huge symbolic domain stays lazy."""
     if type(over) is not frozenset and v.size_bound(v.as_set(over)) > MAX_EAGER_DOMAIN:
         return v.LazyFunction(over, rule)
     return v.function({key: v.plain(rule(key)) for key in v.ordered(over)})
 
 
 def recursive(over: Any, make: Callable[[Any], Callable[[Any], Any]]) -> v.LazyFunction:
-    """Build a recursively defined TLA+ function on the domain `over`.  `make` receives that
-    function, and returns a Python function that computes its value for an argument."""
+    r"""Build a recursive TLA+ function `f[x \in over] == e`, whose values are computed on demand.
+
+    `make(f)` must return the Python function that computes e from x, and that may call f.
+    """
     found = v.LazyFunction(v.as_set(over), lambda argument: rule(argument))
     rule = make(found)
     return found
@@ -81,7 +83,10 @@ def fixed(make: Callable[[Any], Callable[..., Any]]) -> Callable[..., Any]:
 
 
 def unpacked(item: Any, count: int) -> Any:
-    """Return `item` for a pattern like `<<a, b>>`; raise EvalError unless it is a `count`-tuple."""
+    """Check that `item` is a tuple of `count` elements, and return it; else raise EvalError.
+
+    The generated code calls this before it unpacks a TLA+ pattern like `<<a, b>>`.
+    """
     if type(item) is not tuple or len(item) != count:
         raise v.EvalError(f"{v.show(item)} is no tuple of {count} values")
     return item
@@ -95,7 +100,7 @@ def tuples(over: Any, count: int) -> Any:
 
 
 def given(value: Any, variable: str) -> Any:
-    """Return the value of a primed variable; raise EvalError if it is still unassigned."""
+    """Return `value`, the value of a TLA+ variable; raise EvalError if it is not assigned yet."""
     if value is UNBOUND:
         raise v.EvalError(f"{variable} is read before the action gives it a value")
     return value
@@ -113,14 +118,14 @@ def complete(state: tuple[Any, ...], names: list[str]) -> tuple[Any, ...]:
 
 
 def combinations_of(*sets: Any) -> tuple[Any, ...]:
-    """Return the Cartesian product of sets that are already in their enumeration order."""
+    """Return the Cartesian product of `sets` as a tuple; the caller has already sorted each set."""
     return tuple(product(*sets))
 
 
 def ways_of_each(ways: Iterable[int]) -> int:
-    """Return the product of `ways`, and stop consuming them at the first 0.
+    """Return the number of ways in which a conjunction is true: the product of `ways`.
 
-    Each number counts the ways in which one conjunct is true.
+    `ways` yields that number for each conjunct.  Evaluation short-circuits at the first 0.
     """
     total = 1
     for number in ways:

@@ -21,7 +21,7 @@ from comitia.tla.values import EvalError, Function, ordered, show
 
 
 class Step(NamedTuple):
-    """One step of a specification."""
+    """One transition of a TLA+ specification: the action taken, its arguments and the new state."""
 
     action: str
     """The name of the action that allows the step."""
@@ -80,10 +80,10 @@ class ActionSplitter:
         return self.compiler.code.build(["s", *part.locals], body)
 
     def _shown(self, part: Subaction) -> Callable[..., Any]:
-        r"""Return a function that computes the values in a step's label, such as `Prepare("r1")`.
+        r"""Compile a function that computes the values shown in a step label like `Prepare("r1")`.
 
-        That function returns a pair: the arguments of the subaction `part`, and the values of the
-        subaction's `\E` variables.
+        The function returns a pair: the arguments of `part`, which is one disjunct of `Next`, and
+        the values of the `\E` variables of `part`.
         """
         compiler = self.compiler
         arguments = [
@@ -110,10 +110,10 @@ class ActionSplitter:
                 yield part, node
 
     def _guarded(self, node: s.Junction, part: Subaction) -> Subaction | None:
-        r"""Find the action that gives its name to a conjunction like `guard /\ Action(a)`.
+        r"""Find the action after which a conjunction like `guard /\ Action(a)` should be named.
 
-        If exactly one conjunct calls an action, return the `Subaction` for that call.  Otherwise
-        return None.
+        If exactly one conjunct of `node` calls an action, return the `Subaction` for that call.
+        Otherwise return None.
         """
         calls = [item for item in node.items if isinstance(item, s.Apply)]
         actions = [each for each in calls if self.analysis.dependencies(each, part.scope) & ACTION]
@@ -121,10 +121,11 @@ class ActionSplitter:
         return found[0][1] if len(found) == 1 else None
 
     def _expanded(self, node: s.Apply, part: Subaction) -> tuple[s.Node, Subaction] | None:
-        """Inline the definition that `node` calls; return None if it cannot be inlined.
+        """Inline the TLA+ definition that `node` calls; return (its body, updated subaction).
 
-        The result is a pair: the definition's body, and a copy of the subaction `part`.  The copy
-        has the name and scope of the definition, and the arguments of the call.
+        `part` is the disjunct of `Next` that contains the call.  The updated copy of it has the
+        definition's name and scope, and the call's arguments.  Returns None if inlining is
+        impossible.
         """
         if node.name in CONDITIONS:
             return None
@@ -146,7 +147,10 @@ class ActionSplitter:
         return body, inner
 
     def _chosen(self, node: s.Quantifier, part: Subaction) -> Subaction:
-        """Return a copy of `part` that also binds the variables of `node`, an `\\E`."""
+        r"""Return a copy of the subaction `part`, extended by the `\E` quantifier `node`.
+
+        The copy also enumerates the values of that quantifier's variables.
+        """
         names: dict[str, Meaning] = {}
         locals_, choices, chosen = list(part.locals), list(part.choices), list(part.chosen)
         loops, touches = list(part.loops), part.touches

@@ -1,4 +1,4 @@
-"""Translates the statements from each label to the next into one TLA+ action."""
+"""Translates PlusCal statements to TLA+: the code between two labels becomes one action."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ class RoutineTranslator:
     def __init__(
         self, algorithm: p.Algorithm, routine: p.Routine | None, variables: list[str]
     ) -> None:
-        """`variables` lists all variables of the translation."""
+        """Prepare to translate `routine`, a process or procedure of the PlusCal `algorithm`.
+
+        `variables` names all variables of the resulting TLA+ specification.
+        """
         self.algorithm, self.routine, self.variables = algorithm, routine, variables
         self.identity = beside("self")
         self.single = isinstance(routine, p.Process) and not routine.several
@@ -82,7 +85,7 @@ class RoutineTranslator:
     # Statements.
 
     def actions(self) -> Iterator[tuple[p.Label, Block]]:
-        """Yield each label with its action."""
+        """Yield each PlusCal label of this process or procedure, with its TLA+ action."""
         assert self.routine is not None
         end = p.ERROR if isinstance(self.routine, p.Procedure) else p.DONE
         for label, body, after in _labelled(self.routine.body, end):
@@ -199,8 +202,10 @@ class RoutineTranslator:
     def _branches(
         self, branches: list[tuple[list[p.Statement], str | None]], changed: set[str]
     ) -> list[Block]:
-        """Return a formula for each branch, with UNCHANGED added so all assign the same
-        variables."""
+        """Translate the branches of a PlusCal `if` or `either` into one TLA+ formula each.
+
+        Each formula gets an UNCHANGED for the variables that only other branches assign.
+        """
         own = [set(changed) for _ in branches]
         found = [self._body(*branch, each) for branch, each in zip(branches, own, strict=True)]
         changed.update(*own)
@@ -320,8 +325,11 @@ def _assignment(name: str, changes: list[tuple[Block, Block]]) -> Block:
 def _labelled(
     body: list[p.Statement], after: str | None
 ) -> Iterator[tuple[p.Label, list[p.Statement], str | None]]:
-    """Yield a triple for each label in `body`, at any depth: the label, the statements from it to
-    the end of its block, and the label at which execution continues after that block."""
+    """Yield (label, statements, next label) for each PlusCal label in `body`, at any depth.
+
+    The statements run from the label to the end of its block.  After that block, execution
+    continues at the next label.
+    """
     for at, statement in enumerate(body):
         if statement.label is not None:
             yield statement.label, body[at:], after
@@ -343,7 +351,7 @@ def _following(body: list[p.Statement], at: int, after: str | None) -> str | Non
 
 
 def wrapped(names: Iterable[Block | str]) -> Block:
-    """Return the names with commas between them, in rows of a readable width."""
+    """Join `names` with commas, and wrap the text into lines of a readable width."""
     rows: list[Block] = []
     for name in names:
         if rows and len(f"{rows[-1]}{name}") < WIDTH:

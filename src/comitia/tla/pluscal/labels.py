@@ -1,5 +1,7 @@
-"""PlusCal's labelling rules.  A step runs from one label to the next, and must be one TLA+
-action."""
+"""Enforces PlusCal's rules on where labels are required, and can insert missing labels.
+
+The code from one label to the next is one atomic step, and must translate to one TLA+ action.
+"""
 
 from __future__ import annotations
 

@@ -33,7 +33,10 @@ class MacroExpander:
     def __init__(
         self, algorithm: p.Algorithm, arguments: Mapping[str, Block], around: tuple[str, ...]
     ) -> None:
-        """`around` names the macros that are being expanded, outermost first."""
+        """Prepare to copy PlusCal statements, replacing macro parameters with `arguments`.
+
+        `around` names the enclosing macros whose expansion is in progress, outermost first.
+        """
         self.algorithm, self.arguments, self.around = algorithm, arguments, around
         self._bracketed = {name: value.bracketed() for name, value in arguments.items()}
 

@@ -51,7 +51,10 @@ def read_module(text: str, file: str) -> s.Module:
 
 
 def translate(text: str, file: str) -> str:
-    """Return `text` with a current translation of its algorithm.  Raises SpecError."""
+    """Return the TLA+ module `text` with its PlusCal algorithm newly translated.
+
+    Raises SpecError.
+    """
     source = find(text, file)
     if source is None:
         raise SpecError(f"{file} holds no algorithm: no comment has --algorithm in it")
@@ -90,8 +93,10 @@ def _stale_note(file: str, names: list[str]) -> str:
 
 
 class TranslatedModule:
-    """The text of a module with a fresh translation inserted, and the mapping back to its
-    source."""
+    """A TLA+ module into whose text a new translation of its PlusCal algorithm is inserted.
+
+    Positions in the new text can be mapped back to the original file.
+    """
 
     def __init__(self, source: AlgorithmSource) -> None:
         self.source, self.options = source, source.options()

@@ -197,7 +197,7 @@ class AlgorithmParser(Parser):
         return found
 
     def formal(self) -> list[p.Variable]:
-        """Parse the parameters of a macro or a procedure."""
+        """Parse the parenthesised formal parameters of a PlusCal macro or procedure."""
         self.expect("(")
         found = [] if self.sees(")") else self.several(self.variable)
         self.expect(")")

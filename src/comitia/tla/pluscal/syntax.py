@@ -15,7 +15,7 @@ DONE, ERROR = "Done", "Error"
 
 @dataclass(eq=False)
 class Declaration:
-    """The base class of everything that has a name in an algorithm."""
+    """The base class of the syntax nodes that declare a name in a PlusCal algorithm."""
 
     place: Place
     name: str
@@ -190,7 +190,7 @@ class Algorithm(Declaration):
         return next(each for each in self.procedures if each.name == name)
 
     def entered(self, statements: Iterable[Statement]) -> list[Procedure]:
-        """Return the procedures that the calls among `statements` reach, directly or indirectly."""
+        """Return the PlusCal procedures that `statements` call, directly or indirectly."""
         found: list[Procedure] = []
         pending = list(statements)
         for each in pending:  # the list grows during the loop
@@ -203,7 +203,10 @@ class Algorithm(Declaration):
         return found
 
     def is_reentered(self, routine: Routine) -> bool:
-        """Return whether `routine` can be called again during one of its own non-tail calls."""
+        """Return whether the PlusCal procedure `routine` is recursive, not counting its tail calls.
+
+        The recursion may be indirect, through other procedures.
+        """
         bodies = [routine.body, *(body for each in within(routine.body) for body in each.bodies)]
         pairs = (pair for body in bodies for pair in zip_longest(body, body[1:]))
         return routine in self.entered(each for each, then in pairs if not isinstance(then, Return))

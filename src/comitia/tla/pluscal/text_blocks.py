@@ -21,7 +21,7 @@ ABOVE_EQUALS = SUFFIXES | {"+", "-", "*", "%", "..", "\\", "\\cup", "\\union", "
 
 
 class Word(NamedTuple):
-    """A token of the algorithm, or a piece of generated text."""
+    """A token of PlusCal source or a piece of generated TLA+ text, with its column."""
 
     column: int
     """The column within the word's block, counted from 0."""
@@ -40,7 +40,7 @@ Row = tuple[Word, ...]
 
 @dataclass(frozen=True)
 class Block:
-    """An immutable piece of multi-line text, as rows of words."""
+    """An immutable block of multi-line TLA+ text, stored as a tuple of words for each line."""
 
     rows: tuple[Row, ...] = ((),)
 
@@ -51,7 +51,7 @@ class Block:
         return (word for row in self.rows for word in row)
 
     def at(self, place: Place) -> Block:
-        """Return a copy in which words without a source position get `place`."""
+        """Return a copy of this text; words that lack a source position are given `place`."""
         return Block(
             tuple(
                 tuple(word if word.place else word._replace(place=place) for word in row)
@@ -111,7 +111,10 @@ def _indented(column: int, bullets: list[tuple[int, int]]) -> int:
 
 
 def _append(rows: list[list[Word]], block: Block, column: int) -> None:
-    """Continue the last of `rows` with `block`, whose left edge is at `column`."""
+    """Append the text `block` to the lines `rows`, shifted right by `column`.
+
+    The block's first line continues the last line of `rows`.
+    """
     for number, row in enumerate(block.rows):
         if number:
             rows.append([])
@@ -126,7 +129,7 @@ def _written(row: Row) -> str:
 
 
 def beside(*parts: Block | str) -> Block:
-    """Concatenate `parts` horizontally: each begins where the last row of the previous one ends."""
+    """Concatenate text blocks; each of `parts` continues the last line of the previous one."""
     rows: list[list[Word]] = [[]]
     for part in parts:
         column = rows[-1][-1].end if rows[-1] else 0

@@ -222,7 +222,10 @@ class Translation:
             yield found.at(process.place)
 
     def fairness_of(self, process: p.Process) -> str:
-        """Return the fairness of `process` under the options: "WF", "SF" or empty."""
+        """Return the fairness of a PlusCal `process`: "WF" (weak), "SF" (strong) or "" (none).
+
+        It depends on the process's declaration and on the translator's options.
+        """
         if self.options.fairness == "nof" or not self.algorithm.concurrent:
             return ""
         return process.fairness or FAIRNESS.get(self.options.fairness, "")

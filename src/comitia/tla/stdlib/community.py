@@ -457,7 +457,10 @@ def is_causal(log: Any, clock: Rule) -> bool:
 
 
 def causal_order(log: Any, clock: Rule, *_: Rule) -> Any:
-    """Sort `log` causally, by the sum of each vector clock: a later event has a greater sum."""
+    """Sort the entries of `log` into causal order; `clock` returns an entry's vector clock.
+
+    The sort key is the sum of the clock's components, which is greater for a causally later event.
+    """
     return tuple(sorted(sequence(log), key=lambda entry: sum(as_dict(clock(entry)).values())))
 
 

@@ -105,7 +105,10 @@ def write_record(record: Any, delimiter: str, head: Any, path: Any) -> bool:
 
 
 def read_records(columns: Any, delimiter: str, path: Any) -> Any:
-    """Evaluate `CSVRead`.  As in TLC, quotes have no special meaning and stay in the field."""
+    """Evaluate the TLA+ operator `CSVRead`: return one record for each line of a CSV file.
+
+    As in TLC, quotes have no special meaning and stay in the field.
+    """
     rows = [line.split(delimiter) for line in lines_of(path)] if Path(path).exists() else []
     return tuple(Function(zip(sequence(columns), row, strict=False)) for row in rows)
 

@@ -115,7 +115,7 @@ Adjacency = Mapping[Any, list[Any]]
 
 
 def adjacency(graph: Any, back: bool = False) -> Adjacency:
-    """Return the successors of each node, or with `back` its predecessors."""
+    """Return the adjacency lists of `graph`; if `back` is true, the edges are reversed."""
     found: dict[Any, list[Any]] = {node: [] for node in elements(graph["node"])}
     for edge in ordered(graph["edge"]):
         pairs = [edge]

@@ -102,7 +102,10 @@ def sequence(value: Any) -> tuple[Any, ...]:
 
 
 def sliceable(value: Any) -> Any:
-    """Return `value` as a sequence or a string.  TLC can slice a string, but cannot index it."""
+    """Check that `value` is a TLA+ sequence or a string, and return it for slicing.
+
+    Strings are accepted because TLC can slice them, although it cannot index them.
+    """
     return value if type(value) in (tuple, str) else sequence(value)
 
 
@@ -150,7 +153,7 @@ def concatenate(one: Any, other: Any) -> Any:
 
 
 def merged(one: Any, other: Any) -> Any:
-    """`one @@ other`"""
+    """Evaluate `one @@ other`: merge two TLA+ functions; `one` wins where both are defined."""
     return function({**as_dict(other), **as_dict(one)})
 
 
@@ -170,12 +173,15 @@ def tlc_assert(holds: Callable[[], Any], text: Callable[[], Any]) -> bool:
 
 
 def assert_equal(one: Any, other: Any) -> bool:
-    """`AssertEq(one, other)`"""
+    """Evaluate TLC's `AssertEq`: return whether the values are equal, and print them if not."""
     return same(one, other) or bool(tlc_print(f"{show(one)} is not {show(other)}", False))
 
 
 def assert_error(_: Callable[[], Any], value: Callable[[], Any]) -> bool:
-    """Evaluate `AssertError(text, value)`.  The text is specific to TLC, so any error matches."""
+    """Evaluate TLC's `AssertError(text, value)`: return whether evaluating `value` fails.
+
+    The expected message `text` is ignored, because Comitia's messages differ from TLC's.
+    """
     try:
         plain(value())
     except LimitError:
@@ -191,7 +197,7 @@ def tlc_print(text: Any, value: Any = True) -> Any:
 
 
 def permutations_of(values: Any) -> frozenset[Any]:
-    """`Permutations(S)`"""
+    """Evaluate TLC's `Permutations`: return all bijections from the set `values` to itself."""
     items = ordered(values)
     return frozenset(
         function(dict(zip(items, order, strict=True))) for order in permutations(items)
@@ -211,8 +217,7 @@ class SearchNotStarted(Exception):
 
 
 class SearchContext:
-    """The state behind TLCGet: the statistics of the current search, and the registers of
-    TLCSet."""
+    """The data that the TLA+ operator TLCGet reads: search statistics, and values set by TLCSet."""
 
     now: ClassVar[SearchContext]
 
@@ -248,7 +253,10 @@ SearchContext.now = SearchContext()
 
 
 def at_level(ahead: int, compute: Callable[..., Any], *arguments: Any) -> Any:
-    """Return the result of `compute`, run with `TLCGet("level")` temporarily raised by `ahead`."""
+    """Return `compute(*arguments)`, evaluated as if the search were `ahead` steps deeper.
+
+    During the call, `TLCGet("level")` returns the increased depth.
+    """
     now = SearchContext.now
     now.level += ahead
     try:
@@ -283,7 +291,7 @@ def random_element(values: Any) -> Any:
 
 
 def random_subset(count: Any, values: Any) -> frozenset[Any]:
-    """`RandomSubset(count, values)`"""
+    """Evaluate TLC's `RandomSubset`: return `count` random elements of the set `values`."""
     is_product = isinstance(values, range | Functions | Records | Tuples | Subsets)
     if not (is_product and is_large(values)) or 2 * number(count) > size(values):
         return frozenset(_rng().sample(ordered(values), min(count, size(values))))
@@ -298,7 +306,7 @@ def text_of(value: Any) -> str:
 
 
 def to_string(value: Any) -> str:
-    """`ToString(value)`"""
+    """Evaluate TLC's `ToString(value)`: format the value in TLA+ syntax."""
     return show(value if type(value) is range else plain(value))
 
 
@@ -325,12 +333,15 @@ def tlc_get(name: Any) -> Any:
 
 
 def tlc_get_or_default(name: Any, other: Any) -> Any:
-    """`TLCGetOrDefault(name, other)`"""
+    """Evaluate `TLCGetOrDefault`: return the TLC register `name`, or `other` if it is unset."""
     return SearchContext.now.registers.get(name, other)
 
 
 def tlc_get_and_set(name: Any, rule: Callable[[Any, Any], Any], value: Any, other: Any) -> Any:
-    """`TLCGetAndSet(name, rule, value, other)`"""
+    """Evaluate `TLCGetAndSet`: set the TLC register `name` to `rule(old, value)`; return `old`.
+
+    `old` is the register's previous value, or `other` if it was unset.
+    """
     former = tlc_get_or_default(name, other)
     tlc_set(name, rule(former, value))
     return former
@@ -391,9 +402,9 @@ def as_json(value: Any) -> Any:
 
 
 def table(*rows: tuple[Any, ...]) -> dict[str, Builtin]:
-    """Return a dict that maps operator names to `Builtin`s.
+    """Build a dict from TLA+ operator names to their Python implementations (`Builtin`).
 
-    Each of `rows` is a tuple: the name, and then the arguments for `Builtin`.
+    Each of `rows` is a tuple of an operator's name and the arguments for `Builtin`.
     """
     return {row[0]: Builtin(row[1], row[2], *row[3:]) for row in rows}
 

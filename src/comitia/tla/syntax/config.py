@@ -71,7 +71,7 @@ class Config:
     check_deadlock: str = "TRUE"
 
     def text(self) -> str:
-        """Return the configuration as a file for TLC."""
+        """Format this configuration as the text of a .cfg file for the model checker TLC."""
         lines = [f"CONSTANT {name} = {_written(value)}" for name, value in self.values.items()]
         lines += [f"CONSTANT {name} <- {other}" for name, other in self.replaced.items()]
         for module, found in self.overrides.items():

@@ -32,7 +32,7 @@ class Variable:
 
 @dataclass(eq=False, slots=True)
 class Value:
-    """A constant whose value is known."""
+    """What a TLA+ name resolves to if it is a constant with a known value."""
 
     value: Any
 
@@ -48,8 +48,10 @@ class PassingMode(Enum):
 
 @dataclass(eq=False, slots=True)
 class Local:
-    """A variable of the generated Python code, for a bound variable, parameter or LET
-    definition."""
+    """A TLA+ name that is compiled to a local Python variable.
+
+    It is a bound variable, an operator's parameter, or a LET definition.
+    """
 
     python: str
     arity: int = 0
@@ -84,7 +86,7 @@ class BarredVariable(Closure):
 
 @dataclass(eq=False, slots=True)
 class Operator:
-    """A definition, with the scope in which the names in its body are resolved."""
+    """A user-defined TLA+ operator: its definition, and the scope for the names in its body."""
 
     definition: s.Definition
     scope: Scope
@@ -160,12 +162,15 @@ class ModuleLibrary:
         self._appended: dict[str, tuple[str, str]] = {}
 
     def add_appended(self, module: s.Module) -> None:
-        """Make the modules that follow `module` in its file available to `load`."""
+        """Register the extra TLA+ modules in the file of `module`, so that `load` can find them.
+
+        A file may hold further modules after the end of its first one.
+        """
         for name, text in module.appended.items():
             self._appended.setdefault(name, (text, module.place.file))
 
     def load(self, name: str, place: Place | None = None) -> s.Module | None:
-        """Return the module, or None for one whose definitions are built in."""
+        """Load and return the TLA+ module `name`; return None if it is a built-in module."""
         if name not in self.known:
             found = self.known[name] = self._found(name, place)
             if found is not None:
@@ -195,7 +200,7 @@ class ModuleLibrary:
 
 
 def read(path: Path) -> s.Module:
-    """Return the module in a file.  Raises SpecError."""
+    """Read and parse the TLA+ module in the file `path`.  Raises SpecError."""
     return read_module(source_in(path), path.name)
 
 
@@ -307,11 +312,11 @@ class ModuleLinker:
                 target.names[name] = Value(other)
 
     def _stands_for(self, found: Meaning, name: str, module: s.Module, others: Scope) -> Meaning:
-        """Return the binding for the variable x, called `name`, in `INSTANCE module WITH x <- e`.
+        """Return what the variable x resolves to in the statement `INSTANCE module WITH x <- e`.
 
-        `found` is e.  If e is just a variable, and no name in the scope `others` is already bound
-        to that variable, the result is that variable.  Otherwise the result is a new
-        `BarredVariable` that wraps e.
+        `name` is x, and `found` is e.  If e is a plain variable to which no name in the scope
+        `others` is bound yet, x becomes an alias of that variable.  Otherwise x becomes a new
+        `BarredVariable`, which stands for the expression e.
         """
         while isinstance(found, Closure) and not isinstance(found, BarredVariable):
             node = found.node
@@ -337,7 +342,7 @@ class ModuleLinker:
         return found
 
     def inner(self, definition: s.Definition, scope: Scope) -> dict[str, Meaning]:
-        """Return the names that a definition or INSTANCE inside a LET introduces."""
+        """Return the bindings (name to meaning) that `definition` creates inside a TLA+ LET."""
         return dict(self._meanings(definition, scope, {}))
 
     def _meanings(

@@ -427,7 +427,10 @@ class SemanticChecker:
         return f"{text}; is it {alike[0]}?" if alike else text
 
     def _given(self, name: str, node: s.Apply, symbol: Symbol, context: Context) -> Levels:
-        """Check the arguments of the call `node` against `symbol`, and return their TLA+ levels."""
+        """Check that the call `node` has the arguments that the TLA+ operator `symbol` expects.
+
+        Returns the level of each argument: constant, state, action or temporal.
+        """
         if len(node.arguments) != len(symbol.arities):
             takes = _arguments(len(symbol.arities))
             raise SpecError(f"{name} takes {takes}, and is given {len(node.arguments)}", node.place)

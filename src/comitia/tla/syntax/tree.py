@@ -58,7 +58,7 @@ class Span(NamedTuple):
     """The text itself, if it comes from a PlusCal translation that is in no file."""
 
     def within(self, file: list[str]) -> tuple[str, ...]:
-        """Return the lines of the span, given all lines of its file."""
+        """Return the source text of this span as lines; `file` holds all lines of the source."""
         lines = file[self.first.line - 1 : self.last]
         if self.translated or not lines:
             return self.translated
@@ -82,7 +82,10 @@ Pattern: TypeAlias = "str | tuple[str, ...]"
 
 @dataclass(slots=True, eq=False)
 class Bound:
-    """`a, b \\in S`; `over` is None where no set is given."""
+    r"""The syntax node for bound variables and their set, `a, b \in S`.
+
+    `over` is the set S, or None for an unbounded form such as `\E a : P`.
+    """
 
     patterns: list[Pattern]
     over: Node | None
@@ -90,7 +93,7 @@ class Bound:
 
 @dataclass(slots=True, eq=False)
 class Quantifier(Node):
-    """`\\A` or `\\E`."""
+    r"""The syntax node for a universal (`\A`) or existential (`\E`) quantifier."""
 
     universal: bool
     bounds: list[Bound]
@@ -106,14 +109,14 @@ class Choose(Node):
 
 @dataclass(slots=True, eq=False)
 class SetOf(Node):
-    """`{a, b}`"""
+    """The syntax node for a set that lists its elements, `{a, b}`."""
 
     items: list[Node]
 
 
 @dataclass(slots=True, eq=False)
 class SetFilter(Node):
-    """`{x \\in S : P}`"""
+    r"""The syntax node for a filtered set, `{x \in S : P}`."""
 
     pattern: Pattern
     over: Node
@@ -122,7 +125,7 @@ class SetFilter(Node):
 
 @dataclass(slots=True, eq=False)
 class SetMap(Node):
-    """`{e : x \\in S}`"""
+    r"""The syntax node for a set comprehension, `{e : x \in S}`."""
 
     item: Node
     bounds: list[Bound]
@@ -130,7 +133,7 @@ class SetMap(Node):
 
 @dataclass(slots=True, eq=False)
 class FunctionOf(Node):
-    """`[x \\in S |-> e]`"""
+    r"""The syntax node for a function constructor, `[x \in S |-> e]`."""
 
     bounds: list[Bound]
     body: Node
@@ -138,7 +141,7 @@ class FunctionOf(Node):
 
 @dataclass(slots=True, eq=False)
 class FunctionSet(Node):
-    """`[S -> T]`"""
+    """The syntax node for a set of functions, `[S -> T]`."""
 
     domain: Node
     range: Node
@@ -146,7 +149,10 @@ class FunctionSet(Node):
 
 @dataclass(slots=True, eq=False)
 class RecordOf(Node):
-    """`[a |-> 1, b |-> 2]`, or with `of_sets` `[a : S, b : T]`."""
+    """The syntax node for a record, `[a |-> 1, b |-> 2]`, or for a set of records.
+
+    If `of_sets` is true, it is the set of records `[a : S, b : T]`.
+    """
 
     fields: list[tuple[str, Node]]
     of_sets: bool
@@ -159,7 +165,7 @@ class TupleOf(Node):
 
 @dataclass(slots=True, eq=False)
 class FunctionApplication(Node):
-    """`f[x]`, `r.a`"""
+    """The syntax node for a function application `f[x]`, or a record field access `r.a`."""
 
     function: Node
     arguments: list[Node]
@@ -167,7 +173,7 @@ class FunctionApplication(Node):
 
 @dataclass(slots=True, eq=False)
 class Except(Node):
-    """`[f EXCEPT ![a].b = e]`"""
+    """The syntax node for a function update, `[f EXCEPT ![a].b = e]`."""
 
     function: Node
     changes: list[tuple[list[Node], Node]]
@@ -175,7 +181,7 @@ class Except(Node):
 
 @dataclass(slots=True, eq=False)
 class OldValue(Node):
-    """`@` in an EXCEPT."""
+    """The syntax node for `@`, which stands for the old value inside an EXCEPT expression."""
 
 
 @dataclass(slots=True, eq=False)
@@ -206,7 +212,10 @@ class Lambda(Node):
 
 @dataclass(slots=True, eq=False)
 class SubscriptedAction(Node):
-    """`[A]_v`, `<<A>>_v`, `WF_v(A)` or `SF_v(A)`; `kind` is one of [] <> WF SF."""
+    """The syntax node for `[A]_v`, `<<A>>_v`, `WF_v(A)` or `SF_v(A)`.
+
+    `kind` is "[]", "<>", "WF" or "SF", respectively.
+    """
 
     kind: str
     action: Node
@@ -221,7 +230,10 @@ class Parameter:
 
 @dataclass(slots=True, eq=False)
 class Definition:
-    """`F(a, b) == e`, `f[x \\in S] == e`, `M(a) == INSTANCE N WITH ...` or `INSTANCE N`."""
+    r"""The syntax node for a definition of an operator, a function or a module instance.
+
+    The forms are `F(a, b) == e`, `f[x \in S] == e`, `M(a) == INSTANCE N WITH ...` and `INSTANCE N`.
+    """
 
     place: Place
     name: str
@@ -242,7 +254,7 @@ class Definition:
 
 @dataclass(slots=True, eq=False)
 class Declaration:
-    """A name without a body; `kind` is CONSTANT, VARIABLE or RECURSIVE."""
+    """The syntax node for a declared name; `kind` is CONSTANT, VARIABLE or RECURSIVE."""
 
     place: Place
     kind: str
@@ -252,7 +264,7 @@ class Declaration:
 
 @dataclass(slots=True, eq=False)
 class Instance:
-    """`INSTANCE M WITH a <- e`"""
+    """The syntax node for a module instantiation, `INSTANCE M WITH a <- e`."""
 
     place: Place
     module: str
@@ -306,7 +318,7 @@ Unit: TypeAlias = Declaration | Definition | Module | Node
 
 
 def parameter_names(definition: Definition) -> list[str]:
-    """The names that `definition` binds in its body."""
+    r"""Return the parameter names of `definition`, including x in `f[x \in S] == e`."""
     names = [parameter.name for parameter in definition.parameters]
     for each in definition.function or ():
         for pattern in each.patterns:
@@ -385,7 +397,10 @@ def all_parts(node: Node) -> list[Node]:
 
 
 def selected(whole: Definition, step: str, place: Place) -> Definition:
-    """Return the subexpression of `whole` with the label or number `step`.  Raises SpecError."""
+    """Resolve the TLA+ subexpression reference `whole!step`, such as `Inv!2` or `Inv!label`.
+
+    Returns the subexpression as a new definition.  Raises SpecError if there is no such part.
+    """
     if step in whole.labels:
         return whole.labels[step]
     body = whole.body

@@ -30,17 +30,20 @@ MAX_SET_WIDTH = 80
 
 
 class Binder(NamedTuple):
-    """An `\\E` quantifier inside `Next`: its source position, and the conjuncts that precede it."""
+    r"""An `\E` quantifier in a TLA+ next-state action, with the guards that precede it.
+
+    In `guard /\ \E x \in S : A(x)`, the only such guard is `guard`.
+    """
 
     place: Place
     guards: Conjuncts
 
 
 class DeadEnd(NamedTuple):
-    r"""Records that the variable of an `\E` quantifier had no value that fits a trace event.
+    r"""A record that no value of an `\E` variable matched an event of a recorded trace.
 
-    This helps to explain why the trace is rejected.  `known` holds the values that the variables of
-    the enclosing `\E` quantifiers had at that point.
+    It is used to explain why the trace is rejected.  `known` holds the values that had been chosen
+    for the variables of the outer `\E` quantifiers.
     """
 
     binder: Binder
@@ -125,9 +128,10 @@ class EventIndex(StepExplainer):
             yield from self._alternatives(formula, inner)
 
     def _inside(self, node: s.Node, path: ActionPath) -> Iterator[tuple[ActionPath, s.Node]]:
-        """Yield (context, subformula) for each direct subformula of the action `node`.
+        r"""Yield (context, subformula) for each direct subformula of the TLA+ action `node`.
 
-        The context is `path` plus the conditions and `\\E` variables that `node` puts around it.
+        A context lists the conditions and `\E` variables that surround a formula inside `Next`.
+        `path` is the context of `node` itself, and each yielded context extends it.
         """
         scope = path.part.scope
 
@@ -180,10 +184,10 @@ class EventIndex(StepExplainer):
     def false_guards(
         self, part: Subaction, binder: Binder, state: State, known: tuple[Any, ...]
     ) -> ActionMismatch:
-        r"""Report which of the conditions before the `\E` quantifier `binder` are false in `state`.
+        r"""Find the guards that are false in `state` and so disable a part of a TLA+ action.
 
-        In `guard /\ \E x \in S : A(x)`, such a condition is `guard`.  `known` holds the values of
-        the variables of the enclosing `\E` quantifiers.
+        In `guard /\ \E x \in S : A(x)`, the guards are the conjuncts before the quantifier, which
+        `binder` describes.  `known` holds the values of the variables of any outer `\E`.
         """
         part = replace(part, locals=part.locals[: len(known)], chosen=())
         return self._mismatch(part, tuple(self._asked(part, binder.guards, state, known)), (), ())
@@ -191,10 +195,10 @@ class EventIndex(StepExplainer):
     def _asked(
         self, part: Subaction, conjuncts: Conjuncts, state: State, chosen: tuple[Any, ...]
     ) -> Iterator[tuple[Any, ...]]:
-        """Yield a triple for each guard among `conjuncts`.  A guard is a conjunct without primes.
+        """Yield (source span, False, thunk) for each guard among the TLA+ `conjuncts`.
 
-        The triple holds the guard's source span, a "has primes" flag that is always False, and a
-        thunk that evaluates the guard in `state`.
+        A guard is a conjunct without primed variables.  The thunk evaluates the guard in `state`.
+        The middle item is the flag "has primes", which is always False for a guard.
         """
         for each in conjuncts:
             key = each, len(part.locals)
@@ -338,12 +342,18 @@ def _parameters(meaning: object) -> tuple[str, ...]:
 
 
 def _is_parameter(node: s.Apply, part: Subaction, meaning: object) -> bool:
-    """Return whether `node` names an operator's parameter, like A in `Op(A) == guard /\\ A`."""
+    r"""Return whether `node` refers to a parameter of the enclosing TLA+ operator.
+
+    An example is the last `A` in `Op(A) == guard /\ A`.
+    """
     return isinstance(meaning, Closure) and meaning is part.scope.get(node.name)
 
 
 def _local(argument: Closure) -> str | None:
-    """If `argument` is just an `\\E` variable, return its name in the generated code; else None."""
+    r"""Return the generated Python name of the `\E`-bound variable that `argument` refers to.
+
+    Returns None if `argument` is any other expression.
+    """
     found: object = argument
     while isinstance(found, Closure):
         node = found.node

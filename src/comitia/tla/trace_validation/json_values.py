@@ -29,9 +29,9 @@ MAX_INTERPRETATIONS = 256
 
 @dataclass(frozen=True)
 class ExactValue:
-    """Marks a trace argument as a TLA+ value already, so that it is matched by equality.
+    """Wraps an argument of a trace event that is already a TLA+ value, and is matched by equality.
 
-    Other arguments are JSON, which may represent several TLA+ values.
+    An unwrapped argument is JSON, which is ambiguous: a list may stand for a sequence or a set.
     """
 
     value: Any
@@ -42,8 +42,10 @@ def as_written(recorded: Any) -> str:
 
 
 def members(of: Any, recorded: Any) -> list[Any]:
-    """Return the members of the set `of` that match `recorded`, if possible without enumerating
-    it."""
+    """Return the elements of the TLA+ set `of` that the JSON value `recorded` may represent.
+
+    The set is enumerated only if membership tests cannot give the answer.
+    """
     readings = _interpretations(recorded)
     found = [each for each in readings if _is_member(each, of)]
     complete = len(readings) < MAX_INTERPRETATIONS

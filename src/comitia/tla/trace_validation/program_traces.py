@@ -49,7 +49,7 @@ class TraceLine:
 
 
 class InvariantViolation(NamedTuple):
-    """An invariant that is false in a state."""
+    """A violation of a TLA+ invariant, found in a state that a recorded trace leads to."""
 
     invariant: str
     state: State
@@ -195,7 +195,11 @@ class TraceValidator:
         self.spec, self.events = spec, EventIndex(spec)
 
     def follow(self, lines: Iterable[TraceLine]) -> TraceResult:
-        """Check `lines` up to the first one that is refused or violates an invariant."""
+        """Validate the trace `lines` against the specification, and return the result.
+
+        Validation stops at the first line that the specification does not allow, or that violates
+        an invariant.
+        """
         spec = self.spec
         possible: CandidateStates = {state: self._violation(state, None) for state in spec.first()}
         if not possible:
@@ -237,7 +241,7 @@ class TraceValidator:
         return found
 
     def _add_limits(self, found: TraceResult, possible: CandidateStates) -> None:
-        """Add notes to a successful result about what was not checked."""
+        """Add notes to `found`, the result for an accepted trace, about what was not verified."""
         for violation in {each.invariant: each for each in possible.values() if each}.values():
             found.invariants.remove(violation.invariant)
             note = f"in one of the behaviours that fit the trace, {violation}; record more"
@@ -280,10 +284,11 @@ class TraceValidator:
     def _after(
         self, reading: ResolvedLine, possible: CandidateStates, begins: bool
     ) -> CandidateStates:
-        """Return the states that the specification can be in after the trace line `reading`.
+        """Return the states that the TLA+ specification can be in after one more line of a trace.
 
-        `possible` holds the candidate states before that line.  If `begins` is true, the line
-        describes the initial state; the result is then just the candidates that match the line.
+        `reading` is that line, and `possible` holds the candidate states before it.  If `begins` is
+        true, the line describes the initial state and not a step, so it only filters the
+        candidates.
         """
         found: CandidateStates = {}
         # States without a violation go first, so a successor has one only if all paths to it do.

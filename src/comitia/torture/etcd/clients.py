@@ -80,7 +80,10 @@ class EtcdLockSession:
     """Implements `LockSessionAPI` with a lease and etcd's Lock or Election service."""
 
     def __init__(self, renewing: EtcdClient, queueing: EtcdClient) -> None:
-        """The client `renewing` renews the lease while the client `queueing` waits for the lock."""
+        """Create a lock session that uses two etcd connections.
+
+        `queueing` makes the blocking request for the lock, while `renewing` keeps the lease alive.
+        """
         self._renewing, self._queueing = renewing, queueing
         self._lease, self.valid_until_s, self._epoch = "", 0.0, 0
 
@@ -170,7 +173,7 @@ Histories = dict[int, EtcdHistory]
 
 
 class HistoryClient(WorkloadClient[EtcdClient]):
-    """The base class of the clients that share a few keys and record their calls on them."""
+    """The base class of etcd test clients that use a few shared keys, and record every request."""
 
     def __init__(
         self,
@@ -199,7 +202,7 @@ class HistoryClient(WorkloadClient[EtcdClient]):
         self.all = {"key": prefix, "range_end": prefix + b"~"}
 
     def recent_revision(self) -> int:
-        """Return a random revision shortly before the latest one that a watch has seen."""
+        """Return a random etcd revision, at or shortly before the newest that a watch has seen."""
         return max(self.history.first, self.history.seen - self.rng.randrange(MAX_REVISIONS_BACK))
 
     async def read(self, at: int = 0) -> RecordedRead:
@@ -258,7 +261,7 @@ class TransactionClient(HistoryClient):
 
 
 class CompactionClient(HistoryClient):
-    """Reads old revisions, and occasionally compacts the history."""
+    """A test client that reads old etcd revisions, and occasionally requests a compaction."""
 
     async def step(self) -> None:
         await self.select_history()
@@ -276,7 +279,10 @@ class CompactionClient(HistoryClient):
 
 
 class WatchClient(HistoryClient):
-    """Watches the keys for a few seconds at a time, sometimes from a past revision."""
+    """A test client that repeatedly opens an etcd watch for a few seconds, and records the events.
+
+    Some watches start at a past revision.
+    """
 
     async def step(self) -> None:
         await self.select_history()
@@ -286,7 +292,10 @@ class WatchClient(HistoryClient):
                 await self.watch(start)
 
     async def watch(self, start: int, until: int | None = None) -> None:
-        """Record the events from the revision `start` on, up to `until` if it is given."""
+        """Open an etcd watch at the revision `start`, and record the events that it delivers.
+
+        If `until` is given, the watch ends once it has reached that revision.
+        """
         watch = RecordedWatch(start)
         self.history.watches.append(watch)
         request = {**self.all, "start_revision": start, "progress_notify": True}
@@ -313,7 +322,10 @@ class WatchClient(HistoryClient):
 
 
 class FinalWatchClient(TransactionClient, WatchClient):
-    """After all faults, writes one last revision and watches up to it, to complete the history."""
+    """A test client that completes the recorded etcd history after all faults are over.
+
+    It writes one last revision, and then watches until it has received the events up to that one.
+    """
 
     async def run(self, finished: Callable[[], bool]) -> None:
         return

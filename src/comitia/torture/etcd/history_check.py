@@ -59,7 +59,7 @@ class RecordedTransaction(RecordedCall):
 
 
 class RecordedRead(RecordedCall):
-    """A read of all keys at the revision `at`; 0 means now."""
+    """A recorded etcd read of all test keys at the revision `at`; 0 means the latest revision."""
 
     at: int
     found: State | None = None
@@ -73,7 +73,7 @@ class RecordedCompaction(RecordedCall):
 
 
 class RecordedWatch(msgspec.Struct):
-    """One stream of events from the revision `start` on."""
+    """The events that one etcd watch delivered, starting at the revision `start`."""
 
     start: int
     told: list[tuple[int, Events]] = []
@@ -83,7 +83,10 @@ class RecordedWatch(msgspec.Struct):
 
     @property
     def reached(self) -> int:
-        """The revision up to which the watch must have received every event."""
+        """The newest revision that this watch has seen in an event or a progress notification.
+
+        The watch must have received every event up to that revision.
+        """
         return max([self.start - 1, *(revision for revision, _ in self.told)])
 
 
@@ -187,7 +190,7 @@ class _HistoryChecker:
         return transaction.expected == (entry.modified if entry else 0)
 
     def _events(self, transaction: RecordedTransaction, revision: int) -> Events:
-        """Return the events that `transaction` must cause at `revision`."""
+        """Return the watch events that etcd must emit if `transaction` commits at `revision`."""
         before = self._state(revision - 1)
         events: Events = {key: None for key in transaction.deletes if key in before}
         for key in transaction.puts:

@@ -119,7 +119,10 @@ def _unpack(layout: struct.Struct, content: Content, at: int) -> tuple[int, ...]
 
 
 def write(file: BinaryIO, buckets: Mapping[bytes, Iterable[tuple[bytes, bytes]]]) -> None:
-    """Fill the empty `file` with `buckets`, each of which yields its keys in ascending order."""
+    """Write a bbolt database with the given `buckets` to the empty `file`.
+
+    `buckets` maps each bucket's name to its (key, value) pairs, in ascending order of the keys.
+    """
     file.write(bytes(2 * PAGE_BYTES))
     freelist = _write_page(file, FREELIST, 0, b"")
     roots = [(name, BUCKET.pack(_write_tree(file, buckets[name]), 0)) for name in sorted(buckets)]
@@ -176,7 +179,10 @@ def _pagefuls(items: Iterable[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes
 
 
 def _write_page(file: BinaryIO, kind: int, count: int, body: bytes) -> int:
-    """Write a page, with overflow pages if `body` needs them; return its number."""
+    """Append a page to a bbolt file, and return its page number.
+
+    A `body` that is too long for one page continues on overflow pages.
+    """
     number = file.tell() // PAGE_BYTES
     further = (HEAD.size + len(body) - 1) // PAGE_BYTES
     page = HEAD.pack(number, kind, count, further) + body

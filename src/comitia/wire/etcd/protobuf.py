@@ -68,7 +68,7 @@ class MessageDescriptor:
         self._short: list[_FieldDecoding | None] = [None] * 256  # the same, for tags of one byte
 
     def add(self, field: FieldDescriptor) -> None:
-        """Declare a field."""
+        """Add `field` to this protobuf message type."""
         camel = re.sub(r"_(.)", lambda found: found[1].upper(), field.name)
         self.fields[field.name] = field
         self._spelled[field.name] = self._spelled[camel] = field
@@ -100,7 +100,7 @@ class MessageDescriptor:
     def _decode(
         self, data: bytes, at: int, end: int, values: Values, depth: int, most: int
     ) -> Values:
-        """Add the fields between `at` and `end` to `values`."""
+        """Decode the protobuf fields in `data[at:end]` into the dict `values`."""
         if not depth:
             raise DecodeError(f"messages are more than {MAX_DEPTH} deep")
         short = self._short
@@ -166,7 +166,10 @@ class MessageDescriptor:
         return b"".join(parts)
 
     def to_json(self, values: Values) -> Values:
-        """Return the JSON form: bytes in base64, 64-bit integers as strings, and zeros left out."""
+        """Convert the fields `values` of a protobuf message to proto3's JSON form.
+
+        Bytes become base64, 64-bit integers become strings, and fields that are zero are left out.
+        """
         found = {}
         for name, value in values.items():
             field = self.fields[name]
@@ -253,7 +256,10 @@ def _scalar(kind: str, number: int) -> int:
 
 
 def _several(kind: str, of: str, data: bytes) -> Iterator[object]:
-    """Yield the values in one length-delimited occurrence of a repeated field."""
+    """Yield the elements that one length-delimited record of a repeated protobuf field holds.
+
+    A packed record holds several numbers; any other holds one string or byte string.
+    """
     if kind != "packed":
         yield data if kind == "bytes*" else data.decode()
         return

@@ -342,7 +342,7 @@ class Http2Connection:
         self._resize = b""
 
     def send(self, stream: Http2Stream, data: bytes) -> None:
-        """Send a part of the body."""
+        """Send `data` as part of the response body on `stream`, or queue it if it cannot go yet."""
         size = len(data)
         fits = size <= FRAME and size <= stream.window and size <= self._window
         if fits and not (stream.queued or self.choked or self._ready > OUTPUT_BYTES):

@@ -100,7 +100,10 @@ _PADDINGS = {(2 << ones) - 1 for ones in range(8)}  # section 5.2: up to seven o
 
 
 def _continued(prefix: int, unread: Iterator[int]) -> int:
-    """Decode an integer that overflows its `prefix`, from the `unread` bytes (RFC 7541, 5.1)."""
+    """Finish decoding a multi-byte HPACK integer, and return it (RFC 7541, 5.1).
+
+    `prefix` is the value from its first byte, and `unread` yields the continuation bytes.
+    """
     for shift in range(0, 35, 7):
         byte = next(unread)
         prefix += (byte & 0x7F) << shift
@@ -199,7 +202,7 @@ def _prefixed(value: int, mask: int, flags: int = 0) -> bytes:
 
 
 def encode(*headers: tuple[bytes, bytes]) -> bytes:
-    """Return a block that neither uses nor changes the dynamic table."""
+    """Encode `headers` as an HPACK header block that neither uses nor changes the dynamic table."""
     names, block = [name for name, _ in _STATIC], b""
     for name, value in headers:
         if (name, value) in _STATIC:

@@ -183,8 +183,9 @@ class IncrementalParser:
         return None, position
 
     def _read_line(self, data: bytes, position: int) -> tuple[bytes | None, int]:
-        """Return a line without its end, and the position after it; None if the line
-        is incomplete.
+        """Read one line of `data`; return it without its line ending, and the position after it.
+
+        If the line is still incomplete, it is buffered, and None is returned in its place.
         """
         end = data.find(b"\n", position)
         self._line += data[position:] if end < 0 else data[position:end]
@@ -202,7 +203,10 @@ class IncrementalParser:
         return line.removesuffix(b"\r"), end + 1
 
     def _read_many(self, data: bytes, position: int) -> int:
-        """Read the arguments that are complete in `data`; return the position after them."""
+        """Parse in bulk, with hiredis, the command's arguments that have fully arrived in `data`.
+
+        Returns the position after them, or `position` unchanged if this fast path does not apply.
+        """
         rest = data[position:]
         if not rest.startswith(b"$") or _announces_many(rest):
             return position
@@ -312,7 +316,7 @@ def _word(line: bytes, position: int) -> tuple[bytes, int]:
 
 
 def _quoted(line: bytes, position: int, quote: bytes) -> tuple[bytes, int]:
-    """Return the text between quotes, and the position after them."""
+    """Parse a quoted word of an inline command; return it and the position after the end quote."""
     piece = bytearray()
     while position < len(line):
         char = line[position : position + 1]

@@ -108,7 +108,7 @@ def _is_last(log: bytes, begin: int, used: int) -> bool:
 
 
 def _data(content: bytes, at: int) -> tuple[bytes | None, int]:
-    """Read the data of a node, which are None if null; also return the next offset."""
+    """Read a znode's data at the offset `at`; return (data or None if null, next offset)."""
     return (None, at + 4) if INT.unpack_from(content, at)[0] < 0 else read_string(content, at)
 
 
@@ -146,7 +146,10 @@ class RecoveredTree:
             raise CorruptDataFile("it is cut off, or does not match its checksum")
 
     def _read_tables(self, content: bytes) -> tuple[set[int], dict[int, bytes], int]:
-        """Return the sessions, the ACLs by number, and the position of the first node."""
+        """Parse the session and ACL tables at the start of a ZooKeeper snapshot.
+
+        Returns the session IDs, the ACLs by their numbers, and the offset of the first znode.
+        """
         at, sessions, acls = _HEADER + 4, set(), {-1: OPEN}
         for _ in range(INT.unpack_from(content, _HEADER)[0]):
             sessions.add(LONG.unpack_from(content, at)[0])
@@ -300,5 +303,8 @@ class RecoveredTree:
 
 
 def _in_ascii(path: bytes) -> bytes:
-    """Return a path as Java encodes it for the digest in an ASCII locale."""
+    """Replace each non-ASCII character of a znode path with "?".
+
+    A ZooKeeper server that runs in an ASCII locale does the same when it computes its data digest.
+    """
     return path.decode(errors="replace").encode("ascii", "replace")

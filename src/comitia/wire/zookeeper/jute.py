@@ -50,9 +50,9 @@ class ConnectRequest(NamedTuple):
 
 
 def parse_connect(data: bytes) -> tuple[ConnectRequest, bytes] | None:
-    """Parse the first frame of a connection; return it and the rest, or None if incomplete.
+    """Parse the connect request at the start of `data`; return it and the remaining bytes.
 
-    Raises BadFrame, or one of `records.FAULTS`.
+    Returns None if the request is incomplete.  Raises BadFrame, or one of `records.FAULTS`.
     """
     end = 4 + int.from_bytes(data[:4])
     if len(data) >= 4 and end > MAX_CONNECT:
@@ -80,7 +80,7 @@ class FrameParser:
     __slots__ = ("_missing", "_most", "_pieces", "fault", "pending")
 
     def __init__(self, most: int) -> None:
-        """`most` is the maximum size of a request, in bytes."""
+        """Create a parser that accepts requests of at most `most` bytes."""
         self._most = most
         self._pieces: list[bytes] = []  # the beginning of a frame
         self._missing = 0

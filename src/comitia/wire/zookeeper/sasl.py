@@ -41,7 +41,7 @@ class DigestHandshake:
     """The server's side of one DIGEST-MD5 handshake: its challenge, and the client's response."""
 
     def __init__(self, nonce: bytes) -> None:
-        """`nonce` is random text that was never used before."""
+        """Prepare the server's challenge from `nonce`, a random text that was never used before."""
         self._nonce = nonce
         self.challenge = b'realm="%b",nonce="%b",qop="auth",charset=utf-8,algorithm=md5-sess' % (
             REALM,
