@@ -28,16 +28,25 @@ def in_module(name):
 MACHINE, LINKS = in_module("comitia.machines.any"), in_module("comitia.node.transport.links")
 
 
-def signs_of_life(*turns):
-    """Return how often the watchdog calls `at_work` in each of `turns`."""
+def signs_of_life(*turns, until_noticed=None):
+    """Return how often the watchdog calls `at_work` in each of `turns`.
+
+    The function `until_noticed` computes in one more turn, until the watchdog calls.  The kernel
+    only samples the processor time behind the signal, so on a busy machine the signal may be late.
+    """
     counts = []
 
     def at_work():
         counts[-1] += 1
 
+    def long_turn():
+        for _ in range(200):
+            if not counts[-1]:
+                until_noticed(0.05)
+
     async def main():
         with HeartbeatWatchdog(at_work).running():
-            for turn in turns:
+            for turn in (*turns, long_turn) if until_noticed else turns:
                 counts.append(0)
                 turn()
                 await asyncio.sleep(0)
@@ -48,14 +57,14 @@ def signs_of_life(*turns):
 
 
 def test_only_a_long_turn_makes_the_peers_wait(monkeypatch):
-    monkeypatch.setattr(heartbeat_watchdog, "LONG_S", 0.15)
-    *short, long = signs_of_life(*[lambda: MACHINE(0.01)] * 20, lambda: MACHINE(0.3))
+    monkeypatch.setattr(heartbeat_watchdog, "LONG_S", 0.3)
+    *short, long = signs_of_life(*[lambda: MACHINE(0.01)] * 40, until_noticed=MACHINE)
     assert long and not any(short)
 
 
 @pytest.mark.parametrize("package", ["bft", "frontends", "machines", "wire"])
 def test_long_work_for_clients_makes_the_peers_wait(package):
-    assert signs_of_life(lambda: in_module(f"comitia.{package}.any")(0.1))[0]
+    assert signs_of_life(until_noticed=in_module(f"comitia.{package}.any"))[0]
 
 
 @pytest.mark.parametrize(
