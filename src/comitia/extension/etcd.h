@@ -7,7 +7,7 @@
 
 enum { OVERHEAD = 250, LONG_RECORD = 64 << 10 }; /* as in mvcc_store.py and machine.py */
 
-/* Encodes the record of a live key, like `key_value.record`. */
+/* Encodes the record of a live key, like `record_encoding.record`. */
 static PyObject *record_of(const Record *fields, Word value)
 {
     uint8_t numbers[5 * LONGEST_FIELD], before[LONGEST_FIELD], *out;
@@ -212,7 +212,7 @@ static PyObject *execute_keys(
     return NULL;
 }
 
-/* Like `key_value.next_record`, which all other puts use, also those in transactions. */
+/* Like `record_encoding.next_record`, which all other puts use, also those in transactions. */
 static PyObject *record_after(PyObject *before, PyObject *mod, PyObject *lease, PyObject *value)
 {
     Word old, content;
