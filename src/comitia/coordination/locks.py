@@ -26,7 +26,7 @@ from comitia.coordination.sync_async import DualMethod, forbid_in_event_loop
 R = TypeVar("R")
 
 OnLost = Callable[[], object] | Literal["exit"] | None
-"""What to do when a held lock is lost: see `LockSession.lock`."""
+"""The reaction of a session to the loss of a held lock: see `LockSession.lock`."""
 EXIT = 75
 """The exit code with which `on_lost="exit"` ends the process."""
 RETRY_S = 0.1

@@ -61,7 +61,7 @@ class ClusterChange(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class ClusterView(msgspec.Struct, kw_only=True):
-    """What the dashboard shows of a cluster: its current state and its recent changes."""
+    """The dashboard's view of a cluster: its current state and its recent changes."""
 
     at_ms: int
     cluster: str = ""

@@ -29,7 +29,7 @@ class Search(ABC):
     """The base class of search strategies; an instance searches one state space once."""
 
     bound_by = "`within`"
-    """What the report advises the author of a model to use to keep it finite."""
+    """The means of keeping a model finite that the report recommends to its author."""
 
     def __init__(
         self, space: Space, limits: Limits | None = None, on_progress: OnProgress | None = None

@@ -1,4 +1,4 @@
-"""What operators see of the etcd service: statistics, alarms, metrics and samples of keys."""
+"""Reports the etcd service to operators: statistics, alarms, metrics and samples of keys."""
 
 from __future__ import annotations
 

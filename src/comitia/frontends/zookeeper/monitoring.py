@@ -1,4 +1,4 @@
-"""What operators see of the ZooKeeper service: statistics, alarms, metrics and samples of nodes."""
+"""Reports the ZooKeeper service to operators: statistics, alarms, metrics and samples of nodes."""
 
 from __future__ import annotations
 

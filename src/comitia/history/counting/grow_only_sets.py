@@ -35,7 +35,7 @@ def describe_duplicate(read: Operation) -> str:
 
 @dataclass(slots=True)
 class _Element:
-    """What a set's history shows about one element: the operations on it, and when it was added."""
+    """The history of one element of a set: the operations on it, and when it was added."""
 
     value: Any
     add: int = _NOBODY
