@@ -31,7 +31,7 @@ def member(monkeypatch):
     clock, timers = SimpleNamespace(now_s=0.0), []
     loop = SimpleNamespace(call_later=lambda _, call: timers.append(call) or call)
     monkeypatch.setattr(client_budget, "asyncio", SimpleNamespace(get_running_loop=lambda: loop))
-    monkeypatch.setattr(client_budget, "monotonic", lambda: clock.now_s)
+    monkeypatch.setattr(client_budget, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
     monkeypatch.setattr(client_budget, "memory_limit", lambda: client_budget.SHARE * 100 * MB)
 
     def wait(seconds):

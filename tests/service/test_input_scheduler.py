@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 from itertools import count
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -115,7 +116,7 @@ def test_every_flooding_client_gets_its_turns_and_all_its_bytes_are_taken_in_ord
 
 def test_input_that_needs_no_log_lets_the_loop_run_between_clients(monkeypatch):
     monkeypatch.setattr(input_scheduler, "SLICE_S", 0.01)
-    monkeypatch.setattr(input_scheduler, "perf_counter", lambda: float("inf"))
+    monkeypatch.setattr(input_scheduler, "time", SimpleNamespace(perf_counter=lambda: float("inf")))
 
     async def scene():
         member, taken = Member(), []

@@ -4,7 +4,7 @@ executed.
 
 from __future__ import annotations
 
-import time
+from comitia.system import time
 
 REQUEST_TIMEOUT_S = 10.0
 """By default, a request without a reply after this long has an indeterminate outcome."""

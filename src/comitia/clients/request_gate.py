@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Iterator
 
 from comitia.clients.errors import IndeterminateOutcome
+from comitia.system import time
 
 
 class RequestGate:

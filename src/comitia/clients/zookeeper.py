@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import ssl
 import struct
-import time
 from random import Random
 from typing import Final
 
@@ -23,6 +22,7 @@ from comitia.clients.errors import (
 )
 from comitia.clients.request_gate import RequestGate
 from comitia.clients.streams import Stream, Targets, open_stream
+from comitia.system import time
 
 CREATE, DELETE, EXISTS, GET_DATA, SET_DATA, GET_CHILDREN, SYNC, PING = 1, 2, 3, 4, 5, 8, 9, 11
 CLOSE, AUTH, SET_WATCHES = -11, 100, 101

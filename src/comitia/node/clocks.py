@@ -9,7 +9,6 @@ synced: after a reboot its content is useless anyway.
 from __future__ import annotations
 
 import asyncio
-import time
 from pathlib import Path
 from typing import Protocol
 
@@ -22,12 +21,11 @@ from comitia.node.application_interface import Application
 from comitia.node.storage import datadir
 from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.peer_status import PeerReport
+from comitia.system import seams, time
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
 from comitia.system.periodic import PeriodicTimer
 
-ELAPSED = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""A clock that also counts while the machine is suspended: leases must not outlive a suspension."""
 BOOT = Path("/proc/sys/kernel/random/boot_id")
 SAVE_THRESHOLD_MS = 20
 """Cluster time is saved again when it differs this much from what the file would yield."""
@@ -73,12 +71,22 @@ _decode = msgspec.json.Decoder(SavedTime).decode
 
 def elapsed_ms() -> int:
     """Return the milliseconds on a monotonic clock that counts from the machine's boot."""
-    return time.clock_gettime_ns(ELAPSED) // 1_000_000
+    return time.since_boot_ns() // 1_000_000
 
 
 def wall_ms() -> int:
     """Return the time of this machine's wall clock, in ms since 1970."""
     return time.time_ns() // 1_000_000
+
+
+def _boot_id() -> str:
+    """Return a text that changes whenever the machine boots; "" if the system has none."""
+    if seams.simulator is not None:
+        return seams.simulator.boot_id()
+    try:
+        return BOOT.read_text().strip()
+    except OSError:
+        return ""
 
 
 class Clocks:
@@ -93,10 +101,7 @@ class Clocks:
         """This machine's wall clock."""
         self.known = asyncio.Event()
         """Set once this member knows cluster time."""
-        try:
-            self._boot = BOOT.read_text().strip()
-        except OSError:  # a system that does not name its boots
-            self._boot = ""
+        self._boot = _boot_id()
         self.clock = ClusterClock(host.id, kept=self._read())
         self._timer = PeriodicTimer(lambda: REPORT_INTERVAL_MS / 1000, self._check)
 

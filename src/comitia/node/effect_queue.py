@@ -5,10 +5,11 @@ They are passed to the application in short time slices, so that the event loop 
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from collections.abc import Callable
 from typing import Any
+
+from comitia.system import time
 
 SLICE_S = 0.01
 """How long effects may run before the event loop handles other events again."""

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -52,6 +51,7 @@ from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.peer_status import PeerReport
 from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.node.turn import Turn
+from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.system.io_thread import CLOSING_S, IOThread
 from comitia.system.logging import Logger

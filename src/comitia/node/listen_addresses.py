@@ -9,6 +9,7 @@ from comitia.errors import Error
 from comitia.kernel import NodeId, replace
 from comitia.node.config import Config
 from comitia.node.transport.address_book import AddressBook, AddressEntry
+from comitia.system import seams
 from comitia.system.addresses import Address
 from comitia.system.logging import Logger
 
@@ -27,6 +28,8 @@ def listening(setting: str, text: str) -> socket.socket:
     """
     address = Address.parse(text)
     try:
+        if seams.simulator is not None:
+            return seams.simulator.listen(address.host, address.port)
         found = socket.getaddrinfo(
             address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )

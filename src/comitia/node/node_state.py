@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 
 from comitia.kernel import (
@@ -23,6 +22,7 @@ from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring
 from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.peer_status import MemoryReport, PeerReport
+from comitia.system import time
 from comitia.system.addresses import Address
 
 SYNCS = 20

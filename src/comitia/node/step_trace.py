@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import pickle
 import sys
-import time
 from collections import deque
 from collections.abc import Iterable, Iterator
 from enum import Enum
@@ -25,6 +24,7 @@ from typing import Any, NamedTuple
 from comitia.errors import Error
 from comitia.kernel import Log, Map, Node, NodeId, Protocol, Record, Table
 from comitia.kernel.node_attributes import attributes_of
+from comitia.system import time
 
 Attributes = dict[str, Any]
 

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import math
-import random
 from collections.abc import Callable
 from typing import Final
+
+from comitia.system import random
 
 LATE_S: Final = 0.005
 """A timer may be this late, so that it wakes the process together with the next one."""
@@ -38,7 +39,7 @@ class Timers:
         # By name: when the loop will wake it, and the loop's handle.  The handle itself may not
         # know the time: for a moment less than 1 ms away, uvloop gives a plain one without `when`.
         self._handles: dict[str, tuple[float, asyncio.Handle]] = {}
-        self._uniform = random.Random().uniform
+        self._uniform = random.uniform
         self._stood_s = -math.inf  # when the last stall of the process ended
 
     def set(self, name: str, after_ms: tuple[int, int]) -> float:

@@ -22,16 +22,14 @@ except for the early messages.
 
 from __future__ import annotations
 
-import secrets
-import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from comitia.kernel import Message, Micros, NodeId, Out, Request, Slot
 from comitia.kernel.node import T
 from comitia.kernel.node_contract import check_options
-from comitia.node.clocks import ELAPSED
 from comitia.node.effect_queue import Effect
+from comitia.system import random, time
 
 if TYPE_CHECKING:
     from comitia.node.delivery import Delivery
@@ -62,7 +60,7 @@ class Turn(Out):
     @property
     def now(self) -> Micros:
         if not self._now:
-            self._now = time.clock_gettime_ns(ELAPSED) // 1000
+            self._now = time.since_boot_ns() // 1000
         return self._now
 
     def send(self, to: NodeId, message: Message) -> None:
@@ -91,7 +89,7 @@ class Turn(Out):
 
     def choose(self, options: Sequence[T]) -> T:
         check_options(options)
-        return secrets.choice(options)  # other nodes must not be able to predict it
+        return random.choice(options)  # other nodes must not be able to predict it
 
     def keep(self, slot: Slot) -> None:
         self._held.append((self._host.compaction.keep, (slot,)))

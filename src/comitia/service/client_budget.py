@@ -18,12 +18,12 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 from operator import attrgetter
-from time import monotonic
 from typing import Protocol
 
 from comitia.service.file_descriptors import DescriptorBudget
 from comitia.service.input_scheduler import InputScheduler
 from comitia.service.sliced_reads import SlicedReads
+from comitia.system import time
 from comitia.system.logging import Logger
 from comitia.system.memory_limit import memory_limit
 
@@ -99,7 +99,7 @@ class BufferPool:
         """Record that the buffer of the connection `holder` has grown.  If the pool is now far over
         its limit, this disconnects clients, possibly including `holder`.
         """
-        self._update(holder, monotonic())
+        self._update(holder, time.monotonic())
         if self.size > 2 * self.limit or self._unauthenticated > 2 * UNAUTHENTICATED_BYTES:
             self._enforce()
         self._check_later()
@@ -109,7 +109,7 @@ class BufferPool:
         size of its buffer may not have changed.  Idle clients are disconnected before active ones.
         """
         if (held := self._held.get(holder)) is not None:
-            held.progress_s = monotonic()
+            held.progress_s = time.monotonic()
 
     def forget(self, holder: BufferHolder) -> None:
         """Stop counting the buffer of `holder`."""
@@ -140,7 +140,7 @@ class BufferPool:
         """Measure the buffers of all tracked connections and, if their total is over the limit,
         disconnect clients: first unauthenticated ones, then those that have been inactive longest.
         """
-        now_s = monotonic()
+        now_s = time.monotonic()
         for holder in [*self._held]:
             self._update(holder, now_s)
         if self.size <= self.limit and self._unauthenticated <= UNAUTHENTICATED_BYTES:

@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from operator import itemgetter
-from time import monotonic, perf_counter, time
 from types import NoneType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from comitia.extension import USED, Packed, native
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command, OnReplies
+from comitia.system import time
 
 if TYPE_CHECKING:
     from comitia.service.batching.pending import PendingBatch
@@ -140,17 +140,17 @@ class TimedBatch:
 
     def __init__(self, pending: PendingBatch, on_replies: OnReplies) -> None:
         self.pending = pending
-        self.times = [perf_counter()]
+        self.times = [time.perf_counter()]
         """The start and the end of each piece's execution, alternating."""
         self.sizes: list[int] = []
         """The number of commands in each piece."""
         note, note_size = self.times.append, self.sizes.append
 
         def timed_replies(replies: Sequence[Reply]) -> None:
-            note(perf_counter())
+            note(time.perf_counter())
             note_size(len(replies))
             on_replies(replies)
-            note(perf_counter())
+            note(time.perf_counter())
 
         self.on_replies = timed_replies
 
@@ -185,7 +185,7 @@ class CommandStats:
         self.commands: dict[bytes, CommandCounters] = {}
         self.errors: Counter[str] = Counter()
         self.total = self.reads = self.misses = 0
-        self._samples: deque[tuple[float, int]] = deque([(monotonic(), 0)], maxlen=16)
+        self._samples: deque[tuple[float, int]] = deque([(time.monotonic(), 0)], maxlen=16)
 
     def timed(self, pending: PendingBatch, on_replies: OnReplies) -> TimedBatch:
         """Start a timer for the batch `pending`, which is about to be executed.  Return a
@@ -272,7 +272,7 @@ class CommandStats:
             figures = self.commands[name] = CommandCounters()
         figures.add(calls, each_s)
         self.total += calls
-        now_s = monotonic()
+        now_s = time.monotonic()
         if now_s - self._samples[-1][0] > EVERY_S:
             self._samples.append((now_s, self.total))
 
@@ -284,7 +284,7 @@ class CommandStats:
     @property
     def rate(self) -> float:
         """The commands per second, over about the last one and a half seconds."""
-        now_s = monotonic()
+        now_s = time.monotonic()
         since_s, before = next(
             (each for each in self._samples if now_s - each[0] < 16 * EVERY_S), (now_s, self.total)
         )
@@ -322,7 +322,7 @@ class CommandStats:
                 self._last_id += 1
                 kept = self._trimmed(naming.bare(command))
                 self.slow_log.appendleft(
-                    SlowLogEntry(self._last_id - 1, time(), took_us, kept, sender)
+                    SlowLogEntry(self._last_id - 1, time.time(), took_us, kept, sender)
                 )
         if self.spike_ms and took_us >= 1000 * self.spike_ms:
             quick = naming.name(suspects[0][0]) in short
@@ -330,7 +330,7 @@ class CommandStats:
 
     def spiked(self, event: str, took_ms: int) -> None:
         """Record a latency spike; only the longest one of each second is kept."""
-        now_s = int(time())
+        now_s = int(time.time())
         spikes = self.spikes.setdefault(event, deque(maxlen=SPIKES))
         if spikes and spikes[-1][0] == now_s:
             took_ms = max(took_ms, spikes.pop()[1])

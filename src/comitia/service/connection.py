@@ -13,13 +13,13 @@ replies).  When such a buffer grows, it notifies the matching memory pool in `po
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Mapping
 from typing import Any, Protocol, cast
 
 from comitia.node.flow_control import FlowControl
 from comitia.service.client_budget import ClientBudget
 from comitia.service.input_scheduler import BULK
+from comitia.system import time
 
 BACKLOG = 256 << 10
 """Reading from a client pauses when this many bytes wait for earlier replies; but see

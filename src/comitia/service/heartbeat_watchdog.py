@@ -12,11 +12,12 @@ from __future__ import annotations
 
 import asyncio
 import signal
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from traceback import walk_stack
 from types import FrameType
+
+from comitia.system import time
 
 TICK_S = 0.01
 """The processor time between two signals."""

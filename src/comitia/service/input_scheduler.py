@@ -15,10 +15,10 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from time import perf_counter
 from typing import Protocol
 
 from comitia.node.flow_control import MAX_IN_FLIGHT_BYTES, FlowControl
+from comitia.system import time
 
 SHORT = 512
 """Input of at most this many bytes does not wait for its turn."""
@@ -91,7 +91,7 @@ class InputScheduler:
         """Add the time since `since_s`, a reading of `perf_counter`, to the time that this
         event-loop pass has spent on clients' input.  That time is limited to one time slice.
         """
-        self._spent_s += perf_counter() - since_s
+        self._spent_s += time.perf_counter() - since_s
         if self._spent_s >= SLICE_S:
             self.wake()
 
@@ -109,9 +109,9 @@ class InputScheduler:
             self.wake()
 
     def _timed(self, writer: Callable[[], None]) -> None:
-        since_s = perf_counter()
+        since_s = time.perf_counter()
         writer()
-        self._written_s += perf_counter() - since_s
+        self._written_s += time.perf_counter() - since_s
 
     def wake(self) -> None:
         """Schedule the waiting connections to be served in the next pass of the event loop.  Call

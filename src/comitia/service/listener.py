@@ -6,7 +6,6 @@ import asyncio
 import resource
 import socket
 import ssl
-import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Generic, TypeVar
 
@@ -15,6 +14,7 @@ from comitia.node.tls.listener import TlsListener
 from comitia.service.client_budget import ClientBudget
 from comitia.service.cluster_info import ClusterInfo
 from comitia.service.connection import LINGER_S, ClientConnection
+from comitia.system import time
 from comitia.system.logging import Logger
 from comitia.system.operator_statistics import Reporter, Summary
 

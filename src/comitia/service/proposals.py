@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from collections import deque
 from collections.abc import Iterator, Sequence
 
@@ -32,6 +31,7 @@ from comitia.node.application_interface import HostAPI
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.pending import RESEND_MS, InFlightBatch, PendingBatch
 from comitia.service.batching.proposal_rule import ProposalRule
+from comitia.system import time
 
 MAX_SENT = 2 << 20
 """A member sends no further batch while this many bytes of its batches are unanswered."""

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, TypeAlias
 
@@ -25,6 +24,7 @@ from comitia.service.listener import Listener
 from comitia.service.outcome import FailedOutcomes
 from comitia.service.quota import QuotaManager
 from comitia.service.replicated import ReplicatedService
+from comitia.system import time
 from comitia.system.operator_statistics import Reporter, Usage
 
 if TYPE_CHECKING:

@@ -5,12 +5,12 @@ All front ends share this module.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from contextlib import closing
 from typing import Any, TypeVar
 
 from comitia.machines.sliced_work import SlicedWork
+from comitia.system import time
 
 TURN_S = 0.003
 """The time that all long reads together may take in one pass of the event loop."""

@@ -12,6 +12,7 @@ import warnings
 from collections.abc import Callable
 from typing import NoReturn
 
+from comitia.system import seams
 from comitia.system.io_thread import IOThread
 
 
@@ -20,6 +21,9 @@ async def compute_in_fork(work: Callable[[], bytes]) -> bytes:
 
     Raises OSError if the fork or the child fails.
     """
+    if seams.simulator is not None:
+        answer = work()  # at once, since a child sees the state as it was at the fork
+        return await IOThread("answer of a copy").run_async(lambda: answer)
     child, here = forked(lambda there: write(there, work()))
     return await IOThread("answer of a copy").run_async(lambda: _answer_of(child, here))
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from comitia.system import seams
 from comitia.system.logging import Logger
 
 FULL: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
@@ -22,6 +22,9 @@ _told: set[Path] = set()
 
 def sync(fd: int) -> None:
     """Make everything written to a file survive a power failure.  Raises OSError."""
+    if seams.simulator is not None:
+        seams.simulator.sync(fd)
+        return
     if FULL is not None:
         try:
             fcntl.fcntl(fd, FULL)
@@ -32,8 +35,12 @@ def sync(fd: int) -> None:
     os.fsync(fd)
 
 
-sync_data: Callable[[int], None] = sync if FULL is not None else getattr(os, "fdatasync", os.fsync)
-"""Like `sync`, but faster, for a file whose size and allocated blocks have not changed."""
+def sync_data(fd: int) -> None:
+    """Like `sync`, but faster, for a file whose size and allocated blocks have not changed."""
+    if seams.simulator is None and FULL is None and hasattr(os, "fdatasync"):
+        os.fdatasync(fd)
+    else:
+        sync(fd)
 
 
 def sync_directory(directory: Path) -> None:

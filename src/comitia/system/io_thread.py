@@ -15,6 +15,8 @@ from collections.abc import Callable
 from queue import Empty, SimpleQueue
 from typing import Any, Generic, TypeVar
 
+from comitia.system import seams
+
 T = TypeVar("T")
 
 WAIT_TIMEOUT_S = 1.0
@@ -92,6 +94,9 @@ class IOThread:
 
     def submit(self, work: Callable[[], T]) -> IOJob[T]:
         """Queue `work` behind all earlier jobs, and return its job."""
+        if seams.simulator is not None:
+            self._last = job = seams.simulator.submit(self, work)
+            return job
         job = IOJob(work)
         with self._lock:
             self._last = job

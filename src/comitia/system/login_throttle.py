@@ -7,8 +7,9 @@ lock out other clients at its address.
 from __future__ import annotations
 
 from ipaddress import IPv6Address, ip_address
-from time import monotonic
 from typing import Final
+
+from comitia.system import time
 
 DIFFERENT: Final = 10
 """The most different wrong passwords that one address may try within `WITHIN_S`."""
@@ -33,7 +34,7 @@ class LoginThrottle:
         wrong = self._wrong.get(_home(source))
         if wrong is None:
             return
-        now_s = monotonic()
+        now_s = time.monotonic()
         for given in [given for given, at_s in wrong.items() if at_s < now_s - WITHIN_S]:
             del wrong[given]
         if len(wrong) >= DIFFERENT and hash((user, password)) not in wrong:
@@ -48,7 +49,7 @@ class LoginThrottle:
         home = _home(source)
         if home not in self._wrong and len(self._wrong) >= SOURCES:
             del self._wrong[next(iter(self._wrong))]
-        self._wrong.setdefault(home, {}).setdefault(hash((user, password)), monotonic())
+        self._wrong.setdefault(home, {}).setdefault(hash((user, password)), time.monotonic())
 
 
 def _home(source: str) -> str:

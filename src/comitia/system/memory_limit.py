@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from functools import cache
 from pathlib import Path, PurePosixPath
 
+from comitia.system import seams
+
 # For each kind of file system, the files in which a control group states a limit.  Beyond
 # `memory.high` the kernel stalls the process, which for a member is as bad as a crash.
 _LIMIT_FILES = {"cgroup": ("memory.limit_in_bytes",), "cgroup2": ("memory.max", "memory.high")}
@@ -31,6 +33,8 @@ def memory_limit() -> int:
     That is the least of the machine's memory, the limits of the process on its data and its
     address space, and the limits of its control group and of that group's ancestors.
     """
+    if seams.simulator is not None:
+        return seams.simulator.memory_limit()
     machine = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     own = (resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_DATA, resource.RLIMIT_AS))
     limits = (machine, *own, *cgroup_limits())
@@ -50,6 +54,8 @@ def memory_left(limit: int) -> int:
 
     RLIMIT_DATA and RLIMIT_AS are respected too; they also count mapped memory that is not resident.
     """
+    if seams.simulator is not None:
+        return limit - seams.simulator.memory_used()
     pages = _text(Path("/proc/self/statm")).split()
     if not pages:
         return limit - peak_bytes()
@@ -63,6 +69,8 @@ def memory_left(limit: int) -> int:
 
 def peak_bytes() -> int:
     """Return the highest memory use of this process."""
+    if seams.simulator is not None:
+        return seams.simulator.memory_used()
     most = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     return most if sys.platform == "darwin" else most * 1024
 

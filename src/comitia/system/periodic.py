@@ -11,6 +11,8 @@ import random
 from collections.abc import Callable
 from typing import Final
 
+from comitia.system import seams
+
 PHASE_S: Final = random.random()
 """This process's random offset, so that not all processes of a machine wake up at once."""
 
@@ -21,7 +23,8 @@ def aligned_delay(every_s: float) -> float:
     The time is aligned so that all timers with the same period fire together.  The delay is at
     least half a period, so a timer that fires slightly early does not fire twice.
     """
-    now_s = asyncio.get_running_loop().time() - PHASE_S
+    phase_s = PHASE_S if seams.simulator is None else 0  # simulated machines boot at random times
+    now_s = asyncio.get_running_loop().time() - phase_s
     return (round(now_s / every_s) + 1) * every_s - now_s
 
 

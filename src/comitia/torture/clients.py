@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
@@ -13,6 +12,7 @@ from comitia.clients.errors import IndeterminateOutcome, RequestRefused, Unexpec
 from comitia.clients.redis import RedisClient
 from comitia.history import Recorder
 from comitia.kernel.cluster_time import FASTER_MS, REPORT_INTERVAL_MS
+from comitia.system import time
 from comitia.torture.lock_history import HoldInterval
 
 KEYS = 4

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from random import Random
 from typing import Protocol
 
@@ -13,6 +12,7 @@ from comitia.clients.errors import (
     SessionExpiredError,
     UnexpectedReply,
 )
+from comitia.system import time
 from comitia.torture.clients import ConnectionAPI, WorkloadClient, WorkloadResults
 from comitia.torture.lock_history import HoldInterval
 

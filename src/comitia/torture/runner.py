@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import islice
@@ -22,6 +21,7 @@ from comitia.history import Register, check, operations, to_json_lines
 from comitia.node.config import OFF
 from comitia.ops.local_cluster import LocalCluster
 from comitia.ops.temporary_cluster import temporary_cluster
+from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.system.ports import free_block
 from comitia.torture import lock_history

@@ -60,7 +60,7 @@ FIELDS = """
 @pytest.fixture(autouse=True)
 def undisturbed(monkeypatch: pytest.MonkeyPatch) -> None:
     """No command is slow because another process had the processor."""
-    monkeypatch.setattr("comitia.service.command_stats.perf_counter", time.thread_time)
+    monkeypatch.setattr("comitia.service.command_stats.time.perf_counter", time.thread_time)
 
 
 @pytest.fixture

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -70,7 +71,9 @@ def test_who_guesses_passwords_waits_and_who_repeats_an_old_one_hinders_nobody(
         stage.front.admits("default", "secret", "127.0.0.1")
     assert stage.front.admits("default", "secret", "127.0.0.2")
     now_s = time.monotonic()
-    monkeypatch.setattr(login_throttle, "monotonic", lambda: now_s + WITHIN_S + 1)
+    monkeypatch.setattr(
+        login_throttle, "time", SimpleNamespace(monotonic=lambda: now_s + WITHIN_S + 1)
+    )
     assert client(password="secret").ping()
 
 

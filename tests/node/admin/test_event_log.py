@@ -61,8 +61,7 @@ def test_only_the_newest_are_kept(tmp_path: Path) -> None:
         events.start()
         for number in range(2 * MAX_EVENTS + 2):
             events.compare({"disk": str(number)})
-        events._writes.put(None)
-        events._writer.join()
+        assert events._writer.drain(60)
         await cluster.stop_all()
 
     asyncio.run(life())

@@ -6,7 +6,6 @@ They hash passwords, issue tokens, or make extra checks.
 from __future__ import annotations
 
 import asyncio
-import secrets
 from functools import partial
 from hashlib import scrypt
 from hmac import compare_digest
@@ -20,6 +19,7 @@ from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.mvcc_store import EVERYTHING
 from comitia.machines.etcd.users import ROOT
 from comitia.machines.varints import delimited
+from comitia.system import random
 from comitia.system.login_throttle import LoginThrottle, TooManyAttempts
 from comitia.wire.etcd.protobuf import Values
 
@@ -57,7 +57,7 @@ class AuthService:
             return await asyncio.to_thread(_hashed, password, salt)
 
     async def _enable(self, call: RpcCall, request: Values) -> Any:
-        request = {"secret": secrets.token_bytes(32)}
+        request = {"secret": random.token_bytes(32)}
         return await self._etcd.execute(b"AUTHENABLE", call.credentials, request, True)
 
     async def _grant(self, call: RpcCall, request: Values) -> Any:
@@ -80,7 +80,7 @@ class AuthService:
         change = {"name": request.get("name", "")}
         if not request.get("options", {}).get("no_password"):
             password = request.get("password", "").encode()
-            change["hashed"] = await self._hash(password, secrets.token_bytes(SALT_BYTES))
+            change["hashed"] = await self._hash(password, random.token_bytes(SALT_BYTES))
         if self._etcd.backend.usable >= 3:
             change["respects_no_password"] = True
         return await self._etcd.execute(word, call.credentials, change, True)

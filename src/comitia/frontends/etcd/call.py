@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from functools import partial
 from itertools import chain
@@ -16,6 +15,7 @@ from comitia.machines.etcd.errors import GrpcCode, GrpcStatus
 from comitia.machines.etcd.record_encoding import Record, repeated_field
 from comitia.machines.varints import varint
 from comitia.service.outcome import FailedOutcomes
+from comitia.system import random
 from comitia.wire.etcd.messages import RpcMethod
 from comitia.wire.etcd.protobuf import Values
 
@@ -51,7 +51,7 @@ def timeout_s(header: bytes) -> float | None:
 
 def new_lease() -> int:
     """Return a random lease ID, for a LeaseGrant in which the client has not chosen one."""
-    return secrets.randbits(62) + 1
+    return random.randbits(62) + 1
 
 
 class RpcCall:

@@ -12,7 +12,6 @@ exceeded: see `comitia.service.client_budget`.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from math import inf
@@ -30,6 +29,7 @@ from comitia.machines.state_machine import Command
 from comitia.service.batching.pending import MAX_BATCH
 from comitia.service.connection import ClientConnection, ListenerAPI
 from comitia.service.machine_backend import MachineBackend
+from comitia.system import time
 from comitia.system.logging import Logger
 from comitia.wire.etcd.protobuf import Values
 from comitia.wire.http2.connection import PREFACE

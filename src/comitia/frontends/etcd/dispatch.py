@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from hashlib import blake2b
@@ -32,6 +31,7 @@ from comitia.machines.varints import number
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import FailedOutcomes
+from comitia.system import time
 from comitia.system.periodic import PeriodicTimer
 from comitia.wire.etcd.protobuf import Values
 from comitia.wire.http2.connection import PREFACE

@@ -18,7 +18,6 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from itertools import chain, islice
 from operator import attrgetter, itemgetter
-from time import perf_counter
 
 from comitia.frontends.etcd.call import RpcCall, Spawn
 from comitia.frontends.etcd.response_writer import ResponseWriter
@@ -32,6 +31,7 @@ from comitia.machines.etcd.users import READ
 from comitia.machines.varints import delimited, number
 from comitia.service.change_stream import ChangeStream
 from comitia.service.machine_backend import MachineBackend
+from comitia.system import time
 from comitia.wire.etcd.protobuf import Values
 
 PROGRESS_S = 5.0
@@ -59,10 +59,10 @@ def _advance(steps: Steps, for_s: float) -> Steps | None:
     estimates of the work done.  To save time, the clock is read only after every `PAGE` units of
     work.
     """
-    until_s, cost = perf_counter() + for_s, 0
+    until_s, cost = time.perf_counter() + for_s, 0
     for step in steps:
         if (cost := cost + step) >= PAGE:
-            if perf_counter() >= until_s:
+            if time.perf_counter() >= until_s:
                 return steps
             cost = 0
     return None

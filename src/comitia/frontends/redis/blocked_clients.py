@@ -17,7 +17,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial
-from time import monotonic
 from typing import Protocol, cast
 
 from comitia.frontends.redis.local_replica_access import DatabaseEvents
@@ -29,6 +28,7 @@ from comitia.machines.state_machine import Command as Args
 from comitia.service.backend import Backend
 from comitia.service.command_stats import CommandStats
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason
+from comitia.system import time
 
 RETRY_S = 0.1
 """The delay before a retry, when there was no leader or another client got the element."""
@@ -366,10 +366,10 @@ class BlockedClients:
         been failing for `CUT_OFF_S`, disconnect all blocked clients.
         """
         if self._unanswered_s is None:
-            self._unanswered_s = monotonic()
+            self._unanswered_s = time.monotonic()
         if waiter.end is not None:
             self._finish(waiter, waiter.end and replies)
-        elif monotonic() > self._unanswered_s + CUT_OFF_S:
+        elif time.monotonic() > self._unanswered_s + CUT_OFF_S:
             for each in [*self._waiters]:
                 if not each.ended:
                     self.leave(each)

@@ -13,7 +13,6 @@ disconnects its tracking clients if that gets no answer.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -30,6 +29,7 @@ from comitia.machines.redis.transactions import decode_exec, without_restriction
 from comitia.machines.reply import Push, Reply
 from comitia.service.backend import Backend
 from comitia.service.outcome import FailedOutcomes, Reason
+from comitia.system import time
 from comitia.wire.redis.encoder import ENCODERS
 
 INVALIDATE = b"__redis__:invalidate"

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Sequence
 from typing import Protocol
 
 from comitia.machines.redis.command_spec import Command
+from comitia.system import time
 
 MAX_PAUSE_S = 1e9
 

@@ -18,7 +18,6 @@ After a command has timed out or was refused, the client's later commands are re
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from collections.abc import Sequence
 from operator import itemgetter
@@ -35,6 +34,7 @@ from comitia.machines.reply import OK, Failure, Reply
 from comitia.service import connection
 from comitia.service.backend import RefusingBackend
 from comitia.service.outcome import FailedOutcomes, NotExecuted
+from comitia.system import time
 from comitia.wire.redis.encoder import ENCODERS, EncodedReply, join
 from comitia.wire.redis.parser import LARGE_PAYLOAD_COMMANDS, RequestParser
 

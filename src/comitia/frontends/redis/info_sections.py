@@ -6,7 +6,6 @@ import os
 import platform
 import resource
 import sys
-import time
 from collections.abc import Collection, Mapping
 from typing import Final
 
@@ -15,6 +14,7 @@ from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.commands.client import REDIS_VERSION
 from comitia.frontends.redis.memory_usage import human, total_bytes, used_bytes
 from comitia.frontends.redis.shared_state import ServerState
+from comitia.system import time
 from comitia.system.memory_limit import peak_bytes
 
 ON_REQUEST: Final = ("Commandstats", "Latencystats")

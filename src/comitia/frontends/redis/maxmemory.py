@@ -11,9 +11,7 @@ memory runs out.
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import Callable, Sequence
-from time import perf_counter
 from typing import Final, cast
 
 from comitia.frontends.redis.local_replica_access import databases_of
@@ -24,6 +22,7 @@ from comitia.service.backend import ignore_replies
 from comitia.service.outcome import FailedOutcomes
 from comitia.service.quota import QuotaManager
 from comitia.service.replicated import ReplicatedService
+from comitia.system import random, time
 from comitia.system.logging import Logger
 from comitia.system.memory_limit import capacity
 from comitia.system.periodic import PeriodicTimer
@@ -143,12 +142,12 @@ class MemoryLimiter:
         Each call measures only the next few shards of the key space, for about `busy_s` seconds.
         The estimate also uses the shards that earlier calls have measured.
         """
-        until_s = perf_counter() + busy_s
+        until_s = time.perf_counter() + busy_s
         for _ in range(GROUPS):
             _, _, count, weight, keys = self._measure(self._next)
             self._sizes[self._next] = weight, keys
             self._next = (self._next + 1) % GROUPS
-            if perf_counter() > until_s:
+            if time.perf_counter() > until_s:
                 break
         seen = sum(keys for _, keys in self._sizes.values())
         weight = sum(weight for weight, _ in self._sizes.values())

@@ -6,6 +6,7 @@ import os
 import resource
 from typing import Final
 
+from comitia.system import seams
 from comitia.system.memory_limit import peak_bytes
 
 PAGE: Final = resource.getpagesize()
@@ -13,6 +14,8 @@ PAGE: Final = resource.getpagesize()
 
 def used_bytes() -> int:
     """Return the resident memory of this process, or its peak where /proc is not available."""
+    if seams.simulator is not None:
+        return seams.simulator.memory_used()
     try:
         with open("/proc/self/statm", encoding="ascii") as file:
             return int(file.read().split()[1]) * PAGE

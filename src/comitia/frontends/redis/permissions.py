@@ -10,7 +10,6 @@ any further check.  These take the fast path.
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from collections.abc import Container, Iterable, Mapping, Sequence
 from hmac import compare_digest
@@ -33,6 +32,7 @@ from comitia.machines.redis.acl import (
 )
 from comitia.machines.redis.command_spec import Command, CommandTable
 from comitia.machines.reply import Failure
+from comitia.system import time
 from comitia.system.login_throttle import LoginThrottle
 from comitia.wire.zookeeper.sasl import keys_of
 

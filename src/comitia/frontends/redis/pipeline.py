@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from functools import partial
-from time import perf_counter
 
 from comitia.frontends.redis.actions import (
     NO_REPLY,
@@ -20,6 +19,7 @@ from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import OUT_OF_MEMORY, TOO_NEW, Command
 from comitia.machines.redis.databases import with_database
 from comitia.machines.reply import Failure, MultiReply, Reply
+from comitia.system import time
 from comitia.wire.redis.parser import MAX_BULK, OversizedCommand
 
 HTTP = frozenset({b"POST", b"HOST:"})
@@ -235,14 +235,14 @@ def subscriber_error(connection: ClientState, command: Command) -> Failure | Non
 
 def execute_locally(connection: ClientState, command: Command, args: Sequence[bytes]) -> Action:
     """Execute a command that this member answers itself, and record it in the statistics."""
-    begun_s = perf_counter()
+    begun_s = time.perf_counter()
     try:
         answer: Action = command.function(connection, args)
     except CommandError as refusal:
         answer = refusal.failure
     if not isinstance(answer, BackendCommand):  # the backend counts the commands that it executes
         stats, name = connection.server.stats, command.name.lower().encode()
-        stats.count(name, 1, perf_counter() - begun_s)
+        stats.count(name, 1, time.perf_counter() - begun_s)
         if isinstance(answer, Failure):
             stats.failed(name, answer)
         if stats.monitor is not None:

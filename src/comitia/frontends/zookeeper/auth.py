@@ -7,7 +7,6 @@ Any other digest is only an identity for ACLs, as in ZooKeeper, and does not adm
 
 from __future__ import annotations
 
-import secrets
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import Final
@@ -18,6 +17,7 @@ from comitia.machines.zookeeper.acl import DEFAULT, LOGIN, SASL, SUPER, Identity
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.wire_records import AUTH_FAILED, NO_AUTH, UNIMPLEMENTED, KeeperError
 from comitia.service.auth import AccessLevel, Authenticator
+from comitia.system import random
 from comitia.system.login_throttle import LoginThrottle, TooManyAttempts
 from comitia.wire.zookeeper.sasl import DigestHandshake
 
@@ -139,7 +139,7 @@ class ClientAuthenticator:
         if exchange is None:
             if token:
                 raise self._refusal(client, "the only mechanism is DIGEST-MD5")
-            exchange = self._exchanges[client] = DigestHandshake(secrets.token_hex(16).encode())
+            exchange = self._exchanges[client] = DigestHandshake(random.token_hex(16).encode())
             return exchange.challenge
         user = exchange.read(token)
         name = user.decode("utf-8", "replace")

@@ -17,11 +17,9 @@ from __future__ import annotations
 
 import asyncio
 import math
-import secrets
 from collections import deque
 from collections.abc import Coroutine, Sequence
 from contextlib import nullcontext
-from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from comitia.frontends.zookeeper import four_letter_words, watches
@@ -57,6 +55,7 @@ from comitia.machines.zookeeper.writes import WORDS
 from comitia.service.backend import ignore_replies
 from comitia.service.connection import BUDGETED_BYTES, UNREAD
 from comitia.service.outcome import FailedOutcomes
+from comitia.system import random, time
 from comitia.system.logging import Logger
 from comitia.wire.zookeeper import jute
 from comitia.wire.zookeeper.jute import BEFORE_RESULT, REPLY
@@ -195,7 +194,7 @@ class ZooKeeperConnection(ClientSession):
         command: Command
         if connect.session == NO_SESSION:
             connect = connect._replace(
-                password=secrets.token_bytes(12) + self.server.password_suffix
+                password=random.token_bytes(12) + self.server.password_suffix
             )
             command = [b"OPEN", INT.pack(timeout_ms), connect.password]
         else:
@@ -207,7 +206,7 @@ class ZooKeeperConnection(ClientSession):
                 connect.password,
                 self.server.password_suffix,
             ]
-        self.busy, self._awaited, asked_s = True, 1, monotonic()
+        self.busy, self._awaited, asked_s = True, 1, time.monotonic()
         self.server.ensemble.before_session()
         # When the reply arrives, this member has applied everything that the client can have seen.
         self.server.backend.write(
@@ -283,7 +282,7 @@ class ZooKeeperConnection(ClientSession):
             self._timer = None
         elif self._awaited and not self.server.backend.facts()["leader"]:
             self.close()
-        elif not self._awaited and monotonic() > self.since_s + HANDSHAKE_TIMEOUT_S:
+        elif not self._awaited and time.monotonic() > self.since_s + HANDSHAKE_TIMEOUT_S:
             self.abort()
         else:
             self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._check)
@@ -423,7 +422,7 @@ class ZooKeeperConnection(ClientSession):
 
         Call this only while the connection is not waiting for a result from the cluster.
         """
-        now_s = monotonic()
+        now_s = time.monotonic()
         more = self._requests or self._out or self.closing or self._frames.fault
         if more or now_s >= self._may_send_until_s:
             self._reply(frame)
@@ -444,7 +443,10 @@ class ZooKeeperConnection(ClientSession):
         That is allowed until `TIMEOUT_FRACTION` of the session timeout has passed since the read
         arrived.
         """
-        return not self.closing and monotonic() < self._asked_s + self.timeout_s * TIMEOUT_FRACTION
+        return (
+            not self.closing
+            and time.monotonic() < self._asked_s + self.timeout_s * TIMEOUT_FRACTION
+        )
 
     def _submit(self) -> None:
         """Send the client's queued writes to the log together, without waiting for replies.
@@ -626,7 +628,7 @@ class ZooKeeperConnection(ClientSession):
         """
         if not self._out or self._transport is None or self._transport.is_closing():
             return
-        now_s = monotonic()
+        now_s = time.monotonic()
         if now_s < self._may_send_until_s:
             frames, self._out, self._size = self._out, [], 0
             self.sent += len(frames)

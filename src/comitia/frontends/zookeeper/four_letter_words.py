@@ -11,7 +11,6 @@ import platform
 import resource
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from time import monotonic
 from typing import Any, Final
 
 from comitia.frontends.zookeeper.client_session import ClientSession
@@ -22,6 +21,7 @@ from comitia.machines.zookeeper.reads import PAGE, Answer
 from comitia.service.cluster_info import ClusterInfo
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
+from comitia.system import time
 
 VERSION: Final = "3.9.3-comitia, built on 01/01/1970 00:00 UTC"
 """The reported version.  Clients choose their requests by its number, and some require a date."""
@@ -104,7 +104,7 @@ def mntr_values(info: ServerInfo) -> dict[str, object]:
         "global_sessions": len(info.machine.sessions),
         "connection_rejected": info.listener.rejected,
         "quorum_size": len(info.listener.cluster.view.voters),
-        "uptime": int(1000 * (monotonic() - info.listener.since_s)),
+        "uptime": int(1000 * (time.monotonic() - info.listener.since_s)),
         "open_file_descriptor_count": len(os.listdir("/dev/fd")),
         "max_file_descriptor_count": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
     }

@@ -7,7 +7,6 @@ import socket
 from collections.abc import Coroutine, Iterable, Sequence
 from functools import partial
 from hashlib import blake2b
-from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from comitia.frontends.zookeeper import monitoring
@@ -29,6 +28,7 @@ from comitia.machines.zookeeper.wire_records import LONG
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import NotExecuted
+from comitia.system import time
 from comitia.system.logging import Logger
 from comitia.system.operator_statistics import Excerpt, Summary
 from comitia.wire.zookeeper import jute
@@ -168,8 +168,8 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
 
     def warn(self, reason: str) -> None:
         """Log why clients are refused, at most every `WARNING_INTERVAL_S`."""
-        if monotonic() > self._warned_s + WARNING_INTERVAL_S:
-            self._warned_s = monotonic()
+        if time.monotonic() > self._warned_s + WARNING_INTERVAL_S:
+            self._warned_s = time.monotonic()
             log.warning("ZooKeeper clients refused", reason=reason)
 
     # -- for operators --

@@ -18,13 +18,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from functools import partial
-from time import monotonic
 from typing import Final, Protocol
 
 from comitia.machines.reply import Reply
 from comitia.service.backend import Backend
 from comitia.service.lease_deadlines import spare_ms
 from comitia.service.outcome import FailedOutcomes
+from comitia.system import time
 
 BATCH_FRACTION: Final = 1 / 4
 """A renewal that is not urgent waits for others to join it, for this fraction of the spare time."""
@@ -90,7 +90,7 @@ class SessionRenewer:
             return
         self._wanted[connection] = None
         wait_s = 0.0 if urgent else renew_after_s(connection.timeout_s) * BATCH_FRACTION
-        due_s = monotonic() + wait_s
+        due_s = time.monotonic() + wait_s
         if self._timer is None or due_s < self._due_s:
             self.stop()
             self._due_s = due_s
@@ -105,7 +105,7 @@ class SessionRenewer:
     def _ask(self) -> None:
         asked, self._wanted, self._timer = self._wanted, {}, None
         self._in_flight.update(asked)
-        self._send(asked, asked_s := monotonic())
+        self._send(asked, asked_s := time.monotonic())
         asyncio.get_running_loop().call_later(MIN_TIMEOUT_S, self._check, asked, asked_s)
 
     def _send(self, asked: dict[SessionConnection, None], asked_s: float) -> None:
@@ -131,7 +131,7 @@ class SessionRenewer:
                 connection.renewed(asked_s)
 
     def _check(self, asked: dict[SessionConnection, None], asked_s: float) -> None:
-        waited_s = monotonic() - asked_s
+        waited_s = time.monotonic() - asked_s
         for connection in [each for each in asked if waited_s > each.timeout_s * TIMEOUT_FRACTION]:
             del asked[connection]
             self._in_flight.remove(connection)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import time
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -12,6 +11,7 @@ from comitia.kernel import NodeId, Read, Reconfigure, Request, Slot, Transfer, r
 from comitia.node.clocks import wall_ms
 from comitia.node.transport.address_book import AddressEntry
 from comitia.quorums.byzantine import quorum_size
+from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.system.logging import Logger
 

@@ -10,11 +10,9 @@ from __future__ import annotations
 
 import contextlib
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from queue import SimpleQueue
-from threading import Thread
 from typing import Final
 
 import msgspec
@@ -23,6 +21,7 @@ from comitia import __version__
 from comitia.kernel.cluster_time import AGREE_MS
 from comitia.node.admin.fault_tolerance import troubles_of
 from comitia.node.host import Host
+from comitia.system.io_thread import IOThread
 from comitia.system.periodic import PeriodicTimer
 
 POLL_S: Final = 0.5
@@ -61,12 +60,10 @@ class EventLog:
         self._known: dict[str, str] = {}
         self._missed: dict[int, int] = {}  # how often in a row a member was not reached
         self._timer = PeriodicTimer(lambda: POLL_S, self._check)
-        self._writes: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
-        self._writer = Thread(target=self._write, name="events", daemon=True)
+        self._writer = IOThread("events")
 
     def start(self) -> None:
         """Log that the node has started, and begin to poll the node's state for changes to log."""
-        self._writer.start()
         self._note("start", f"started, version {__version__}")
         self._timer.start()
         self._check()
@@ -75,13 +72,7 @@ class EventLog:
         """Log the node's stop, and wait briefly for the file to be written."""
         if self._timer.stop():
             self._note("stop", "stopped")
-            self._writes.put(None)
-            self._writer.join(FLUSH_TIMEOUT_S)
-
-    def _write(self) -> None:
-        while (write := self._writes.get()) is not None:
-            with contextlib.suppress(OSError):  # a full disk, for instance: the storage reports it
-                write()
+            self._writer.drain(FLUSH_TIMEOUT_S)
 
     def _check(self) -> None:
         self.compare(dict(self._facts()))
@@ -132,9 +123,9 @@ class EventLog:
         self._lines += 1
         if self._lines > 2 * MAX_EVENTS:
             self._lines = len(self.kept)
-            self._writes.put(partial(_rewrite, self._path, [*self.kept]))
+            self._writer.submit(partial(_rewrite, self._path, [*self.kept]))
         else:
-            self._writes.put(partial(_append, self._path, event))
+            self._writer.submit(partial(_append, self._path, event))
 
 
 def read(path: Path) -> list[NodeEvent]:

@@ -17,8 +17,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import random
-import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
@@ -28,6 +26,7 @@ from comitia.kernel import Compact, Replica, Slot
 from comitia.kernel.lagging_members import LaggingMembers
 from comitia.node.storage import snapshots
 from comitia.node.storage.snapshots import SnapshotWriter
+from comitia.system import random, time
 from comitia.system.io_thread import CLOSING_S, IOThread
 from comitia.system.logging import Logger
 from comitia.system.memory_limit import capacity, memory_limit, trim_heap
@@ -78,7 +77,7 @@ class SnapshotBusy(Exception):
 async def paced(
     chunks: Iterator[bytes],
     share: float = IDLE_SHARE,
-    clock: Callable[[], float] = time.monotonic,
+    clock: Callable[[], float] = lambda: time.monotonic(),
     longest_s: float = SLICE_S,
     urgent: Callable[[], bool] = lambda: False,
 ) -> AsyncIterator[list[bytes]]:

@@ -20,7 +20,6 @@ import errno
 import fcntl
 import os
 import sys
-import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -39,6 +38,7 @@ from comitia.node.storage.wal_segment import (
     Identity,
     Item,
 )
+from comitia.system import time
 from comitia.system.io_thread import CLOSING_S, IOJob, IOThread
 from comitia.system.latency_histogram import Durations
 from comitia.system.logging import Logger
@@ -455,7 +455,7 @@ def _lock(directory: Path) -> int:
                 f"{directory} is in use by process {owner}; stop it first"
             ) from None
         own = f"{os.getpid()}\n".encode()
-        os.pwrite(fd, own, 0)  # over the old contents, which a full disk allows
+        os.pwrite(fd, own, 0)  # noqa: TID251 - over the old contents, which a full disk allows
         os.ftruncate(fd, len(own))
         opened.pop_all()
     return fd

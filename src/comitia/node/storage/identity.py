@@ -12,7 +12,6 @@ logs grow.
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 
@@ -34,6 +33,7 @@ from comitia.node.storage import datadir
 from comitia.node.storage.snapshots import FrameFileReader, SnapshotError, framed
 from comitia.node.storage.wal import identity_in
 from comitia.node.storage.wal_segment import Identity
+from comitia.system import random
 from comitia.system.fsync import sync, sync_directory
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
@@ -88,7 +88,7 @@ def read_or_create(directory: Path) -> DiskIdentity:
         wal = directory / datadir.WAL
         older = wal.is_dir() and identity_in(wal) is not None
         disk_identity = DiskIdentity(
-            os.urandom(16), os.urandom(16) if older else b"", settled=not older
+            random.token_bytes(16), random.token_bytes(16) if older else b"", settled=not older
         )
         write(directory, disk_identity)
     return disk_identity
@@ -172,7 +172,7 @@ class AdmissionGate:
         if not new or self.rejoins or not self._asked:
             self.admission.asks = False
             self._admit()
-        refusal = self.admission.start(mark, os.urandom(8))
+        refusal = self.admission.start(mark, random.token_bytes(8))
         if refusal is not None:
             raise OutdatedDisk(refusal.reason)
         # With a full disk, this process continues under the id of the last one.
@@ -338,7 +338,7 @@ class AdmissionGate:
         After the restart, the node runs as a new member without data.  Raises OSError.
         """
         instead_of = self.admission.identity.instead_of or self.admission.id
-        disk_identity = DiskIdentity(os.urandom(16), number=number, instead_of=instead_of)
+        disk_identity = DiskIdentity(random.token_bytes(16), number=number, instead_of=instead_of)
         self.io_thread.run_blocking(lambda: write(self._directory, disk_identity))
         self.renumbered.set()
 

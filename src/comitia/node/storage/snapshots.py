@@ -12,7 +12,6 @@ from __future__ import annotations
 import os
 import re
 import struct
-import time
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO
@@ -23,6 +22,7 @@ from comitia.kernel import Slot
 from comitia.kernel.message import Record
 from comitia.node.storage import datadir
 from comitia.node.storage.merkle import MerkleTree
+from comitia.system import disk, time
 from comitia.system.fsync import sync, sync_directory
 
 MAGIC = b"CSNAP\x00\x00\x01"
@@ -80,7 +80,7 @@ class SnapshotWriter:
     def _write(self, data: bytes) -> None:
         rest = memoryview(data)
         while rest:
-            rest = rest[os.write(self._fd, rest) :]
+            rest = rest[disk.write(self._fd, rest) :]
         if to_sync(self.size, len(data)):
             self._sync()
         self.size += len(data)

@@ -33,6 +33,7 @@ from comitia.node.storage.wal_segment import (
     read_frames,
     read_header,
 )
+from comitia.system import disk
 from comitia.system.fsync import sync, sync_data, sync_directory
 
 SEGMENT_BYTES = 32 << 20
@@ -195,7 +196,7 @@ class Wal:
         header = SegmentHeader(FORMAT, self._identity, id, size, previous_end)
         fd = os.open(making, os.O_RDWR | os.O_CLOEXEC)
         try:
-            os.pwrite(fd, encode_header(header), 0)
+            disk.pwrite(fd, encode_header(header), 0)
             sync(fd)
         finally:
             os.close(fd)
@@ -244,7 +245,7 @@ class Wal:
                 self.steps += 1
             rest = memoryview(data)[start : start + PART_BYTES]
             while rest:
-                written = os.pwrite(self._fd, rest, offset)
+                written = disk.pwrite(self._fd, rest, offset)
                 rest, offset = rest[written:], offset + written
 
     def forget_before(self, segment: int) -> None:
@@ -322,7 +323,7 @@ def _zeroed(path: Path, size: int, written: bool) -> Iterator[None]:
         for offset in range(0, size, len(_ZEROS)):
             piece = memoryview(_ZEROS)[: size - offset]
             while piece:
-                piece = piece[os.write(fd, piece) :]
+                piece = piece[disk.write(fd, piece) :]
             sync(fd)  # in small steps, so that the log's own syncs never wait for all of it
             yield
     except OSError:
@@ -339,7 +340,7 @@ def _reserve(fd: int, size: int) -> bool:
     if not hasattr(os, "posix_fallocate"):
         return False
     try:
-        os.posix_fallocate(fd, 0, size)
+        disk.allocate(fd, size)
     except OSError as error:
         if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
             raise

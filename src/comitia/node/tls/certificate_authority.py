@@ -8,7 +8,6 @@ certs/n1/         the files that n1 needs: see `comitia.node.tls.certificates`
 from __future__ import annotations
 
 import ipaddress
-import os
 import re
 from collections.abc import Collection, Iterable, Mapping
 from datetime import UTC, datetime, timedelta
@@ -22,6 +21,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from comitia.kernel import NodeId
 from comitia.node.tls.certificates import AUTHORITY, CERTIFICATE, KEY, CertificateError
 from comitia.node.tls.keyring import KeysError, name_of, number_of, write_atomically
+from comitia.system import random
 
 AUTHORITY_KEY = "ca.key"
 AUTHORITY_DAYS = 3650
@@ -136,7 +136,7 @@ def _begun(name: x509.Name, key: ec.EllipticCurvePublicKey, days: int) -> x509.C
         x509.CertificateBuilder()
         .subject_name(name)
         .public_key(key)
-        .serial_number(int.from_bytes(os.urandom(16), "big") | 1)
+        .serial_number(int.from_bytes(random.token_bytes(16), "big") | 1)
         .not_valid_before(now - _SKEW)
         .not_valid_after(now + timedelta(days=days))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)

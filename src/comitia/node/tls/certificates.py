@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import ssl
 import stat
-import time
 from collections.abc import Collection
 from datetime import datetime
 from pathlib import Path
@@ -24,6 +23,7 @@ from comitia.kernel import NodeId
 from comitia.node.storage import datadir
 from comitia.node.tls.certificate_check import refusal
 from comitia.node.tls.keyring import KeysError, name_of, number_of
+from comitia.system import time
 from comitia.system.logging import Logger
 
 if TYPE_CHECKING:

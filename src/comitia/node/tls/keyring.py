@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Protocol
 from comitia.errors import Error
 from comitia.kernel import NodeId
 from comitia.node.config import Config
+from comitia.system import random
 from comitia.system.fsync import sync, sync_directory
 from comitia.system.logging import Logger
 
@@ -195,7 +196,7 @@ def generate(directory: Path, ids: Iterable[NodeId], anew: bool = False) -> list
     known = certificates_in(path) if path.exists() else {}
     new = [id for id in ids if anew or id not in known]
     for id in new:
-        seed = os.urandom(32)
+        seed = random.token_bytes(32)
         known[id] = _certificate(name_of(id), seed)
         text = _pem("PRIVATE KEY", _PRIVATE + seed) + _pem("CERTIFICATE", known[id])
         write_atomically(directory / f"{name_of(id)}.pem", text, 0o600)
@@ -322,7 +323,7 @@ def _certificate(name: str, seed: bytes) -> bytes:
     key = _signing_key(seed)
     whom = _der(0x30, _der(0x31, _der(0x30, _NAME + _der(0x0C, name.encode()))))
     public = _PUBLIC + bytes(key.verify_key)
-    version, serial = _der(0xA0, b"\x02\x01\x02"), _der(0x02, b"\x01" + os.urandom(8))
+    version, serial = _der(0xA0, b"\x02\x01\x02"), _der(0x02, b"\x01" + random.token_bytes(8))
     body = _der(0x30, version + serial + _ED25519 + whom + _ALWAYS + whom + public)
     signature = bytes(key.sign(body).signature)
     return _der(0x30, body + _ED25519 + _der(0x03, b"\0" + signature))

@@ -12,8 +12,10 @@ import socket
 import ssl
 from collections.abc import Callable
 from concurrent.futures import Future
-from threading import Thread
+from threading import Thread  # noqa: TID251 - the simulator's seam comes before any lookup
 from typing import Any, TypeAlias, TypeVar
+
+from comitia.system import seams
 
 P = TypeVar("P", bound=asyncio.Protocol)
 
@@ -41,6 +43,8 @@ class Dialer:
 
         Raises OSError, and ValueError for an invalid host name.
         """
+        if seams.simulator is not None:
+            return await seams.simulator.connect(protocol, host, port)
         made = await self.connect(host, port)
         try:
             return await asyncio.get_running_loop().create_connection(

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
-import random
 import socket
 import ssl
 from collections import Counter
@@ -38,6 +36,7 @@ from comitia.node.transport.peer_connection import (
     PeerConnection,
 )
 from comitia.node.transport.peer_status import PeerReport, ReportError
+from comitia.system import random
 from comitia.system.addresses import Address
 from comitia.system.logging import Logger
 from comitia.system.memory_limit import memory_limit
@@ -98,7 +97,7 @@ class PeerLinks:
         self.byzantine = keyring is not None and keyring.byzantine
         """Whether peers may be Byzantine, so that their reports about other nodes are ignored."""
         self._queue_bytes = min(QUEUE_BYTES, memory_limit() // QUEUE_PART)
-        self.nonce = os.urandom(16)
+        self.nonce = random.token_bytes(16)
         self.unidentified: dict[InboundConnection, None] = {}  # in the order of their arrival
         self.bad_bytes = self.sent_bytes = self.sent_frames = self.received_bytes = 0
         self.arrivals = 0

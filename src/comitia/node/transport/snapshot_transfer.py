@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
@@ -41,6 +40,7 @@ from comitia.node.storage.snapshots import (
 from comitia.node.transport import frames
 from comitia.node.transport.frames import FrameError
 from comitia.node.transport.links import PeerLinks
+from comitia.system import disk
 from comitia.system.fsync import sync, sync_directory
 from comitia.system.io_thread import CLOSING_S, IOThread
 from comitia.system.logging import Logger
@@ -387,7 +387,7 @@ class SnapshotTransfers:
         """
         if not self._links.byzantine:
             return True
-        free = self.files.run_blocking(lambda: shutil.disk_usage(self._directory.parent).free)
+        free = self.files.run_blocking(lambda: disk.free_bytes(self._directory.parent))
         for peer, other in self._receiving.items():
             if peer != src:
                 free -= other.offer.which.size - other.here
@@ -412,7 +412,7 @@ class SnapshotTransfers:
             return
         try:
             receiving.here += self.files.run_blocking(
-                lambda: os.pwrite(receiving.fd, chunk.data, chunk.offset)
+                lambda: disk.pwrite(receiving.fd, chunk.data, chunk.offset)
             )
             if to_sync(chunk.offset, receiving.here - chunk.offset):
                 self.checking.submit(partial(_sync, receiving, os.dup(receiving.fd)))

@@ -6,7 +6,7 @@ that are about to be answered.  With slow disks or long links, several batches a
 
 from __future__ import annotations
 
-import time
+from comitia.system import time
 
 SOON_S = 0.002
 """A batch that is answered within this time is worth waiting for."""

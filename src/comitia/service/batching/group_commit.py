@@ -15,10 +15,10 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from collections.abc import Callable
 
 from comitia.service.batching.proposal_rule import ProposalRule
+from comitia.system import time
 
 SHARE = 4
 """Answered callers have the duration of a round, divided by this number, to call again."""

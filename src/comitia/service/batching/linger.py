@@ -7,9 +7,8 @@ sent waits for a whole round of the protocol.
 
 from __future__ import annotations
 
-import time
-
 from comitia.node.flow_control import FlowControl
+from comitia.system import time
 
 SHARE = 1 / 4
 """The gateway waits at most this fraction of the time that its last request took."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import chain, islice
@@ -12,6 +11,7 @@ from comitia.kernel import BYTES_A_MS
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.service.outcome import FailedOutcomes, NotExecuted, ReplyCallback, Unknown
+from comitia.system import time
 
 MAX_BATCH = 1 << 20
 """The most bytes in a batch, unless the commands of a single call are longer."""

@@ -6,9 +6,8 @@ the event loop for them, their commands share one log entry, one message per pee
 
 from __future__ import annotations
 
-import time
-
 from comitia.node.flow_control import FlowControl
+from comitia.system import time
 
 PASSES, SILENCE = 64, 8
 """The most passes of the loop in one wait, and the most in a row that bring no command."""

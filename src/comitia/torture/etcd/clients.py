@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from base64 import b64decode
 from collections.abc import Callable
 from itertools import groupby
@@ -21,6 +20,7 @@ from comitia.clients.errors import (
 from comitia.clients.etcd import EtcdClient, EtcdErrorReply
 from comitia.clients.request_gate import RequestGate
 from comitia.clients.streams import Targets
+from comitia.system import time
 from comitia.torture.clients import (
     ClientPool,
     LargeValueClient,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable
 from random import Random
 from typing import TypeVar
@@ -17,6 +16,7 @@ from comitia.clients.errors import (
 from comitia.clients.request_gate import RequestGate
 from comitia.clients.streams import Targets
 from comitia.clients.zookeeper import CHILDREN, EPHEMERAL, SEQUENTIAL, ZooKeeperClient
+from comitia.system import time
 from comitia.torture.clients import ClientPool, CounterClient, LargeValueClient, RegisterClient
 from comitia.torture.lock_clients import ELECTION, LOCK, TTL_S, LockContender, LockObserver
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
-import time
 from collections.abc import Sequence
 
 from comitia.frontends.redis.actions import Action, BackendCommand
@@ -25,6 +23,7 @@ from comitia.machines.redis.command_spec import TOO_NEW, Command, CommandTable, 
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.service import auth
 from comitia.service.replicated import ReplicatedService
+from comitia.system import random, time
 from comitia.wire.zookeeper.sasl import keys_of
 
 commands = CommandTable(local=True)
@@ -223,7 +222,7 @@ def genpass(connection: ClientState, args: Args) -> Action:
     if not 0 < bits <= 4096 or len(args) > 3:
         return _BITS
     digits = (bits + 3) // 4
-    return secrets.token_hex(digits // 2 + 1)[:digits].encode()
+    return random.token_hex(digits // 2 + 1)[:digits].encode()
 
 
 @commands.command(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 
 from comitia.frontends.redis.actions import NO_REPLY, Action
@@ -12,6 +11,7 @@ from comitia.machines.redis.acl import DEFAULT, AclDenial
 from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, database, integer
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of, wrong_arity
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply, Verbatim
+from comitia.system import time
 from comitia.system.login_throttle import TooManyAttempts
 
 REDIS_VERSION = "7.0.15"

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from functools import partial
 from typing import Final, cast
@@ -20,6 +19,7 @@ from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.redis.transactions import decode_exec, without_restrictions
 from comitia.machines.reply import OK, Failure, Reply, Verbatim
 from comitia.machines.state_machine import Command
+from comitia.system import time
 from comitia.system.memory_limit import peak_bytes
 
 commands = CommandTable(local=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 
 from comitia.frontends.redis.actions import Action
@@ -10,6 +9,7 @@ from comitia.frontends.redis.client_state import ClientState
 from comitia.machines.redis.arguments import SYNTAX_ERROR
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.reply import OK
+from comitia.system import time
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]

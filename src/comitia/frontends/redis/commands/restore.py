@@ -8,8 +8,6 @@ MIGRATE sends keys with RESTORE.
 from __future__ import annotations
 
 import asyncio
-import secrets
-import time
 from collections.abc import Sequence
 from typing import Final
 
@@ -27,6 +25,7 @@ from comitia.machines.reply import OK, Failure, Reply
 from comitia.machines.state_machine import Command
 from comitia.service.backend import Backend
 from comitia.service.outcome import FailedOutcomes
+from comitia.system import random, time
 
 LARGE_PAYLOAD_BYTES: Final = 1 << 20
 """A payload with more bytes is sent in parts."""
@@ -54,7 +53,7 @@ def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> 
             if isinstance(value, Failure):
                 callback(value)
                 return
-            name = b"comitia:restore:" + secrets.token_hex(8).encode()
+            name = b"comitia:restore:" + random.token_hex(8).encode()
             last = last_step(name, args[1], ttl_ms, replace, after=not absolute)
             if isinstance(value, Container):
                 parts, count = steps(name, value), count_command(name, value)

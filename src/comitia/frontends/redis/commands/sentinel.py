@@ -7,7 +7,6 @@ the master waits for the result, for up to `ELECTION_S`.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Sequence
 
 from comitia.frontends.redis.actions import Action, DeferredReply
@@ -17,6 +16,7 @@ from comitia.kernel import NodeId
 from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.reply import NULL_ARRAY, Failure, Reply
+from comitia.system import time
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]

@@ -6,7 +6,6 @@ The member queues a client's commands, and EXEC sends them through the log as on
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Callable, Sequence
 from typing import cast
 
@@ -20,6 +19,7 @@ from comitia.machines.redis.large_values import steps
 from comitia.machines.redis.transactions import encode_exec
 from comitia.machines.redis.types.lists import List
 from comitia.machines.reply import OK, Failure, Reply
+from comitia.system import random
 from comitia.wire.redis.parser import MAX_REQUEST
 
 commands = CommandTable(local=True)
@@ -101,7 +101,7 @@ def _in_parts(
     connection: ClientState, transaction: Sequence[bytes], finish: Callable[[Reply], Reply]
 ) -> Action:
     """Return an action that writes a very long MULTI/EXEC transaction as several log entries."""
-    name, words = b"comitia:exec:" + secrets.token_hex(8).encode(), List()
+    name, words = b"comitia:exec:" + random.token_hex(8).encode(), List()
     words.append(transaction[2:])
     last = [*transaction[:2], b"0", name, b"%d" % len(words)]
     backend = connection.backend

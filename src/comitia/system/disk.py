@@ -1,0 +1,40 @@
+"""The system calls that fail when a disk is full, so that the simulator can fill a member's disk.
+
+`comitia.system.fsync` has the calls that make writes durable.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+from comitia.system import seams
+
+
+def write(fd: int, data: bytes | memoryview) -> int:
+    """Write to a file as `os.write` does."""
+    if seams.simulator is not None:
+        seams.simulator.before_write(fd)
+    return os.write(fd, data)
+
+
+def pwrite(fd: int, data: bytes | memoryview, offset: int) -> int:
+    """Write to a file at `offset` as `os.pwrite` does."""
+    if seams.simulator is not None:
+        seams.simulator.before_write(fd)
+    return os.pwrite(fd, data, offset)
+
+
+def allocate(fd: int, size: int) -> None:
+    """Reserve space for the first `size` bytes of a file as `os.posix_fallocate` does."""
+    if seams.simulator is not None:
+        seams.simulator.before_write(fd)
+    os.posix_fallocate(fd, 0, size)
+
+
+def free_bytes(directory: Path) -> int:
+    """Return the free space on the disk that holds `directory`."""
+    if seams.simulator is not None:
+        return seams.simulator.free_bytes()
+    return shutil.disk_usage(directory).free

@@ -1,0 +1,26 @@
+"""The clocks that a member reads; import this module in place of the standard library's `time`.
+
+Each name is the standard library's own function, so a call costs nothing extra.  The cluster
+simulator binds the names to virtual clocks (see `comitia.system.seams`).  Always write
+`time.monotonic()`: a function that was imported by name, or stored as a default argument, stays
+bound to the real clock.
+"""
+
+from __future__ import annotations
+
+import time as _real
+from collections.abc import Callable
+from functools import partial
+
+monotonic: Callable[[], float] = _real.monotonic
+monotonic_ns: Callable[[], int] = _real.monotonic_ns
+perf_counter: Callable[[], float] = _real.perf_counter
+thread_time: Callable[[], float] = _real.thread_time
+time: Callable[[], float] = _real.time
+time_ns: Callable[[], int] = _real.time_ns
+sleep: Callable[[float], None] = _real.sleep
+
+since_boot_ns: Callable[[], int] = partial(
+    _real.clock_gettime_ns, getattr(_real, "CLOCK_BOOTTIME", _real.CLOCK_MONOTONIC)
+)
+"""A clock that also counts while the machine is suspended: leases must not outlive a suspension."""
