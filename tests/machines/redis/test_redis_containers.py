@@ -15,7 +15,8 @@ from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.key_listeners import BatchEvents
-from comitia.machines.redis.keyspace import SHARDS, Keyspace
+from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.memory_keyspace import SHARDS
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
 

@@ -15,8 +15,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, cast
 
 from comitia.frontends.redis.local_replica_access import databases_of
-from comitia.machines.redis.eviction import GROUPS
-from comitia.machines.redis.keyspace import SHARDS
+from comitia.machines.redis.keyspace import GROUPS
 from comitia.machines.reply import Reply
 from comitia.service.backend import ignore_replies
 from comitia.service.outcome import FailedOutcomes
@@ -56,7 +55,7 @@ class MemoryLimiter:
         """
         self._service, self._refuse_more, self._quotas = service, refuse_more, quotas
         self._databases = databases_of(service)
-        # The bytes and keys of each group of shards, when it was last measured.
+        # The bytes and keys of each group of keys, when it was last measured.
         self._sizes: dict[int, tuple[int, int]] = {}
         self._next = 0
         self._removing = False
@@ -139,8 +138,8 @@ class MemoryLimiter:
     def _measure_some(self, busy_s: float) -> int:
         """Update `stored`, the estimated size of the data, and return the number of keys.
 
-        Each call measures only the next few shards of the key space, for about `busy_s` seconds.
-        The estimate also uses the shards that earlier calls have measured.
+        Each call measures only the next few groups of keys, for about `busy_s` seconds.
+        The estimate also uses the groups that earlier calls have measured.
         """
         until_s = time.perf_counter() + busy_s
         for _ in range(GROUPS):
@@ -159,8 +158,8 @@ class MemoryLimiter:
 
         If this member is the leader, also propose the eviction of these keys.
         """
-        shard = random.randrange(SHARDS)
-        asked = [b"VICTIMS", b"%d" % min(count + 1, MAX_EVICTIONS), b"%d" % shard]
+        spot = random.randrange(1 << 32)
+        asked = [b"VICTIMS", b"%d" % min(count + 1, MAX_EVICTIONS), b"%d" % spot]
         commands = cast(list[list[bytes]], self._service.read_local(asked))
         facts = self._service.facts()
         if commands and not self._removing and facts["leader"] == facts["member"]:

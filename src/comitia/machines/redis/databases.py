@@ -26,6 +26,7 @@ from comitia.machines.redis.key_listeners import (
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.keyspace_events import KeyspaceNotifier
 from comitia.machines.redis.lru import LruTracker
+from comitia.machines.redis.memory_keyspace import MemoryKeyspace
 from comitia.machines.redis.rng import DeterministicRng
 from comitia.machines.redis.scripts.script_cache import ScriptCache
 from comitia.machines.redis.watched_keys import WatchedKeys, WatchRecord
@@ -121,7 +122,7 @@ class Databases:
         if found is None:
             if not 0 <= number < COUNT:
                 raise IndexError(f"no database {number}")
-            found = Keyspace(self, number)
+            found = MemoryKeyspace(self, number)
             self._used = dict(sorted((self._used | {number: found}).items()))
         return found
 
@@ -158,7 +159,7 @@ class Databases:
 
     def next_deadline(self) -> float:
         """Return the earliest deadline of any key, in ms; infinity if there is none."""
-        return min(map(Keyspace.next_deadline, self._used.values()), default=math.inf)
+        return min([db.next_deadline() for db in self._used.values()], default=math.inf)
 
     def raise_to(self, level: int) -> None:
         """Increase the cluster's feature level, which enables newer commands, to `level`.

@@ -1,19 +1,18 @@
 """Enforces maxmemory: measures the stored data, and picks keys to evict if the data are too large.
 
-The limit is replicated.  One member measures the stored data, a few shards at a time.  That member
+The limit is replicated.  One member measures the stored data, a few keys at a time.  That member
 picks the keys, and evicts them by ordinary commands in the log, so all members evict the same keys.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from itertools import islice
+from collections.abc import Sequence
 from typing import Final
 
 from comitia.machines.redis.arguments import integer
 from comitia.machines.redis.command_spec import text_of
 from comitia.machines.redis.databases import with_database
-from comitia.machines.redis.keyspace import SHARDS, Keyspace
+from comitia.machines.redis.keyspace import GROUPS, Keyspace
 from comitia.machines.redis.lru import LEAST
 from comitia.machines.reply import OK, Failure, Reply
 
@@ -25,9 +24,6 @@ POLICIES: Final = (
 """The supported policies; LFU is missing, because access frequency is not tracked."""
 SAMPLES: Final = 4
 """LRU eviction samples this many keys for each key that it evicts."""
-
-GROUPS: Final = 256
-"""The shards are measured in this many groups, one group per WEIGH command."""
 
 
 def limit(db: Keyspace, args: Args) -> Reply:
@@ -58,12 +54,11 @@ def used(db: Keyspace, args: Args) -> Reply:
 def weigh(db: Keyspace, args: Args) -> Reply:
     """WEIGH group: an internal command that measures the memory of a part of the keyspace.
 
-    The keyspace's shards are divided into `GROUPS` groups, and `group` selects one.  The reply is
+    The keys are divided into `GROUPS` groups, and `group` selects one.  The reply is
     [maxmemory, eviction policy, number of all keys, bytes in the group, keys in the group].
     """
-    first, databases = integer(args[1]) % GROUPS * SHARDS // GROUPS, db.databases
-    group = range(first, first + SHARDS // GROUPS)
-    weights = [each.weigh(index) for each in databases for index in group]
+    group, databases = integer(args[1]) % GROUPS, db.databases
+    weights = [each.weigh(group) for each in databases]
     bytes_, keys = (sum(column) for column in zip(*weights, strict=True))
     count = sum(map(len, databases))
     if databases.lru is not None:
@@ -72,20 +67,20 @@ def weigh(db: Keyspace, args: Args) -> Reply:
 
 
 def victims(db: Keyspace, args: Args) -> Reply:
-    """VICTIMS count shard: an internal command that picks about `count` keys to evict.
+    """VICTIMS count spot: an internal command that picks about `count` keys to evict.
 
-    It follows the maxmemory policy, and samples from shard number `shard` on.  It changes nothing,
-    but returns the commands that would remove the keys.  Under a `volatile-*` policy, those
-    commands remove a key only if it still has an expiry time.
+    It follows the maxmemory policy, and the random number `spot` selects its sample.  It changes
+    nothing, but returns the commands that would remove the keys.  Under a `volatile-*` policy,
+    those commands remove a key only if it still has an expiry time.
     """
-    count, first, policy = max(integer(args[1]), 0), integer(args[2]), db.databases.limit[1]
+    count, spot, policy = max(integer(args[1]), 0), integer(args[2]), db.databases.limit[1]
     commands: list[list[bytes]] = []
     for each in db.databases:
         share = -(-count * len(each) // max(sum(map(len, db.databases)), 1))
         if policy == "volatile-ttl":
             keys = each.soonest(share)
         else:
-            keys = _pick_victims(each, first, policy.startswith("volatile"), share)
+            keys = _pick_victims(each, spot, policy.startswith("volatile"), share)
         if policy.startswith("allkeys"):
             if keys:
                 commands.append(with_database(each.number, [b"UNLINK", *keys]))
@@ -95,23 +90,14 @@ def victims(db: Keyspace, args: Args) -> Reply:
     return commands
 
 
-def _pick_victims(db: Keyspace, first: int, volatile: bool, count: int) -> list[bytes]:
-    """Pick up to `count` keys to evict, searching the keyspace's shards from number `first` on.
+def _pick_victims(db: Keyspace, spot: int, volatile: bool, count: int) -> list[bytes]:
+    """Pick up to `count` keys to evict, from the sample that the number `spot` selects.
 
     Under an LRU policy, take a sample of keys and pick the least recently used ones.  If `volatile`
     is true, only keys with an expiry time are candidates.
     """
     lru, number = db.databases.lru, db.number
     if lru is None:
-        return [*islice(_of_shards(db, first, volatile), count)]
-    found = islice(_of_shards(db, first, volatile), SAMPLES * count)
+        return db.sample(spot, count, volatile)
+    found = db.sample(spot, SAMPLES * count, volatile)
     return sorted(found, key=lambda key: -lru.age((number, key)))[:count]
-
-
-def _of_shards(db: Keyspace, first: int, volatile: bool) -> Iterator[bytes]:
-    """Yield all keys, shard by shard from shard `first` on; with `volatile`, only expiring keys.
-
-    Keys are sharded by hash, so this order is as good as random.
-    """
-    for index in range(first, first + SHARDS):
-        yield from db.volatile_keys(index % SHARDS) if volatile else db.visible(index % SHARDS)

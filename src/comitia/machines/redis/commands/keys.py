@@ -12,7 +12,7 @@ from comitia.machines.redis.arguments import (
 )
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.glob import matcher
-from comitia.machines.redis.keyspace import SHARDS, Keyspace
+from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.scan_arguments import cursor_of, options
 from comitia.machines.redis.types.value_base import Value, type_of
 from comitia.machines.reply import OK, Reply
@@ -147,8 +147,7 @@ def copy(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def keys(db: Keyspace, args: Args) -> Reply:
     """KEYS pattern"""
-    matches = matcher(args[1])
-    return [key for index in range(SHARDS) for key in db.visible(index) if matches(key)]
+    return [*filter(matcher(args[1]), db.all_keys())]
 
 
 @commands.command(
@@ -158,24 +157,17 @@ def keys(db: Keyspace, args: Args) -> Reply:
 def scan(db: Keyspace, args: Args) -> Reply:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
 
-    The keys are stored in shards, and the cursor is the number of the next shard to scan.  Each
-    reply contains whole shards.  So a key that exists throughout the scan is returned exactly once,
-    and COUNT is only a hint, as in Redis.
+    A key that exists throughout the scan is returned exactly once.  COUNT is only a hint, as in
+    Redis.
     """
     cursor = cursor_of(args[1], db.databases.cluster.level)
     matches, count, kind = options(args[2:], keys=True)
-    found: list[bytes] = []
-    looked = 0
-    while cursor < SHARDS and looked < count:
-        here = db.visible(cursor)
-        looked += len(here)
-        found += here
-        cursor += 1
+    cursor, found = db.scan(cursor, count)
     if matches is not None:
         found = [key for key in found if matches(key)]
     if kind is not None:
         found = [key for key in found if type_of(db.value(key)) == kind]
-    return [b"%d" % (cursor if cursor < SHARDS else 0), found]
+    return [b"%d" % cursor, found]
 
 
 @commands.command(
@@ -184,8 +176,4 @@ def scan(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def randomkey(db: Keyspace, args: Args) -> Reply:
     """RANDOMKEY"""
-    spot = db.now_ms * 2654435761  # Knuth's multiplicative hash spreads successive moments
-    for step in range(SHARDS):
-        if here := db.visible((spot + step) % SHARDS):
-            return here[(spot >> 10) % len(here)]
-    return None
+    return db.pick(db.now_ms * 2654435761)  # Knuth's multiplicative hash spreads the moments

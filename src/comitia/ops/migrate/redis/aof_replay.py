@@ -17,7 +17,8 @@ from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command
 from comitia.machines.redis.commands import DATA, run
 from comitia.machines.redis.databases import COUNT, Databases
-from comitia.machines.redis.keyspace import SHARDS, Keyspace
+from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.memory_keyspace import MemoryKeyspace
 from comitia.machines.redis.rdb.reader import RdbEntry, RdbLibrary, RdbScript
 from comitia.machines.redis.rdb.values import UnsupportedValue
 from comitia.machines.reply import Failure
@@ -47,7 +48,7 @@ class UnknownValue(bytes):
     """
 
 
-class _KeyspaceWithoutExpiry(Keyspace):
+class _KeyspaceWithoutExpiry(MemoryKeyspace):
     """A Redis database whose keys never expire, for the replay of an append-only file."""
 
     def expired(self, key: bytes) -> bool:
@@ -56,7 +57,7 @@ class _KeyspaceWithoutExpiry(Keyspace):
     def passed(self, deadline_ms: int) -> bool:
         return False
 
-    def visible(self, index: int) -> list[bytes]:
+    def _visible(self, index: int) -> list[bytes]:
         return list(self._shards[index])
 
 
@@ -163,14 +164,13 @@ class AofReplay:
         yield from self._other_items
         yield from map(RdbLibrary, self._databases.scripts.libraries.texts.values())
         for db in self._databases:
-            for index in range(SHARDS):
-                for key in db.visible(index):
-                    value = db.value(key)
-                    assert value is not None
-                    if type(value) is UnknownValue:
-                        yield RdbEntry(db.number, key, UnsupportedValue(value.decode()), None)
-                    else:
-                        yield RdbEntry(db.number, key, value, db.deadline(key))
+            for key in db.all_keys():
+                value = db.value(key)
+                assert value is not None
+                if type(value) is UnknownValue:
+                    yield RdbEntry(db.number, key, UnsupportedValue(value.decode()), None)
+                else:
+                    yield RdbEntry(db.number, key, value, db.deadline(key))
 
 
 def _keys_of(args: Args) -> Sequence[bytes]:

@@ -1,0 +1,306 @@
+"""The keys of one database in memory: sharded, and with copy-on-write snapshots.
+
+Keys are spread over `SHARDS` dictionaries by CRC-32.  A snapshot only keeps references to these
+shards.  The first later write to a shard copies that shard, so the snapshot stays unchanged.
+(Redis forks the whole process instead.)  The copy is shallow: a container, such as a hash, is
+copied only when it is itself first written.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from hashlib import blake2b
+from itertools import chain, islice
+from typing import TYPE_CHECKING
+from zlib import crc32
+
+from sortedcontainers import SortedList
+
+from comitia.machines.redis import lazy_free, snapshot_chunks
+from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
+from comitia.machines.redis.keyspace import GROUPS, C, Keyspace, memory_of
+from comitia.machines.redis.snapshot_chunks import Deadlines, KeyChunk, Values
+from comitia.machines.redis.types.value_base import Container, Value
+from comitia.machines.snapshot_chunks import as_chunk
+
+if TYPE_CHECKING:
+    from comitia.extension import Packed
+    from comitia.machines.redis.databases import Databases
+    from comitia.machines.reply import Reply
+
+SHARDS = 1024
+_MASK = SHARDS - 1
+
+_NONE: Deadlines = {}
+_NOTHING: Values = {}
+
+
+class MemoryKeyspace(Keyspace):
+    """A `Keyspace` whose keys are all in dictionaries.  That class documents the methods."""
+
+    _CONTENTS = ("_shards", "_deadlines", "_queue", "_frozen")
+
+    def __init__(self, databases: Databases, number: int) -> None:
+        self._frozen: dict[int, Values] = {}
+        super().__init__(databases, number)
+
+    def _empty(self) -> None:
+        # A randomly chosen key is not in the processor's cache, so speed depends on how few objects
+        # lead to it.  Before Python 3.14, the garbage collector also skips plain dictionaries of
+        # bytes; scanning every key would block the service.
+        self._shards: list[Values] = [{} for _ in range(SHARDS)]
+        self._deadlines: dict[int, Deadlines] = {}  # only for shards that have any
+        self._queue = SortedList()
+
+    def _discard(self) -> None:
+        lazy_free.free_later(self._shards)
+
+    # -- reading --
+
+    def get(self, key: bytes) -> bytes | None:
+        index = crc32(key) & _MASK
+        value = self._shards[index].get(key)
+        if type(value) is bytes and index not in self._deadlines:
+            return value
+        if value is None or self.expired(key):
+            return None
+        if type(value) is bytes:
+            return value
+        raise CommandError(WRONG_TYPE)
+
+    def value(self, key: bytes) -> Value | None:
+        index = crc32(key) & _MASK
+        value = self._shards[index].get(key)
+        if value is None or index not in self._deadlines:
+            return value
+        return None if self.expired(key) else value
+
+    def values(self, entries: Iterable[Sequence[bytes]]) -> list[Value | None]:
+        shards, deadlines = self._shards, self._deadlines
+        found: list[Value | None] = []
+        for _, key in entries:
+            index = crc32(key) & _MASK
+            found.append(shards[index].get(key) if index not in deadlines else self.value(key))
+        return found
+
+    def deadline(self, key: bytes) -> int | None:
+        return self._deadlines.get(crc32(key) & _MASK, _NONE).get(key)
+
+    def __len__(self) -> int:
+        return sum(map(len, self._shards))
+
+    @property
+    def volatile_count(self) -> int:
+        return len(self._queue)
+
+    def _visible(self, index: int) -> list[bytes]:
+        """Return the unexpired keys of shard `index`, in the order they were added."""
+        if index not in self._deadlines:
+            return list(self._shards[index])
+        now, deadlines = self.time_ms, self._deadlines[index]
+        return [key for key in self._shards[index] if deadlines.get(key, now + 1) > now]
+
+    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
+        """The cursor is the number of the next shard, and shards are returned whole."""
+        found: list[bytes] = []
+        while cursor < SHARDS and len(found) < count:
+            found += self._visible(cursor)
+            cursor += 1
+        return cursor if cursor < SHARDS else 0, found
+
+    def pick(self, spot: int) -> bytes | None:
+        for step in range(SHARDS):
+            if here := self._visible((spot + step) % SHARDS):
+                return here[(spot >> 10) % len(here)]
+        return None
+
+    def sample(self, spot: int, count: int, volatile: bool) -> list[bytes]:
+        # Keys are sharded by hash, so the order of the shards is as good as random.
+        indexes = (index % SHARDS for index in range(spot, spot + SHARDS))
+        shards = (self._deadlines.get(i, _NONE) if volatile else self._visible(i) for i in indexes)
+        return [*islice(chain.from_iterable(shards), count)]
+
+    def soonest(self, count: int) -> list[bytes]:
+        return [key for _, key in self._queue[:count]]
+
+    def weigh(self, group: int) -> tuple[int, int]:
+        shards = self._shards[group * SHARDS // GROUPS : (group + 1) * SHARDS // GROUPS]
+        weight = sum([memory_of(key, value) for shard in shards for key, value in shard.items()])
+        return weight, sum(map(len, shards))
+
+    # -- writing --
+
+    def put(self, key: bytes, value: Value) -> None:
+        index = crc32(key) & _MASK
+        shard = self._shards[index]
+        if self._frozen and self._frozen.get(index) is shard:
+            shard = self._unshare(index)
+        shard[key] = value
+        if index in self._deadlines:
+            self._clear_deadline(key)
+        if self._listeners:
+            self._touch(key)
+
+    def put_all(self, entries: Iterable[Sequence[bytes]]) -> None:
+        if self._listeners:
+            super().put_all(entries)
+            return
+        shards, deadlines, frozen = self._shards, self._deadlines, self._frozen
+        for _, key, value in entries:
+            index = crc32(key) & _MASK
+            if frozen and frozen.get(index) is shards[index]:
+                self._unshare(index)
+            shards[index][key] = value
+            if index in deadlines:
+                self._clear_deadline(key)
+
+    def execute(
+        self,
+        commands: Packed,
+        start: int,
+        stop: int,
+        otherwise: Callable[[Sequence[Sequence[bytes]]], Sequence[Reply]],
+    ) -> list[Reply]:
+        """Execute `commands[start:stop]` in the C extension, and return their replies.
+
+        The extension calls `otherwise` for the commands that it cannot execute itself.
+
+        The extension accesses this keyspace's dicts directly: `extension/keys.h` reimplements the
+        simple cases of the methods `value`, `put` and `remove`.
+        """
+        shards, deadlines, frozen = self._shards, self._deadlines, self._frozen
+        return commands.execute(
+            start, stop, shards, deadlines, frozen, self._listeners, self.time_ms, otherwise
+        )
+
+    def writable(self, key: bytes, kind: type[C]) -> C:
+        value = self.look(key, kind)
+        if value is None:
+            return kind()
+        index = crc32(key) & _MASK
+        if self._frozen and self._frozen.get(index, _NOTHING).get(key) is value:
+            value = self._writable(index)[key] = value.copy()
+        return value
+
+    def wrote(self, key: bytes, value: Container) -> None:
+        if not value:
+            self.remove(key)
+            return
+        index = crc32(key) & _MASK
+        if self._shards[index].get(key) is not value:
+            self.put(key, value)  # a new one: an expired key must leave no deadline behind
+        elif self._listeners:
+            self._touch(key)
+
+    def remove(self, key: bytes) -> bool:
+        index = crc32(key) & _MASK
+        if key not in self._shards[index]:
+            return False
+        was = not self.expired(key)
+        del self._writable(index)[key]
+        self._clear_deadline(key)
+        if self._listeners:
+            self._touch(key)
+        return was
+
+    def expire(self, key: bytes, deadline_ms: int) -> None:
+        shard = self._writable(crc32(key) & _MASK)
+        assert key in shard, "a deadline for a key that is not there"
+        self._clear_deadline(key)
+        self._set_deadline(key, deadline_ms)
+        if self._listeners:
+            self._touch(key)
+
+    def persist(self, key: bytes) -> bool:
+        self._writable(crc32(key) & _MASK)
+        had = self._clear_deadline(key)
+        if had and self._listeners:
+            self._touch(key)
+        return had
+
+    def next_deadline(self) -> float:
+        return self._queue[0][0] if self._queue else math.inf
+
+    # The following methods change a shard that is already writable.
+
+    def _set_deadline(self, key: bytes, deadline_ms: int) -> None:
+        self._deadlines.setdefault(crc32(key) & _MASK, {})[key] = deadline_ms
+        self._queue.add((deadline_ms, key))
+
+    def _clear_deadline(self, key: bytes) -> bool:
+        """Remove the deadline of `key`; return whether it had one."""
+        index = crc32(key) & _MASK
+        deadlines = self._deadlines.get(index, _NONE)
+        if key not in deadlines:
+            return False
+        self._queue.remove((deadlines.pop(key), key))
+        if not deadlines:
+            del self._deadlines[index]
+        return True
+
+    def _writable(self, index: int) -> Values:
+        shard = self._shards[index]
+        return self._unshare(index) if self._frozen.get(index) is shard else shard
+
+    def _unshare(self, index: int) -> Values:
+        if index in self._deadlines:
+            self._deadlines[index] = self._deadlines[index].copy()
+        shard = self._shards[index] = self._shards[index].copy()
+        return shard
+
+    # -- snapshots and digests --
+
+    def snapshot(self) -> Iterator[bytes]:
+        frozen = self._frozen = dict(enumerate(self._shards))
+        return self._chunks(frozen, self._deadlines.copy())
+
+    def _chunks(
+        self, frozen: dict[int, Values], deadlines: dict[int, Deadlines]
+    ) -> Iterator[bytes]:
+        try:
+            for index in range(SHARDS):
+                yield from snapshot_chunks.encode_shard(
+                    frozen[index], deadlines.get(index, _NONE), self.number
+                )
+                del frozen[index]
+        finally:
+            frozen.clear()  # an abandoned snapshot keeps no memory alive
+
+    def restore(self, part: KeyChunk) -> None:
+        for key, held in part.values.items():
+            snapshot_chunks.load_entry(self._shards[crc32(key) & _MASK], key, held)
+        for key, deadline_ms in part.deadlines.items():
+            self._deadlines.setdefault(crc32(key) & _MASK, {})[key] = deadline_ms
+
+    def restored(self) -> None:
+        for shard in self._shards:
+            for value in shard.values():
+                if isinstance(value, Container):
+                    value.settle()
+        self._queue = SortedList(
+            (at, key) for shard in self._deadlines.values() for key, at in shard.items()
+        )
+
+    def digest(self) -> bytes:
+        if not self.databases.cluster.level:
+            return self._first_digest()
+        digest = blake2b(digest_size=32)
+        for index, shard in enumerate(self._shards):
+            for chunk in snapshot_chunks.encode_shard(
+                shard, self._deadlines.get(index, _NONE), self.number
+            ):
+                digest.update(chunk)
+        return digest.digest()
+
+    def _first_digest(self) -> bytes:
+        """Return a hash of the keyspace, computed by the algorithm of Comitia's first release.
+
+        The result can be compared with the digests in that release's backups, and with those of
+        members that still run it.
+        """
+        digest = blake2b(as_chunk(self.time_ms), digest_size=32)
+        for index, shard in enumerate(self._shards):
+            deadlines = self._deadlines.get(index, _NONE)
+            digest.update(as_chunk((sorted(shard.items()), sorted(deadlines.items()))))
+        return digest.digest()
