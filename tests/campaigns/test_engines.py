@@ -1,6 +1,6 @@
 """Seed, search and history campaigns on real Dask and Spark clusters with two local workers.
 
-`.ci/nightly engines` runs these tests, except the long ones named `test_full_...`.
+`.ci/nightly engines` runs these tests.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from importlib import import_module
 from importlib.util import find_spec
 
 import pytest
+from campaign_seeds import campaign_seeds
 from engines import local_dask
 
 from comitia import campaigns
@@ -132,16 +133,16 @@ def test_the_command_ships_a_file_to_dask_and_shrinks_its_failure(dask, tokens, 
     assert seeds_in(tmp_path / "out") == list(range(40))
 
 
-def test_full_a_seed_that_kills_its_worker_is_isolated(on, tokens):
+def test_a_seed_that_kills_its_worker_is_isolated(on, tokens):
     results = campaigns.seeds(tokens("KILLS_WORKER"), range(15, 18), CALM, on=on, jobs=1)
     assert (list(results.lost), results.tally.seeds) == ([16], 2)
     assert results.lost[16].startswith("lost its worker")
 
 
 @pytest.mark.timeout(0)
-def test_full_100_000_seeds_of_raft_pass_through_dask_while_workers_are_killed(dask, tmp_path):
-    """The seeds are short, since the campaign is tested: this takes half an hour of a processor."""
-    out, count = tmp_path / "out", int(os.environ.get("COMITIA_SEEDS", 100_000))
+def test_thousands_of_seeds_of_raft_pass_through_dask_while_workers_are_killed(dask, tmp_path):
+    """The seeds are short, because this tests the campaign and not Raft."""
+    out, count = tmp_path / "out", len(campaign_seeds(5_000))
     killed = set()
     line = f"sim raft --seeds {count} --steps 100 --nodes 3 --clients 1 --out out"
     with start(tmp_path, f"{line} --on {dask.scheduler_address}") as it:

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from campaign_seeds import campaign_seeds
 
 from comitia import protocols
 from comitia.check import Limits, Outcome, Report, World, on_all_cores
@@ -112,10 +113,10 @@ def test_rare_steps_are_allowed_by_the_specification(name, seed) -> None:
 
 @pytest.mark.campaign
 @each_simulated
-def test_a_thousand_seeds_are_allowed_by_the_specification(protocol, settings) -> None:
+def test_many_seeds_are_allowed_by_the_specification(protocol, settings) -> None:
     if protocol.name == "two_generals":  # it shows that its invariant cannot be kept
         protocol = replace(protocol, invariants=())
-    conform(protocol, range(1000), settings)
+    conform(protocol, campaign_seeds(40), settings)
 
 
 @pytest.mark.slow

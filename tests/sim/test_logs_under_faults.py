@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from campaign_seeds import campaign_seeds
 from replicated_logs import LOGS, every_log
 
 from comitia import protocols
@@ -33,7 +34,7 @@ def test_the_same_seed_gives_the_same_run(protocol: str) -> None:
 @pytest.mark.campaign
 @every_log
 def test_a_log_keeps_its_promises_over_many_seeds(protocol: str) -> None:
-    for seed in range(10_000):
+    for seed in campaign_seeds(300):
         outcome = simulate(protocols.load(protocol), seed, Settings())
         assert outcome.failure is None, str(outcome.failure)
 

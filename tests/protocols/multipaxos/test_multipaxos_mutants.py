@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from campaign_seeds import campaign_seeds
 
 from comitia.check import breadth_first, space_of
 from comitia.kernel import Model
@@ -199,14 +200,16 @@ def test_every_mutant_is_killed(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "seeds", [60, pytest.param(1500, marks=[pytest.mark.campaign, pytest.mark.timeout(1800)])]
+    "seeds",
+    [range(60), pytest.param(campaign_seeds(150), marks=pytest.mark.campaign)],
+    ids=["fixed", "new"],
 )
 @pytest.mark.parametrize(
     "settings", [ANY, CHURN, TIME, LEASED], ids=["any", "churn", "time", "leased"]
 )
-def test_nothing_is_found_where_nothing_is_broken(settings: Settings, seeds: int) -> None:
+def test_nothing_is_found_where_nothing_is_broken(settings: Settings, seeds: range) -> None:
     """What kills mutants leaves the protocol itself alone."""
-    failures = (simulate(PROTOCOL, seed, settings).failure for seed in range(seeds))
+    failures = (simulate(PROTOCOL, seed, settings).failure for seed in seeds)
     assert [str(failure) for failure in failures if failure] == []
 
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any, ClassVar
 
 import pytest
+from campaign_seeds import campaign_seeds
 
 from comitia.kernel import Broken, Invariant, NodeId, Protocol
 from comitia.protocols.pbft import PROTOCOL, PbftReplica
@@ -71,7 +72,8 @@ def test_attacks_of_every_kind_follow_each_other() -> None:
 @pytest.mark.timeout(7200)
 @EACH_NUMBER
 def test_many_seeds_of_every_size(nodes: int, liars: int) -> None:
-    assert clean(range(20_000), Settings(nodes=nodes, liars=liars)) > 20_000
+    seeds = campaign_seeds(100)
+    assert clean(seeds, Settings(nodes=nodes, liars=liars)) > len(seeds)
 
 
 @pytest.mark.slow

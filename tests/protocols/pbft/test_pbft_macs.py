@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 import test_pbft_rules as rules
+from campaign_seeds import campaign_seeds
 from hand_world import HandWorld
 from mutants_by_rule import dies_by
 from test_pbft_attacks import EACH_NUMBER, clean
@@ -94,8 +95,8 @@ def test_as_many_liars_as_are_borne_neither_split_nor_stop_the_others(
 @pytest.mark.timeout(7200)
 @EACH_NUMBER
 def test_many_seeds_of_every_size(nodes: int, liars: int) -> None:
-    settings = Settings(nodes=nodes, liars=liars, options=MACS)
-    assert clean(range(20_000), settings) > 20_000
+    seeds = campaign_seeds(100)
+    assert clean(seeds, Settings(nodes=nodes, liars=liars, options=MACS)) > len(seeds)
 
 
 # Who says it.

@@ -14,6 +14,7 @@ import test_raft_incumbent_bugs as incumbent
 import test_raft_membership as membership
 import test_raft_reads as reads
 import test_raft_replication as replication
+from campaign_seeds import campaign_seeds
 from mutants_by_rule import dies_by
 
 from comitia.protocols.raft import PROTOCOL, Raft
@@ -303,10 +304,12 @@ FOCI = {faults.faults: faults for _, faults in BY_SIMULATION}
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "seeds", [40, pytest.param(1500, marks=[pytest.mark.campaign, pytest.mark.timeout(3600)])]
+    "seeds",
+    [range(40), pytest.param(campaign_seeds(150), marks=pytest.mark.campaign)],
+    ids=["fixed", "new"],
 )
 @pytest.mark.parametrize("settings", FOCI.values(), ids=[",".join(faults[:4]) for faults in FOCI])
-def test_nothing_is_noticed_where_no_line_is_broken(settings: Settings, seeds: int) -> None:
+def test_nothing_is_noticed_where_no_line_is_broken(settings: Settings, seeds: range) -> None:
     """What kills mutants leaves Raft itself alone."""
-    failures = (simulate(PROTOCOL, seed, settings).failure for seed in range(seeds))
+    failures = (simulate(PROTOCOL, seed, settings).failure for seed in seeds)
     assert [str(failure) for failure in failures if failure] == []

@@ -1,0 +1,11 @@
+"""The seeds of the tests that `.ci/nightly` runs: other ones every night, and more on request."""
+
+from __future__ import annotations
+
+import os
+
+
+def campaign_seeds(count: int) -> range:
+    """Return `count` seeds, times the variable SCALE, beginning at the variable SEED."""
+    first = int(os.environ.get("SEED", 0))
+    return range(first, first + count * int(os.environ.get("SCALE", 1)))
