@@ -25,6 +25,7 @@ import msgspec
 
 from comitia.extension import USED, Packed, native
 from comitia.kernel import DecodeError, Record, replace
+from comitia.machines.file_owner import checkpoint_of, restore_from
 from comitia.machines.reply import Failure, Reply, TypedReply, pack_replies, unpack_replies
 from comitia.machines.state_machine import OnReplies, StateMachine
 
@@ -312,10 +313,14 @@ class SessionTable:
         """
         return chain((self._head(),), self.machine.snapshot())
 
-    def restore(self, chunks: Iterable[bytes]) -> None:
+    def checkpoint(self, directory: str) -> Iterator[bytes]:
+        """Like `snapshot`, but the state machine may refer to its files: see `FileOwner`."""
+        return chain((self._head(),), checkpoint_of(self.machine, directory))
+
+    def restore(self, chunks: Iterable[bytes], directory: str | None = None) -> None:
         """Restore the sessions and the state machine from the snapshot in `chunks`.
 
-        Raises DecodeError if the snapshot is invalid.
+        Pass `directory` if the snapshot is a checkpoint.  Raises DecodeError if it is invalid.
         """
         rest = iter(chunks)
         try:
@@ -326,5 +331,5 @@ class SessionTable:
             }
         except (msgspec.MsgspecError, ValueError) as error:
             raise DecodeError(f"no snapshot of sessions: {error}") from error
-        self.machine.restore(rest)
+        restore_from(self.machine, rest, directory)
         self._sessions = sessions

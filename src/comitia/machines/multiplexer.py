@@ -18,6 +18,7 @@ from comitia._deprecated.members import adapt, old_attributes, old_members
 from comitia.extension import Packed
 from comitia.kernel import DecodeError
 from comitia.machines.cluster_state import ClusterState, ClusterStateStore
+from comitia.machines.file_owner import FileOwner, checkpoint_of, restore_from
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import (
     Command,
@@ -40,7 +41,7 @@ _name, _rest = itemgetter(0), itemgetter(slice(1, None))
 
 @old_members("knows")
 @old_attributes("first", "others")
-class Multiplexer:
+class Multiplexer(FileOwner):
     """A `StateMachine` that routes each command to a primary or a named secondary machine."""
 
     def __init__(
@@ -231,11 +232,22 @@ class Multiplexer:
 
         `apply` may be called while the chunks are being read.
         """
+        return self._joined(lambda name, machine: machine.snapshot())
+
+    def checkpoint(self, directory: str) -> Iterator[bytes]:
+        """Return a checkpoint of all state machines; each gets a subdirectory of `directory`."""
+        return self._joined(lambda name, machine: checkpoint_of(machine, _part(directory, name)))
+
+    def _joined(
+        self, chunks_of: Callable[[bytes, StateMachine], Iterator[bytes]]
+    ) -> Iterator[bytes]:
+        """Return the chunks of all state machines in use, each after a chunk that names it."""
+        first = chunks_of(b"", self.primary)
         if not self.used:
-            return self.primary.snapshot()
-        others = [(MARK + name, machine.snapshot()) for name, machine in self._used_machines()]
+            return first
+        others = [(MARK + name, chunks_of(name, each)) for name, each in self._used_machines()]
         return chain(
-            map(_escaped, self.primary.snapshot()),
+            map(_escaped, first),
             chain.from_iterable(chain((mark,), map(_escaped, each)) for mark, each in others),
         )
 
@@ -244,19 +256,35 @@ class Multiplexer:
 
         Raises DecodeError if the snapshot is invalid or includes an unknown state machine.
         """
+        self._restore(chunks, None)
+
+    def restore_checkpoint(self, chunks: Iterable[bytes], directory: str) -> None:
+        """Restore all state machines from a `checkpoint`."""
+        self._restore(chunks, directory)
+
+    def _restore(self, chunks: Iterable[bytes], directory: str | None) -> None:
         parts = _SnapshotSections(chunks)
-        self.primary.restore(parts.next())  # each reads its chunks to the end
+
+        def restore_next(name: bytes) -> None:  # each machine reads its chunks to the end
+            restore_from(self.machine(name), parts.next(), directory and _part(directory, name))
+
+        restore_next(b"")
         found = set()
         while parts.name:
             if parts.name not in self.secondaries:
                 shown = parts.name.decode("utf-8", "backslashreplace")
                 raise DecodeError(f"this version has no {shown}, of which the snapshot has data")
             found.add(parts.name)
-            self.secondaries[parts.name].restore(parts.next())
+            restore_next(parts.name)
         # Reset them in place, so that subscribers to their changes stay subscribed.
         for name in self.used - found:
             self.secondaries[name].restore(self._make[name]().snapshot())
         self.used = found
+
+
+def _part(directory: str, name: bytes) -> str:
+    """Return the subdirectory of a checkpoint's `directory` for the state machine `name`."""
+    return f"{directory}/{name.decode() or 'primary'}"
 
 
 def _escaped(chunk: bytes) -> bytes:

@@ -10,11 +10,13 @@ on disk: in the same turn, or on slow disks between turns.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 from types import MappingProxyType
 from typing import Protocol
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import Node, NodeId, Request, Slot, View
+from comitia.node.application_files import ApplicationFiles
 from comitia.node.flow_control import FlowControl
 from comitia.node.transport.peer_status import MemoryReport
 from comitia.system.operator_statistics import Reporter, Usage
@@ -32,6 +34,8 @@ class Application:
     """The memory limit and the quotas that this node reports to its peers."""
     reporters: Mapping[str, Reporter] = MappingProxyType({})
     """The services that operators see, by name, while clients are served."""
+    files = ApplicationFiles()
+    """The files in which the application keeps a part of its state, if any."""
 
     def __init__(self, intake: FlowControl | None = None) -> None:
         self.intake = intake or FlowControl()
@@ -120,6 +124,17 @@ class Application:
         """Replace the application's whole state by the state in `chunks`, which an earlier call of
         `snapshot` has produced.
         """
+
+    def checkpoint(self, directory: Path) -> Iterator[bytes]:
+        """Like `snapshot`, but the chunks may refer to `files`, which are durable at their end.
+
+        The application may create `directory` for files that belong to this snapshot alone.
+        """
+        return self.snapshot()
+
+    def restore_checkpoint(self, chunks: Iterable[bytes], directory: Path) -> None:
+        """Return to the state of a `checkpoint`, whose own files are now in `directory`."""
+        self.restore(chunks)
 
     def digest(self) -> bytes:
         """Return a hash of the state, equal on replicas that have applied the same slots; computing

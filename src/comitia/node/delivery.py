@@ -19,6 +19,7 @@ from comitia.node.effect_queue import EffectQueue
 from comitia.node.node_state import NodeState
 from comitia.node.storage import snapshots
 from comitia.node.storage.compaction import Compaction
+from comitia.node.storage.file_snapshots import FileSnapshots
 from comitia.node.timers import Timers
 from comitia.node.transport import frames
 from comitia.node.transport.snapshot_transfer import SnapshotTransfers
@@ -38,6 +39,7 @@ class Delivery(NodeState):
     timers: Timers
     transfers: SnapshotTransfers
     compaction: Compaction
+    file_snapshots: FileSnapshots
     operations: AdminOperations
     backlog: EffectQueue
     restart_needed: asyncio.Event
@@ -64,9 +66,14 @@ class Delivery(NodeState):
     def post_snapshot(self, to: NodeId, message: Message, slot: Slot) -> None:
         """Send the snapshot file of `slot` to the peer `to`, together with the protocol's
         `message`.
+
+        If that file is a checkpoint, take a complete snapshot for the protocol's next attempt.
         """
         try:
-            self.transfers.send(to, self.protocol.codec.encode(message), slot)
+            try:
+                self.transfers.send(to, self.protocol.codec.encode(message), slot)
+            except snapshots.NotComplete:
+                self.file_snapshots.request_complete(to, slot)
         except (snapshots.SnapshotError, OSError) as error:
             log.error("cannot send a snapshot", node=to, error=str(error))
 
@@ -114,7 +121,13 @@ class Delivery(NodeState):
 
     def _restore(self, slot: Slot) -> None:
         path = snapshots.snapshot_path(self._snapshots, slot)
-        self.application.restore(snapshots.read_chunks(path))
+        application, chunks = self.application, snapshots.read_chunks(path)
+        if snapshots.is_checkpoint(path):
+            application.restore_checkpoint(chunks, snapshots.files_path(self._snapshots, slot))
+        else:
+            application.restore(chunks)
+            if application.files.sizes:
+                self.file_snapshots.note_snapshot(slot, complete=True)
         self.applied = slot
 
     def answered(self, request: Request, result: object) -> None:

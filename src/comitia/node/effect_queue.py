@@ -24,6 +24,9 @@ class EffectQueue(deque[Effect]):
     short time slices, because a node that is catching up may deliver ten thousand values at once.
     """
 
+    paused = False
+    """Whether the application has asked for a pause, because its files are behind."""
+
     def add(self, held: list[Effect]) -> None:
         """Append the callbacks in `held`, which are (function, arguments) pairs.
 
@@ -37,10 +40,10 @@ class EffectQueue(deque[Effect]):
     def work(self) -> None:
         """Run queued callbacks in order until none is left or `SLICE_S` seconds have passed.
 
-        At least one runs, unless the queue is empty.
+        At least one runs, unless the queue is empty or paused.
         """
         until_s = time.monotonic() + SLICE_S
-        while self:
+        while self and not self.paused:
             act, arguments = self.popleft()
             act(*arguments)
             if self and time.monotonic() > until_s:

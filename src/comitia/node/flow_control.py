@@ -44,6 +44,8 @@ class FlowControl:
         self._resume: list[Callable[[], None]] = []
         self.ticking = False
         """Whether a call of `give_up` is scheduled."""
+        self.throttled = False
+        """Whether the leader must not propose, so that the log stays within its memory."""
         self.for_others = False
         """Whether other members wait for decisions; the leader then must not delay them to batch.
         """

@@ -31,6 +31,7 @@ from comitia.kernel.node_contract import check_attribute_types, check_node
 from comitia.kernel.stable_state import StableCodec
 from comitia.node import timeout_extension
 from comitia.node.admin.admin_requests import AdminOperations
+from comitia.node.application_files import HostControls
 from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
 from comitia.node.delivery import Delivery
@@ -41,6 +42,7 @@ from comitia.node.storage import datadir, snapshots
 from comitia.node.storage.compaction import Compaction
 from comitia.node.storage.disk_skew import DiskSkewDetector, skew_advice
 from comitia.node.storage.durable_state import Storage
+from comitia.node.storage.file_snapshots import FileSnapshots
 from comitia.node.storage.identity import OutdatedDisk
 from comitia.node.timers import Timers
 from comitia.node.tls.certificates import Certificates
@@ -61,6 +63,8 @@ INBOX = 10_000
 
 BACKLOG = 1000
 """With more effects than this waiting to run, the node takes no new input."""
+PAUSED_BACKLOG = 200_000
+"""The same limit while the application has paused delivery."""
 
 Input = tuple[Callable[..., None], tuple[Any, ...]]
 
@@ -103,6 +107,8 @@ class Host(Delivery):
             self._describes,
         )
         self.compaction = Compaction(self, self._snapshots)
+        self.file_snapshots = FileSnapshots(self, self._snapshots)
+        self._paused_at_bytes = 0  # the size of the log when the application last paused delivery
         self.clocks = Clocks(self, directory)
         self._restoring = IOThread("restoring")
         self._inbox: list[Input] = []
@@ -147,6 +153,13 @@ class Host(Delivery):
         Raises OutdatedDisk if the disk is a stale copy.  Errors from storage, snapshots and peer
         connections are passed on.
         """
+        controls = HostControls(
+            self._fail_soon,
+            self._pause_delivery,
+            self.file_snapshots.request_checkpoint,
+            self._at_work_in_loop,
+        )
+        self.application.files.open(self._snapshots.parent, controls)
         # In a thread: meanwhile, clients and operators can learn why they wait.
         await self._restoring.run_async(self._load)
         self.storage.on_space = self._on_space
@@ -195,6 +208,33 @@ class Host(Delivery):
         snapshots.tidy(self._snapshots, self._snapshot_slot)
         if self._snapshot_slot:
             self._restore(self._snapshot_slot)
+
+    def _fail_soon(self, error: BaseException) -> None:
+        """Stop the node from any thread, and apply nothing more until it has stopped."""
+        self.backlog.paused = True
+        if not self._closing:
+            self._loop.call_soon_threadsafe(self.fail, error)
+
+    def _pause_delivery(self, paused: bool) -> None:
+        self.backlog.paused, self._paused_at_bytes = paused, self.storage.written_bytes
+        if not paused and not self._closing:
+            self._loop.call_soon_threadsafe(self.wake)
+
+    def _at_work_in_loop(self) -> None:
+        with contextlib.suppress(RuntimeError):  # another thread has no running loop
+            if asyncio.get_running_loop() is self._loop:
+                self.at_work()
+
+    def _overwhelmed(self) -> bool:
+        """Return whether so many effects wait that the node must take no further input.
+
+        During a pause the node goes on while the log fits into memory, or a slow SQL statement
+        would cause an election.
+        """
+        if not self.backlog.paused:
+            return len(self.backlog) > BACKLOG
+        grown = self.storage.written_bytes - self._paused_at_bytes
+        return len(self.backlog) > PAUSED_BACKLOG or grown > self.compaction.room / 4
 
     def _snapshot_files(self) -> list[Path]:
         slot = self.compaction.durable
@@ -250,6 +290,7 @@ class Host(Delivery):
         self.timers.close()
         self.clocks.close()
         await self.handover.close()
+        self.file_snapshots.close()
         await self.compaction.close()
         await self.transfers.close()
         deadline_s = time.monotonic() + CLOSING_S
@@ -257,11 +298,13 @@ class Host(Delivery):
             if self.storage.in_flight and not self.storage.stuck:
                 assert self.storage.values is not None
                 self.storage.commit(self.storage.values, lambda: None)
-            elif not self.backlog:
+            elif not self.backlog or self.backlog.paused:
                 break
             self.backlog.work()
             await asyncio.sleep(0.005)
         await self.links.close()
+        self.backlog.clear()  # a restart delivers these effects again
+        self.application.files.close()
         gate_threads = () if self.links.gate is None else (self.links.gate.io_thread,)
         self.storage.close(
             self._restoring,
@@ -447,8 +490,9 @@ class Host(Delivery):
         storage, application = self.storage, self.application
         if self.backlog:
             self.backlog.work()
-            self.wake()
-            if len(self.backlog) > BACKLOG:  # peers and clients wait; the loop's other work runs
+            if not self.backlog.paused:
+                self.wake()
+            if self._overwhelmed():  # peers and clients wait; the loop's other work runs
                 application.after_turn()
                 self.links.flush()
                 return
@@ -481,6 +525,8 @@ class Host(Delivery):
             self._resting = False
         self.links.flush()
         self.compaction.consider()
+        if self.file_snapshots.active:
+            self.file_snapshots.consider()
         if self._pressing and not storage.busy:
             self.wake()
 

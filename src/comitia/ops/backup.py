@@ -7,6 +7,8 @@ import http.client
 import json
 import os
 import re
+import shutil
+import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -19,11 +21,14 @@ from comitia import protocols
 from comitia.clients.admin import credentials, http_connection
 from comitia.frontends.registry import server_factory
 from comitia.kernel import DecodeError
+from comitia.machines.file_owner import FileError
 from comitia.machines.zookeeper.tree import RESERVED
+from comitia.node.application_files import whole_digest
 from comitia.node.storage.backup_file import Backup, BackupError
 from comitia.node.storage.snapshots import extend
 from comitia.ops.cluster_status import cluster_status
 from comitia.ops.errors import OperationError
+from comitia.service.machine_files import OFFLINE
 from comitia.service.replicated import ReplicatedService
 from comitia.system.fsync import sync, sync_directory
 
@@ -68,14 +73,18 @@ class BackupSummary(msgspec.Struct, kw_only=True):
     size: int
     """The size of the serialized state, in bytes."""
     digest: str
+    files: dict[str, int] = {}
+    """The bytes of each state machine that keeps files, by the name of its directory."""
 
     def lines(self) -> list[str]:
         """Return the summary as lines of text."""
         voters = ", ".join(f"n{id}" for id in self.voters)
         each = ", ".join(f"{name} {count:,}" for name, count in self.services.items())
+        files = ", ".join(f"{name} {size:,}" for name, size in self.files.items())
         return [
             f"{self.file}: {self.keys:,} key{'s' * (self.keys != 1)}, {self.size:,} bytes of state",
             *[f"  keys by service: {each}"] * bool(each),
+            *[f"  bytes in files: {files}"] * bool(files),
             f"  cluster {self.cluster} ({self.protocol}, voters {voters}), after slot {self.slot}",
             f"  taken {self.taken} by version {self.version}; all checksums and the digest match",
             f"  digest {self.digest}",
@@ -165,16 +174,34 @@ def _chunks(at: str) -> Iterator[bytes]:
         connection.close()
 
 
-def load_backup(backup: Backup) -> ReplicatedService:
-    """Return a new service whose state machine is restored from `backup`.
+@contextlib.contextmanager
+def loaded_backup(backup: Backup) -> Iterator[ReplicatedService]:
+    """Yield a new service whose state machines are restored from `backup`.
+
+    State machines with files get a scratch directory.  It lies beside the backup if possible,
+    because the system's temporary directory is often small, or in memory.
 
     Raises BackupFailed if the backup is damaged, or if this version cannot decode it.
     """
+    beside = backup.path.absolute().parent
+    parent = beside if os.access(beside, os.W_OK) else None
+    try:
+        with contextlib.ExitStack() as cleanup:
+            scratch = Path(tempfile.mkdtemp(prefix=".unpacked-", dir=parent))
+            cleanup.callback(shutil.rmtree, scratch)
+            yield _load(backup, scratch, cleanup)
+    except FileError as error:
+        raise BackupFailed(f"{backup.path} cannot be unpacked: {error}") from error
+
+
+def _load(backup: Backup, scratch: Path, cleanup: contextlib.ExitStack) -> ReplicatedService:
     header = backup.header
     try:
         _, front = server_factory(protocols.load(header.protocol))
         service = front().application
         assert isinstance(service, ReplicatedService), "only protocols with a log write backups"
+        service.files.open(scratch, OFFLINE)
+        cleanup.callback(service.files.close)
         service.restore(backup.chunks())
     except BackupError as error:
         raise BackupFailed(f"{error}; take another, or use an older one") from error
@@ -187,13 +214,15 @@ def load_backup(backup: Backup) -> ReplicatedService:
 
 
 def verify_backup(backup: Backup) -> BackupSummary:
-    """Restore `backup` in memory, and check the digest of the state.  Raises BackupFailed.
+    """Restore `backup` into a new service, and check the digest of the state.  Raises BackupFailed.
 
     Return a summary of the backup.  If the backup has no digest yet, the computed digest is written
     into it instead of being checked.
     """
-    header, service = backup.header, load_backup(backup)
-    digest = service.digest()
+    header = backup.header
+    with loaded_backup(backup) as service:
+        digest = whole_digest(service.digest(), service.files.digest()())
+        facts, files = service.machine.facts(), service.files.sizes
     if not backup.sealed:
         backup.close_with(digest)
     assert backup.seal is not None
@@ -203,7 +232,7 @@ def verify_backup(backup: Backup) -> BackupSummary:
             f"version {header.version}, which understands it differently"
         )
     keys: Counter[str] = Counter()
-    for name, fact in service.sessions.machine.facts().items():
+    for name, fact in facts.items():
         if found := _KEYS.match(fact):
             keys["redis" if name.startswith("db") else name] += int(found[1])
     keys["zookeeper"] -= len(RESERVED)  # even an empty tree has the reserved nodes
@@ -221,4 +250,5 @@ def verify_backup(backup: Backup) -> BackupSummary:
         services=dict(+keys),
         size=backup.seal.size,
         digest=digest.hex(),
+        files=files,
     )

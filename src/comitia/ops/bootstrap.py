@@ -107,8 +107,10 @@ class Bootstrap:
             await self._start(mark)
             async with asyncio.timeout(TIMEOUT_S):
                 await self._decide(mark)
-                hosts = self._hosts.values()
-                written = await asyncio.gather(*(self._write(host, state) for host in hosts))
+            # A state machine gives one snapshot at a time, and a large one takes its time.
+            hosts = self._hosts.values()
+            written = [await self._write(host, state) for host in hosts]
+            async with asyncio.timeout(TIMEOUT_S):
                 # Disconnect first, or a member that has truncated its log would get it from a peer.
                 await asyncio.gather(*(host.links.close() for host in hosts))
                 await asyncio.gather(*map(self._adopt_snapshot, hosts, written))

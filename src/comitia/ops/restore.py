@@ -18,9 +18,10 @@ from comitia.machines.exactly_once import RESTORED
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.state_machine import Restorable
 from comitia.node.storage.backup_file import Backup, BackupError
-from comitia.ops.backup import BackupSummary, load_backup, verify_backup
+from comitia.ops.backup import BackupSummary, loaded_backup, verify_backup
 from comitia.ops.bootstrap import Bootstrap, BootstrapError
 from comitia.ops.errors import OperationError
+from comitia.service.replicated import ReplicatedService
 from comitia.system.fsync import sync_directory
 
 STAGING = ".restoring"
@@ -71,6 +72,11 @@ def verify_restorable(backup: Backup, protocol: Protocol) -> BackupSummary:
             f"{protocol.name} serves only Redis clients, and would lose the backup's other keys "
             f"({keys}): choose another protocol; nothing was made"
         )
+    if summary.files and not secondary_frontends(protocol):
+        raise RestoreFailed(
+            f"{protocol.name} keeps all data in memory, and would lose the backup's files "
+            f"({', '.join(summary.files)}): choose another protocol; nothing was made"
+        )
     return summary
 
 
@@ -114,7 +120,13 @@ def restore_backup(
     `verify_restorable` must have accepted the backup.  Raises OperationError.
     """
     gc.collect()  # free the copy of the state that verifying the backup has built
-    service = load_backup(backup)
+    with loaded_backup(backup) as service:
+        _restore_service(service, cluster, origins)
+
+
+def _restore_service(
+    service: ReplicatedService, cluster: NewCluster, origins: tuple[SourceCluster, ...]
+) -> None:
     machine = service.sessions.machine
     if isinstance(machine, Multiplexer) and not secondary_frontends(cluster.protocol):
         machine.used.clear()  # the other state machines are empty, and this protocol lacks them

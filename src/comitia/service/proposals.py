@@ -28,6 +28,7 @@ from comitia.machines.exactly_once import (
 )
 from comitia.machines.reply import Reply
 from comitia.node.application_interface import HostAPI
+from comitia.node.flow_control import FlowControl
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.pending import RESEND_MS, InFlightBatch, PendingBatch
 from comitia.service.batching.proposal_rule import ProposalRule
@@ -63,8 +64,13 @@ class ProposalQueue:
     """
 
     def __init__(
-        self, sessions: SessionTable, coalescing: Coalescing, pacing: ProposalRule
+        self,
+        sessions: SessionTable,
+        coalescing: Coalescing,
+        pacing: ProposalRule,
+        intake: FlowControl,
     ) -> None:
+        self._intake = intake
         self.sessions, self.coalescing, self.pacing = sessions, coalescing, pacing
         self.member: NodeId = 0
         self.leader: NodeId | None = None
@@ -170,7 +176,7 @@ class ProposalQueue:
     @property
     def has_proposals(self) -> bool:
         """Whether this member, as the leader, has a queued batch that may be proposed now."""
-        if not self.held:
+        if not self.held or self._intake.throttled:
             return False
         now_s = time.monotonic()
         undecided = self._proposed > 0 and now_s <= self._progress_s + STUCK_S

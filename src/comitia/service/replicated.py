@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Literal, Protocol
 
 from comitia._deprecated.members import adapt, old_attributes, old_members
@@ -33,6 +34,7 @@ from comitia.service.batching.pending import MAX_BATCH, RESEND_MS, PendingBatch
 from comitia.service.batching.proposal_rule import ProposalRule
 from comitia.service.command_stats import TimedBatch
 from comitia.service.key_expiry import KeyExpiry
+from comitia.service.machine_files import MachineFiles
 from comitia.service.outcome import NotExecuted, Reason, ReplyCallback, Unknown
 from comitia.service.peer_queries import PeerQueries
 from comitia.service.proposals import ProposalQueue
@@ -93,10 +95,11 @@ class ReplicatedService(BaseService):
         adapt(machine, StateMachine, "knows")
         self.intake.limit = INITIAL_IN_FLIGHT_BYTES
         self.sessions = SessionTable(machine)
+        self.files = MachineFiles(machine)
         self.machine, self._stale = machine, reads == "stale"
         self._writes: deque[PendingBatch] = deque()  # not yet in a batch
         self._proposals = ProposalQueue(
-            self.sessions, coalescing or Coalescing(), pacing or LeaderPacing()
+            self.sessions, coalescing or Coalescing(), pacing or LeaderPacing(), self.intake
         )
         self._reads = PendingBatch()
         self._read_requests: dict[int, PendingBatch] = {}  # reads that await their index, by token
@@ -512,6 +515,16 @@ class ReplicatedService(BaseService):
         that this member has in flight, send the replies to their clients.
         """
         self.sessions.restore(chunks)
+        self._restored()
+
+    def checkpoint(self, directory: Path) -> Iterator[bytes]:
+        return self.sessions.checkpoint(str(directory))
+
+    def restore_checkpoint(self, chunks: Iterable[bytes], directory: Path) -> None:
+        self.sessions.restore(chunks, str(directory))
+        self._restored()
+
+    def _restored(self) -> None:
         self._changed = True
         for pending, replies in self._proposals.restored():
             self._reply_callback(pending)(replies)

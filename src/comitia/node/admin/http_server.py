@@ -31,6 +31,7 @@ from comitia.node.admin.json_http import error_response, json_response, read_bod
 from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
 from comitia.node.admin.profiling import sample_stacks, set_log_level
 from comitia.node.admin.status import status, unready
+from comitia.node.application_files import whole_digest
 from comitia.node.clocks import wall_ms
 from comitia.node.host import Host
 from comitia.node.storage import backup_file
@@ -39,6 +40,7 @@ from comitia.node.storage.node_id_change import assign_node_id
 from comitia.node.tls.listener import TlsListener
 from comitia.system.addresses import Address
 from comitia.system.fork import compute_in_fork
+from comitia.system.io_thread import IOThread
 from comitia.system.login_throttle import TooManyAttempts
 
 OPERATION_S = 15.0
@@ -233,8 +235,10 @@ class AdminApi:
 
     async def _digest(self) -> dict[str, object]:
         await self._host.settled()
-        applied = self._host.applied
-        digest = await compute_in_fork(self._host.application.digest)
+        applied, application = self._host.applied, self._host.application
+        of_files = application.files.digest()
+        of_memory = await compute_in_fork(application.digest)
+        digest = whole_digest(of_memory, await IOThread("digest of files").run_async(of_files))
         return {"applied": applied, "digest": digest.hex()}
 
     async def members(self, request: Request) -> Response:

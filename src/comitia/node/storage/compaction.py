@@ -32,7 +32,7 @@ from comitia.system.logging import Logger
 from comitia.system.memory_limit import capacity, memory_limit, trim_heap
 
 if TYPE_CHECKING:
-    from comitia.node.node_state import NodeState
+    from comitia.node.delivery import Delivery
 
 T = TypeVar("T")
 
@@ -156,7 +156,7 @@ class StateCopy:
 class Compaction:
     """Compacts a node's log by taking snapshots of its application, one at a time."""
 
-    def __init__(self, host: NodeState, directory: Path) -> None:
+    def __init__(self, host: Delivery, directory: Path) -> None:
         self._host, self._directory = host, directory
         self.log_bytes = LOG_BYTES
         """The least growth of the log before it is compacted, however much a snapshot costs."""
@@ -186,13 +186,28 @@ class Compaction:
         self._newest = 0, 0  # the slots of the last two snapshots
         self.durable: Slot = 0
         """The slot of the snapshot with which the log on disk starts."""
-        self.taken = 0
+        self.taken = self._attempts = 0
         self.last_s = 0.0
 
     @property
     def running(self) -> bool:
         """Return whether a snapshot is being taken."""
         return self._task is not None
+
+    @property
+    def may_begin(self) -> bool:
+        """Whether `begin` may be called: nothing reads the state, and no snapshot just failed."""
+        return not self._busy and time.monotonic() >= self._not_before_s
+
+    @property
+    def grown_bytes(self) -> int:
+        """The growth of the log since the last snapshot began."""
+        return self._host.storage.written_bytes - self._begun_bytes
+
+    @property
+    def kept_bytes(self) -> int:
+        """How far the log may grow while a member catches up."""
+        return int(min(KEPT * max(self.log_bytes, self._size), self.room * 3 / 4))
 
     def consider(self) -> None:
         """Begin a snapshot if the log has grown enough.
@@ -202,11 +217,10 @@ class Compaction:
         host = self._host
         if self._taken is not None:
             if not self._is_needed():
-                host.request(self._taken)
-                self._taken, self._uncut_bytes = None, 0
+                self._cut(self._taken)
             return
         written = host.storage.written_bytes
-        early = written < max(self.log_bytes, self._due_bytes) and not self._fills(1 / 2)
+        early = written < max(self.log_bytes, self._due_bytes) and not self.fills(1 / 2)
         if early and (written < self._early_bytes or time.monotonic() < self._early_s):
             return
         if self._busy:
@@ -220,7 +234,12 @@ class Compaction:
         elif host.applied > host.snapshot_slot and time.monotonic() >= self._not_before_s:
             self.begin(brisk=early or (self.early and not self.taken))
 
-    def _fills(self, part: float) -> bool:
+    def _cut(self, request: Compact) -> None:
+        """Let the node drop the log before the snapshot that was taken last."""
+        self._host.request(request)
+        self._taken, self._uncut_bytes = None, 0
+
+    def fills(self, part: float) -> bool:
         """Return whether the log entries that are already applied take up more than the fraction
         `part` of the memory allowed for the log.
         """
@@ -237,8 +256,7 @@ class Compaction:
             return False  # a member that lost its disk can begin from no snapshot yet
         if not behind or behind.isdisjoint((*host.view.voters, *host.view.learners)):
             return False
-        grown = host.storage.written_bytes - self._begun_bytes
-        fits = grown < KEPT * max(self.log_bytes, self._size) and not self._fills(3 / 4)
+        fits = self.grown_bytes < KEPT * max(self.log_bytes, self._size) and not self.fills(3 / 4)
         if fits and host.storage.low is None:
             return True
         self.laggards.give_up()
@@ -278,16 +296,22 @@ class Compaction:
         if slot > self._host.snapshot_slot and not self._busy and not self._is_needed():
             self.begin((slot, self._host.application.snapshot()))
 
-    def begin(self, kept: tuple[Slot, Iterator[bytes]] | None = None, brisk: bool = False) -> None:
+    def begin(
+        self,
+        kept: tuple[Slot, Iterator[bytes]] | None = None,
+        brisk: bool = False,
+        complete: bool = False,
+    ) -> None:
         """Begin to write a snapshot in the background.
 
         By default it is a snapshot of the current state.  To write a state that was captured
         earlier, pass it in `kept`, as (slot, chunks).  If `brisk` is true, writing gets a fixed
-        share of the event loop's time, even under load.
+        share of the event loop's time, even under load.  If the application uses files, the
+        snapshot is a checkpoint, unless it is `kept` or must be `complete`.
         """
         assert self._task is None
         self._copying = None
-        self._task = asyncio.create_task(self._take(kept, brisk))
+        self._task = asyncio.create_task(self._take(kept, brisk or complete, complete))
         self._task.add_done_callback(self._ended)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
@@ -295,21 +319,30 @@ class Compaction:
         if not task.cancelled() and (error := task.exception()) is not None:
             self._host.fail(error)
 
-    async def _take(self, kept: tuple[Slot, Iterator[bytes]] | None, brisk: bool) -> None:
+    async def _take(
+        self, kept: tuple[Slot, Iterator[bytes]] | None, brisk: bool, complete: bool
+    ) -> None:
         host, began_s = self._host, time.monotonic()
         mark, applied_bytes = host.storage.written_bytes, self.applied_bytes
         slot = host.applied if kept is None else kept[0]
-        effort = CpuTimer()
+        effort, take, files = CpuTimer(), host.application.snapshot, None
+        if with_files := kept is None and bool(host.application.files.sizes):
+            host.file_snapshots.active = True
+        if with_files and not complete:
+            self._attempts += 1
+            files = snapshots.files_path(self._directory, slot, self._attempts)
+            take = partial(host.application.checkpoint, files)
         try:
-            chunks = kept[1] if kept else effort.of(host.application.snapshot)
-            writer = await self._write(slot, chunks, effort, brisk)
+            chunks = kept[1] if kept else effort.of(take)
+            writer = await self._write(slot, chunks, effort, brisk, files)
         except (OSError, MemoryError) as error:
             log.error("snapshot not taken", slot=slot, error=str(error) or "out of memory")
             self._not_before_s = time.monotonic() + RETRY_S
         else:
             self.taken += 1
             self.last_s = time.monotonic() - began_s
-            self._size = writer.size
+            if not complete:  # the log is in memory, and must not grow to the size of the files
+                self._size = writer.size
             self.applied_bytes -= applied_bytes
             self._uncut_bytes = applied_bytes
             self._plan(mark, began_s, effort.spent_s + writer.synced_s)
@@ -319,6 +352,10 @@ class Compaction:
             self._newest = self._newest[1], slot
             host.on_settled()
             self._taken = Compact(slot, digest=writer.digest)
+            if with_files:
+                host.file_snapshots.note_snapshot(slot, complete)
+            if complete:  # the member that lags waits for this snapshot, not for the log
+                self._cut(self._taken)
             host.wake()
 
     def _plan(self, mark: int, began_s: float, cost_s: float) -> None:
@@ -357,6 +394,8 @@ class Compaction:
             raise SnapshotBusy(str(error)) from error
         if self._busy:
             raise SnapshotBusy("another copy or snapshot is being taken on this node")
+        if self._host.application.files.ahead:
+            raise SnapshotBusy("this node is still replaying its log")
         copying = self._copying = StateCopy(self._host.applied)
         try:
             async for some in paced(
@@ -372,15 +411,15 @@ class Compaction:
                 self._copying = None
 
     async def _write(
-        self, slot: Slot, chunks: Iterator[bytes], effort: CpuTimer, brisk: bool
+        self, slot: Slot, chunks: Iterator[bytes], effort: CpuTimer, brisk: bool, files: Path | None
     ) -> SnapshotWriter:
         run_async, node = self.io_thread.run_async, self._host.node
         # Members can only compare snapshots whose moments the protocol has chosen.
         compared = self._host.protocol.lies is not None or (
             isinstance(node, Replica) and node.keeps
         )
-        writer = await run_async(lambda: SnapshotWriter(self._directory, slot, compared))
-        chunks, urgent = effort.making(chunks), partial(self._fills, 3 / 4)
+        writer = await run_async(lambda: SnapshotWriter(self._directory, slot, compared, files))
+        chunks, urgent = effort.making(chunks), partial(self.fills, 3 / 4)
         if brisk:
             slices = paced(
                 chunks, IDLE_SHARE, lambda: effort.spent_s + writer.synced_s, BRISK_S, urgent

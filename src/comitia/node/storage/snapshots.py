@@ -5,12 +5,16 @@ atomically.
 
 Every checksum continues the one before, so the last checksum covers the order and number of all
 chunks, and (slot, size, last checksum) identifies a snapshot when a transfer is resumed.
+
+A *checkpoint* is a snapshot that refers to other files of this node.  It has a magic of its own, so
+that it is never sent to a peer, and may own a directory, which shares its fate.
 """
 
 from __future__ import annotations
 
 import os
 import re
+import shutil
 import struct
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
@@ -26,13 +30,15 @@ from comitia.system import disk, time
 from comitia.system.fsync import sync, sync_directory
 
 MAGIC = b"CSNAP\x00\x00\x01"
+CHECKPOINT_MAGIC = b"CSNAP\x00\x01\x01"
 CHUNK_LIMIT = 1 << 30
 SYNC_BYTES = 4 << 20
 _HEAD = struct.Struct("<II")
-_NAME = re.compile("([0-9a-f]{16})" + re.escape(datadir.SNAPSHOT_SUFFIX))
+_FILES = re.escape(datadir.FILES_SUFFIX)
+_NAME = re.compile(rf"([0-9a-f]{{16}})({re.escape(datadir.SNAPSHOT_SUFFIX)}|(-\d+)?{_FILES})")
 _TAKEN = "|".join(map(re.escape, (datadir.SNAPSHOT_SUFFIX, datadir.WRITING_SUFFIX)))
 _SENT = "|".join(map(re.escape, (datadir.RECEIVING_SUFFIX, datadir.RECEIVED_SUFFIX)))
-_OWN = re.compile(rf"[0-9a-f]{{16}}({_TAKEN}|-from--?\d+({_SENT}))")
+_OWN = re.compile(rf"[0-9a-f]{{16}}({_TAKEN}|(-\d+)?{_FILES}|-from--?\d+({_SENT}))")
 """The names that a node gives to files here.  People and file systems may add others."""
 
 
@@ -40,6 +46,10 @@ class SnapshotError(Exception):
     """A snapshot file is missing or damaged; the message names the file and the offset of any
     damage.
     """
+
+
+class NotComplete(SnapshotError):
+    """The snapshot is a checkpoint, and so is of no use to another node."""
 
 
 class SnapshotId(Record):
@@ -55,16 +65,22 @@ class SnapshotId(Record):
 class SnapshotWriter:
     """Writes one snapshot to a temporary file, which `finish` turns into a valid snapshot."""
 
-    def __init__(self, directory: Path, slot: Slot, compared: bool = True) -> None:
+    def __init__(
+        self, directory: Path, slot: Slot, compared: bool = True, files: Path | None = None
+    ) -> None:
         """Create the temporary file for the snapshot of `slot`.  Raises OSError.
 
         If `compared` is true, also compute a digest by which members can compare their snapshots.
         The digest is optional because it doubles the cost of writing.
+
+        If `files` is given, the snapshot is a checkpoint, and that is the temporary name of its
+        directory, which need not exist.
         """
-        self._directory, self.slot = directory, slot
+        self._directory, self.slot, self._files = directory, slot, files
+        magic = MAGIC if files is None else CHECKPOINT_MAGIC
         self._path = directory / f"{slot:016x}{datadir.WRITING_SUFFIX}"
         self._fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
-        self._crc = google_crc32c.value(MAGIC)
+        self._crc = google_crc32c.value(magic)
         self.size = 0
         self.synced_s = 0.0
         """The time that the writer has spent waiting for syncs, excluding processor time."""
@@ -72,7 +88,7 @@ class SnapshotWriter:
         self.digest = b""
         """The Merkle root of the finished snapshot; equal for snapshots with the same chunks."""
         try:
-            self._write(MAGIC)
+            self._write(magic)
         except OSError:
             self.abandon()
             raise
@@ -109,8 +125,24 @@ class SnapshotWriter:
         self.digest = b"" if self._tree is None else self._tree.finish()
         self._sync()
         self._close()
-        self._path.rename(snapshot_path(self._directory, self.slot))
+        path = snapshot_path(self._directory, self.slot)
+        if self._files is not None and path.exists() and is_checkpoint(path):
+            self.abandon()  # it has the same state, and two renames could not replace it atomically
+        else:
+            if self._files is not None:
+                self._keep_files(self._files)
+            self._path.rename(path)
         sync_directory(self._directory)
+
+    def _keep_files(self, temporary: Path) -> None:
+        """Give the checkpoint's directory its final name, before any snapshot refers to it."""
+        final = files_path(self._directory, self.slot)
+        if final.exists():  # left by a checkpoint that a complete snapshot has replaced
+            shutil.rmtree(final)
+        if temporary.exists():
+            sync_directory(temporary)
+            temporary.rename(final)
+            sync_directory(self._directory)
 
     def _close(self) -> None:
         fd, self._fd = self._fd, -1  # the descriptor may soon belong to another file
@@ -125,6 +157,9 @@ class SnapshotWriter:
         """
         self._close()
         self._path.unlink(missing_ok=True)
+        if self._files is not None:
+            # The application may still be writing there; `forget_before` removes what remains.
+            shutil.rmtree(self._files, ignore_errors=True)
 
 
 def to_sync(size: int, more: int) -> bool:
@@ -150,6 +185,25 @@ def extend(file: BinaryIO, piece: bytes) -> None:
 def snapshot_path(directory: Path, slot: Slot) -> Path:
     """Return the path of the snapshot of `slot`."""
     return directory / f"{slot:016x}{datadir.SNAPSHOT_SUFFIX}"
+
+
+def files_path(directory: Path, slot: Slot, attempt: int | None = None) -> Path:
+    """Return the directory of the checkpoint of `slot`, or its temporary name in an `attempt`."""
+    temporary = "" if attempt is None else f"-{attempt}"
+    return directory / f"{slot:016x}{temporary}{datadir.FILES_SUFFIX}"
+
+
+def is_checkpoint(path: Path) -> bool:
+    """Return whether the snapshot at `path` refers to other files.  Raises SnapshotError."""
+    with _open(path) as file:
+        return file.read(len(MAGIC)) == CHECKPOINT_MAGIC
+
+
+def _open(path: Path) -> BinaryIO:
+    try:
+        return path.open("rb")
+    except FileNotFoundError as error:
+        raise SnapshotError(f"{path}: the snapshot is missing") from error
 
 
 def framed(chunk: bytes, crc: int) -> tuple[bytes, int]:
@@ -196,14 +250,10 @@ class FrameFileReader:
 
 def read_chunks(path: Path) -> Iterator[bytes]:
     """Yield the chunks of a snapshot.  Raises SnapshotError, possibly after some chunks."""
-    try:
-        file = path.open("rb")
-    except FileNotFoundError as error:
-        raise SnapshotError(f"{path}: the snapshot is missing") from error
-    with file:
-        if file.read(len(MAGIC)) != MAGIC:
+    with _open(path) as file:
+        if (magic := file.read(len(MAGIC))) not in (MAGIC, CHECKPOINT_MAGIC):
             raise SnapshotError(f"{path}, offset 0: not a snapshot of this format")
-        frames = FrameFileReader(file, path, google_crc32c.value(MAGIC))
+        frames = FrameFileReader(file, path, google_crc32c.value(magic))
         while chunk := frames.next():
             yield chunk
         if frames.left:
@@ -226,15 +276,38 @@ def identify(path: Path, slot: Slot) -> SnapshotId:
     return SnapshotId(slot, size, crc)
 
 
+def open_complete(path: Path, slot: Slot) -> tuple[SnapshotId, int]:
+    """Return the id of the snapshot at `path`, and a descriptor from which to send it.
+
+    Raises NotComplete if it is a checkpoint, and otherwise SnapshotError and OSError.
+    """
+    which, fd = identify(path, slot), os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:  # ask the descriptor: a checkpoint of the same slot may just have replaced the file
+        if os.pread(fd, len(MAGIC), 0) == CHECKPOINT_MAGIC or os.fstat(fd).st_size != which.size:
+            raise NotComplete(f"{path} refers to files of this node")
+    except BaseException:
+        os.close(fd)
+        raise
+    return which, fd
+
+
+def _remove(path: Path) -> None:
+    if path.is_dir():
+        shutil.rmtree(path)
+    else:
+        path.unlink()
+
+
 def tidy(directory: Path, keep: Slot) -> None:
     """Remove all snapshots in `directory` except the one for the slot `keep`.  Also remove
     incomplete files that a crash has left.
     """
     directory.mkdir(parents=True, exist_ok=True)
     sync_directory(directory.parent)
+    kept = snapshot_path(directory, keep), files_path(directory, keep)
     for path in directory.iterdir():
-        if _OWN.fullmatch(path.name) and path != snapshot_path(directory, keep):
-            path.unlink()
+        if _OWN.fullmatch(path.name) and path not in kept:
+            _remove(path)
 
 
 def forget_before(directory: Path, slot: Slot, but: Collection[Slot] = ()) -> None:
@@ -242,4 +315,4 @@ def forget_before(directory: Path, slot: Slot, but: Collection[Slot] = ()) -> No
     for path in directory.iterdir():
         match = _NAME.fullmatch(path.name)
         if match and (of := int(match[1], 16)) < slot and of not in but:
-            path.unlink()
+            _remove(path)

@@ -32,11 +32,12 @@ from comitia.node.storage.merkle import PIECE_BYTES, MerkleTree, verify_piece
 from comitia.node.storage.snapshots import (
     SnapshotError,
     SnapshotId,
-    identify,
+    open_complete,
     read_chunks,
     snapshot_path,
     to_sync,
 )
+from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.node.transport import frames
 from comitia.node.transport.frames import FrameError
 from comitia.node.transport.links import PeerLinks
@@ -180,14 +181,30 @@ class SnapshotTransfers:
             self._close(sending.fd)
             del self._sending[to]
         path = snapshot_path(self._directory, slot)
-        which, fd = self.files.run_blocking(
-            lambda: (identify(path, slot), os.open(path, os.O_RDONLY | os.O_CLOEXEC))
-        )
+        which, fd = self.files.run_blocking(partial(open_complete, path, slot))
         sending = self._sending[to] = OutgoingSnapshot(which, message, fd, now_s)
         log.info("sending snapshot", node=to, slot=slot, bytes=which.size)
         if self._links.byzantine:
             self._begin(self._prove(to, sending, os.fdopen(os.dup(fd), "rb")))
         self._send_offer(to, sending)
+
+    def fraction_sent(self, within_s: float) -> float | None:
+        """Return how far the slowest outgoing transfer is, from 0 to 1; None if there is none.
+
+        Only transfers to connected peers count, and only if they were active within `within_s`.
+        """
+        since_s = asyncio.get_running_loop().time() - within_s
+        fractions = [
+            each.acknowledged / each.which.size
+            for peer, each in self._sending.items()
+            if each.progress_s > since_s and peer in self._links.connected
+        ]
+        return min(fractions, default=None)
+
+    def stop_sending(self) -> None:
+        """Abort all outgoing transfers; a later `send` begins anew, or where the peer has got."""
+        for peer, sending in list(self._sending.items()):
+            self._end(peer, sending)
 
     def _is_unwanted(self, sending: OutgoingSnapshot) -> bool:
         """Return whether the peer has not taken up the offer of the snapshot `sending`, so that a
@@ -380,20 +397,20 @@ class SnapshotTransfers:
         self._send_progress(src, offer.which, begun.here)
 
     def _has_room(self, which: SnapshotId, src: NodeId) -> bool:
-        """Return whether the snapshot `which`, offered by the peer `src`, fits into half of the
-        free disk space.
+        """Return whether the snapshot `which`, offered by the peer `src`, fits on the disk.
 
-        This is checked only if the sender may be Byzantine, and so could try to fill the disk.
+        A sender that may be Byzantine could try to fill the disk, and gets only half of the space.
         """
-        if not self._links.byzantine:
+        byzantine = self._links.byzantine
+        if not byzantine and which.size < SEGMENT_BYTES:
             return True
         free = self.files.run_blocking(lambda: disk.free_bytes(self._directory.parent))
         for peer, other in self._receiving.items():
             if peer != src:
                 free -= other.offer.which.size - other.here
-        if which.size <= free // 2:
+        if which.size <= (free // 2 if byzantine else free - SEGMENT_BYTES):
             return True
-        log.error("snapshot too large", node=src, slot=which.slot, bytes=which.size)
+        log.error("snapshot too large", node=src, slot=which.slot, bytes=which.size, free=free)
         return False
 
     def _send_progress(self, src: NodeId, which: SnapshotId, here: int) -> None:

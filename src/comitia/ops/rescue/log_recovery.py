@@ -39,7 +39,7 @@ class SurvivorApplication(BootstrapApplication):
 
     def __init__(self, mark: bytes, service: Application) -> None:
         super().__init__(mark)
-        self._service = service
+        self._service, self.files = service, service.files
 
     def apply(self, slot: Slot, value: bytes) -> None:
         """Apply `value` to the service if it belongs to the log being recovered.
@@ -58,6 +58,14 @@ class SurvivorApplication(BootstrapApplication):
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Restore the state machine that is being recovered from the snapshot `chunks`."""
         self._service.restore(chunks)
+
+    def checkpoint(self, directory: Path) -> Iterator[bytes]:
+        """Return a checkpoint of the state machine that is being recovered."""
+        return self._service.checkpoint(directory)
+
+    def restore_checkpoint(self, chunks: Iterable[bytes], directory: Path) -> None:
+        """Restore the state machine that is being recovered from a checkpoint and its files."""
+        self._service.restore_checkpoint(chunks, directory)
 
     def digest(self) -> bytes:
         """Return the digest of the state machine that is being recovered."""
@@ -82,7 +90,7 @@ class LogRecovery(Bootstrap):
         """Prepare to recover the log of the node `survivor`.
 
         `stand_ins` are the ids of lost voters; a copy of the survivor will run under each of them.
-        The caller must have copied the survivor's snapshots to `directory`/n<ID>/snapshots.
+        The caller must have put the survivor's snapshots and files into `directory`/n<ID>.
         """
         super().__init__(protocol, cluster, tuple(sorted({survivor.id, *stand_ins})), directory)
         self._initial_members, self._survivor = initial_members, survivor
@@ -102,7 +110,12 @@ class LogRecovery(Bootstrap):
             await self._start(mark)
             async with asyncio.timeout(TIMEOUT_S):
                 await self._decide(mark)
-            host = next(host for host in self._hosts.values() if self._has_recovered(host))
+                host = next(host for host in self._hosts.values() if self._has_recovered(host))
+                while host.application.files.ahead:
+                    host.application.files.adopt()
+                    await self._pause()
+            while host.compaction.running:
+                await self._pause()
             with path.open("wb") as file:
                 async for piece in backup_file.stream(host):
                     extend(file, piece)

@@ -16,6 +16,7 @@ from comitia.frontends.registry import keeps_log, server_factory
 from comitia.kernel import Node, NodeId, Protocol, Replica, Slot
 from comitia.kernel.admission import Admission, DiskIdentity, SourceCluster
 from comitia.kernel.stable_state import StableCodec
+from comitia.machines.file_owner import FileError
 from comitia.node.application_interface import Application
 from comitia.node.clocks import wall_ms
 from comitia.node.storage import datadir
@@ -93,6 +94,7 @@ class SurvivingData:
             CorruptLog,
             DirectoryLocked,
             BootstrapError,
+            FileError,
             SnapshotError,
             ValueError,
             OSError,
@@ -130,6 +132,10 @@ class SurvivingData:
         # rejects commands without a client's signature.
         self.protocol = self._load_protocol(self.identity.protocol)
         _, self._new_server = server_factory(self.protocol)
+        self._state_directories = (
+            datadir.SNAPSHOTS,
+            *self._new_server().application.files.directories,
+        )
         self._initial_ids = _initial_members([directory for directory, _ in identities.values()])
         self._admissions = {
             id: Admission(id, identity.cluster, _read_identity(directory) or DiskIdentity(b""))
@@ -188,7 +194,7 @@ class SurvivingData:
             copy = self._scratch / f"n{id}"
             original = Storage(directory, identity, codec)  # locks the directory during the copy
             try:
-                for part in (datadir.WAL, datadir.SNAPSHOTS):
+                for part in (datadir.WAL, *self._state_directories):
                     if (directory / part).is_dir():
                         shutil.copytree(directory / part, copy / part)
             finally:
@@ -233,8 +239,10 @@ class SurvivingData:
         Write the resulting state to `path` as a backup.
         """
         directory = self._scratch / "running"
-        if (snapshots := self._scratch / f"n{newest.id}" / datadir.SNAPSHOTS).is_dir():
-            shutil.copytree(snapshots, directory / f"n{newest.id}" / datadir.SNAPSHOTS)
+        (directory / f"n{newest.id}").mkdir(parents=True)
+        for name in self._state_directories:
+            if (copy := self._scratch / f"n{newest.id}" / name).is_dir():
+                copy.rename(directory / f"n{newest.id}" / name)
         recovery = LogRecovery(
             self.protocol,
             self.identity.cluster,

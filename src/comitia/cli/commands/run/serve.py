@@ -111,6 +111,7 @@ def command(path: Path | None, **flags: Any) -> None:
     """
     with collector.paused():
         from comitia.frontends.registry import keeps_log, server_factory
+        from comitia.machines.file_owner import FileError
         from comitia.node.storage.identity import OutdatedDisk
         from comitia.service.member_process import run as serve
 
@@ -146,6 +147,12 @@ def command(path: Path | None, **flags: Any) -> None:
             f"serves, empty {config.data}, start the node again, and replace it: comitia members "
             f"replace n{config.node}; else make a new cluster of all data that are left: comitia "
             "rescue"
+        ) from error
+    except FileError as error:
+        raise click.ClickException(
+            f"{error}\nstart this node again when the cause is removed; if a file is damaged or "
+            f"lost, empty {config.data} first, and replace the node: comitia members replace "
+            f"n{config.node}"
         ) from error
     except _startup_errors() as error:
         raise click.ClickException(str(error)) from error

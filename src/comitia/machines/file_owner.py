@@ -1,0 +1,121 @@
+"""The interface of state machines that keep their state in files, such as a SQLite database.
+
+Such a machine has two kinds of snapshots.  `StateMachine.snapshot` returns a *complete* one, which
+contains the files; a member takes it only for a backup, or for a peer that lags far behind.  To
+compact its log, a member takes a *checkpoint*, which only refers to files on its own disk.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Protocol, cast
+
+from comitia.errors import Error
+from comitia.machines.state_machine import StateMachine
+
+
+class FileError(Error):
+    """A state machine cannot read or write its files; the text names the file and the cause.
+
+    This stops the member.  It must not answer with an error and go on, because the other members
+    have executed the command.
+    """
+
+
+class FileHost(Protocol):
+    """What a member provides to a state machine with files."""
+
+    @property
+    def directory(self) -> str:
+        """The machine's directory, which the machine creates when it first needs it."""
+
+    def fail(self, error: BaseException) -> None:
+        """Stop the member because of `error`.  Any thread may call this."""
+
+    def pause_delivery(self, paused: bool) -> None:
+        """Stop or resume applying the log, from the next slot on.  Any thread may call this.
+
+        A pause delays all state machines of the member, but not its part in consensus.
+        """
+
+    def request_checkpoint(self) -> None:
+        """Take a checkpoint soon, for example so that a restart has less of the log to replay."""
+
+    def at_work(self) -> None:
+        """Tell the peers that this member is alive, while `apply` or `read` waits for the disk."""
+
+
+class FileOwner:
+    """The base class of a `StateMachine` that may keep its state in files."""
+
+    directory_name = ""
+    """The name of the machine's subdirectory in the data directory."""
+
+    def open_files(self, host: FileHost) -> None:
+        """Called once, before `restore` and `apply`.  An unused machine should create no file."""
+
+    def close_files(self) -> None:
+        """Release all files, threads and processes: the member may start again in this process."""
+
+    @property
+    def uses_files(self) -> bool:
+        """Whether the state is in files now.  A member takes checkpoints only if some state is."""
+        return False
+
+    @property
+    def file_bytes(self) -> int:
+        """The approximate size of the files, and so of a complete snapshot.  It must not block."""
+        return 0
+
+    @property
+    def files_ahead(self) -> bool:
+        """Whether the files may hold the effects of commands that were not yet applied again since
+        a restart.
+
+        No backup is taken meanwhile: a cluster restored from it would skip its first commands.
+        """
+        return False
+
+    def adopt_files(self) -> None:
+        """Accept files that are still ahead at the end of the log, so that `files_ahead` ends.
+
+        A rescue calls this.  A member may apply a decided slot before its own log has it on disk,
+        and the members that had it may be lost.
+        """
+
+    def checkpoint(self, directory: str) -> Iterator[bytes]:
+        """Return a snapshot that may refer to this member's files; see `StateMachine.snapshot`.
+
+        The files must be durable when the iterator ends.  The machine may create `directory` for
+        files that belong to this checkpoint alone.  The member renames that directory with the
+        snapshot and removes it with the snapshot, so the chunks must not contain its path.
+        """
+        return cast(StateMachine, self).snapshot()
+
+    def restore_checkpoint(self, chunks: Iterable[bytes], directory: str) -> None:
+        """Return to the state of a `checkpoint`, whose own files are now in `directory`.
+
+        Raises FileError and DecodeError.
+        """
+        cast(StateMachine, self).restore(chunks)
+
+    def file_digest(self) -> Callable[[], bytes] | None:
+        """Return a function that hashes the files as they are now, or None if `digest` suffices.
+
+        `StateMachine.digest` runs in a forked process, and must not touch the files.  The returned
+        function runs in a thread, while `apply` continues.
+        """
+        return None
+
+
+def checkpoint_of(machine: StateMachine, directory: str) -> Iterator[bytes]:
+    """Return a checkpoint of `machine`, or its snapshot if it has no files."""
+    return machine.checkpoint(directory) if isinstance(machine, FileOwner) else machine.snapshot()
+
+
+def restore_from(machine: StateMachine, chunks: Iterable[bytes], directory: str | None) -> None:
+    """Restore `machine` from `checkpoint_of`, or from a snapshot if `directory` is None."""
+    if directory is not None and isinstance(machine, FileOwner):
+        machine.restore_checkpoint(chunks, directory)
+    else:
+        machine.restore(chunks)

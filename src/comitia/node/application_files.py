@@ -1,0 +1,64 @@
+"""The interface between a `Host` and the files in which its application keeps a part of its state.
+
+`comitia.service.machine_files` implements it for state machines.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from hashlib import blake2b
+from pathlib import Path
+from typing import NamedTuple
+
+
+class HostControls(NamedTuple):
+    """The callbacks by which the owner of files steers its host."""
+
+    fail: Callable[[BaseException], None]
+    """Stops the node; any thread may call it."""
+    pause_delivery: Callable[[bool], None]
+    """Stops or resumes the delivery of decided values; any thread may call it."""
+    request_checkpoint: Callable[[], None]
+    at_work: Callable[[], None]
+    """Calls `NodeState.at_work`; it does nothing outside the event loop's thread."""
+
+
+class ApplicationFiles:
+    """The files of an application.  This base class describes an application that has none."""
+
+    directories: tuple[str, ...] = ()
+    """The names of the subdirectories of the data directory that may hold the files."""
+
+    def open(self, data: Path, controls: HostControls) -> None:
+        """Called with the data directory, before the application restores or applies anything."""
+
+    def close(self) -> None:
+        """Called when the host closes, while it still holds the lock on the data directory."""
+
+    @property
+    def sizes(self) -> dict[str, int]:
+        """The approximate bytes in each of the `directories` that is in use.
+
+        If there is any, the host compacts its log with `Application.checkpoint`.
+        """
+        return {}
+
+    @property
+    def ahead(self) -> bool:
+        """Whether the files may include values that were not applied again since the start."""
+        return False
+
+    def adopt(self) -> None:
+        """Accept the files as they are, even if they are ahead of the whole log; for a rescue."""
+
+    def digest(self) -> Callable[[], bytes]:
+        """Return a function for another thread, which hashes the files as they are now.
+
+        Its result is empty if `Application.digest` covers the whole state.
+        """
+        return bytes
+
+
+def whole_digest(of_memory: bytes, of_files: bytes) -> bytes:
+    """Combine the results of `Application.digest` and `ApplicationFiles.digest`."""
+    return blake2b(of_memory + of_files, digest_size=32).digest() if of_files else of_memory

@@ -1,0 +1,120 @@
+"""Decides when an application with files takes a complete snapshot, and when a checkpoint.
+
+Its usual snapshot is a checkpoint, which refers to this node's files and is useless to a peer.
+When the protocol wants to send one, the node takes a complete snapshot and compacts its log to it;
+the protocol's next attempt then sends that.  A complete snapshot doubles the space that the files
+take, and a restart would have to unpack it.  So a checkpoint replaces it once nobody needs it.
+
+The log is in memory, and must be kept until the peer has the snapshot.  If it would outgrow its
+budget before that, the transfer would have to start again, perhaps for ever.  So the leader then
+slows the writers down to the pace of the transfer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from comitia.kernel import NodeId, Slot
+from comitia.system import disk, time
+from comitia.system.logging import Logger
+
+if TYPE_CHECKING:
+    from comitia.node.delivery import Delivery
+
+UNUSED_S = 5.0
+"""A checkpoint replaces a complete snapshot that no peer has needed for this long."""
+RESERVE_BYTES = 64 << 20
+"""The space that a complete snapshot must leave for the write-ahead log."""
+RETRY_S = 10.0
+CHECK_S = 0.1
+LONGEST_HOLD_S = 0.5
+"""Slowed writers get a turn at least this often, so that their leases and sessions stay alive."""
+
+log = Logger("comitia.snapshots")
+
+
+class FileSnapshots:
+    """Starts the snapshots that only an application with files needs."""
+
+    def __init__(self, host: Delivery, directory: Path) -> None:
+        self._host, self._directory = host, directory
+        self.active = False
+        """Whether the host must call `consider` after each turn."""
+        self._complete: Slot = 0  # the slot of the newest snapshot, if that contains the files
+        self._needed_s = self._not_before_s = self._released_s = 0.0
+        self._checkpoint_due = False
+        self._base_bytes: int | None = None  # the growth of the log when the transfer began
+        self._timer: asyncio.TimerHandle | None = None
+
+    def request_complete(self, peer: NodeId, slot: Slot) -> None:
+        """Take a complete snapshot for `peer`, because the snapshot of `slot` is a checkpoint."""
+        host, now_s = self._host, time.monotonic()
+        if peer not in host.reachable or host.links.reports[peer].committed >= slot:
+            return  # the protocol asks again if the peer returns and still needs it
+        if self._complete >= slot or not host.compaction.may_begin or now_s < self._not_before_s:
+            return
+        needed = sum(host.application.files.sizes.values()) + RESERVE_BYTES
+        free = host.transfers.files.run_blocking(lambda: disk.free_bytes(self._directory))
+        if free < needed:
+            self._not_before_s = now_s + RETRY_S
+            raise OSError(f"a copy of the files needs {needed:,} bytes, and {free:,} are free")
+        log.info("taking a complete snapshot", node=peer)
+        host.compaction.begin(complete=True)
+
+    def request_checkpoint(self) -> None:
+        """Take a checkpoint as soon as no other snapshot is being taken."""
+        self._checkpoint_due = self.active = True
+
+    def note_snapshot(self, slot: Slot, complete: bool) -> None:
+        """Record the newest snapshot, which was taken or restored while files were in use."""
+        self._complete, self._needed_s = slot if complete else 0, time.monotonic()
+        self.active = True
+
+    def consider(self) -> None:
+        """Begin a checkpoint if one is due, and decide whether the writers must wait."""
+        host, now_s = self._host, time.monotonic()
+        compaction = host.compaction
+        sent = host.transfers.fraction_sent(UNUSED_S) if self._complete else None
+        if sent is not None:
+            self._needed_s = now_s
+        elif compaction.may_begin and host.applied:
+            unused = self._complete and now_s - self._needed_s > UNUSED_S
+            if unused or (self._checkpoint_due and not self._complete):
+                self._checkpoint_due = False
+                host.transfers.stop_sending()  # an open file would keep its space
+                compaction.begin()
+        hold = self._outruns_transfer(sent) or (compaction.running and compaction.fills(1))
+        if not hold or now_s - self._released_s > LONGEST_HOLD_S:
+            hold, self._released_s = False, now_s
+            if host.application.intake.throttled:
+                host.wake()
+        host.application.intake.throttled = hold
+        self.active = bool(hold or self._complete or self._checkpoint_due or compaction.running)
+        if self.active and self._timer is None:  # an idle node has no turns
+            self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._on_timer)
+
+    def _outruns_transfer(self, sent: float | None) -> bool:
+        """Return whether the log grows too fast for a transfer of which the part `sent` is done.
+
+        The first quarter of the log's budget is free.  The last is left for the time in which the
+        peer checks and unpacks the snapshot.  The rest is granted as the transfer proceeds.
+        """
+        if sent is None:
+            self._base_bytes = None
+            return False
+        grown, budget = self._host.compaction.grown_bytes, self._host.compaction.kept_bytes
+        if self._base_bytes is None:
+            self._base_bytes = max(grown, budget // 4)
+        granted = max(budget * 3 // 4 - self._base_bytes, budget // 16)
+        return sent < 1 and grown > self._base_bytes + sent * granted
+
+    def _on_timer(self) -> None:
+        self._timer = None
+        self._host.wake()
+
+    def close(self) -> None:
+        """Stop the timer."""
+        if self._timer is not None:
+            self._timer.cancel()

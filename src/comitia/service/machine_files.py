@@ -1,0 +1,84 @@
+"""Connects the state machines that keep files (`FileOwner`) to the host of their member."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from comitia.machines.file_owner import FileOwner
+from comitia.machines.multiplexer import Multiplexer
+from comitia.machines.state_machine import StateMachine
+from comitia.node.application_files import ApplicationFiles, HostControls
+
+
+class MemberFiles(NamedTuple):
+    """The `FileHost` of one state machine."""
+
+    directory: str
+    fail: Callable[[BaseException], None]
+    pause_delivery: Callable[[bool], None]
+    request_checkpoint: Callable[[], None]
+    at_work: Callable[[], None]
+
+
+def _raise(error: BaseException) -> None:
+    raise error
+
+
+OFFLINE = HostControls(_raise, lambda paused: None, lambda: None, lambda: None)
+"""The controls for state machines that run without a member, as in the check of a backup."""
+
+
+def offline_files(directory: Path | str) -> MemberFiles:
+    """Return a `FileHost` for a state machine without a member; its `fail` raises the error."""
+    return MemberFiles(str(directory), *OFFLINE)
+
+
+class MachineFiles(ApplicationFiles):
+    """The files of a state machine, or of all state machines in a multiplexer."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        machines = [machine]
+        if isinstance(machine, Multiplexer):
+            machines = [machine.primary, *machine.secondaries.values()]
+        self._owners = {m.directory_name: m for m in machines if isinstance(m, FileOwner)}
+        assert "" not in self._owners, "a FileOwner needs a directory_name"
+        self.directories = tuple(self._owners)
+        self._pausing: set[str] = set()
+        self._lock = threading.Lock()
+
+    def open(self, data: Path, controls: HostControls) -> None:
+        for name, owner in self._owners.items():
+            pause = partial(self._pause, controls, name)
+            directory = str(data.absolute() / name)
+            owner.open_files(MemberFiles(directory, *controls._replace(pause_delivery=pause)))
+
+    def _pause(self, controls: HostControls, name: str, paused: bool) -> None:
+        """Pause the delivery of the log for as long as any state machine asks for it."""
+        with self._lock:
+            if paused != (name in self._pausing):
+                self._pausing ^= {name}
+                controls.pause_delivery(bool(self._pausing))
+
+    def close(self) -> None:
+        for owner in self._owners.values():
+            owner.close_files()
+
+    @property
+    def sizes(self) -> dict[str, int]:
+        return {name: each.file_bytes for name, each in self._owners.items() if each.uses_files}
+
+    @property
+    def ahead(self) -> bool:
+        return any(owner.files_ahead for owner in self._owners.values())
+
+    def adopt(self) -> None:
+        for owner in self._owners.values():
+            owner.adopt_files()
+
+    def digest(self) -> Callable[[], bytes]:
+        parts = [self._owners[name].file_digest() for name in sorted(self._owners)]
+        return lambda: b"".join([part() for part in parts if part is not None])
