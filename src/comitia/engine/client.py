@@ -1,0 +1,232 @@
+"""The member's side of a running engine: what it has sent, and who waits for the answers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from enum import Enum
+from itertools import count
+from typing import Any, Final, Protocol
+
+import msgspec
+
+from comitia.engine.link import ChildLink, InProcessLink, Link
+from comitia.engine.messages import (
+    Cancel,
+    EngineCommand,
+    Execute,
+    Executed,
+    Items,
+    Kind,
+    More,
+    Opened,
+    Position,
+    Request,
+    Start,
+    ToEngine,
+    ToMember,
+    Usage,
+    encode,
+    weight,
+)
+from comitia.machines.file_owner import FileError
+
+POLL_S = 0.05
+
+
+class NoResult(Enum):
+    """The type of `NO_RESULT`."""
+
+    NO_RESULT = "the command is executed, but this member does not know its result"
+
+
+NO_RESULT: Final = NoResult.NO_RESULT
+"""Stands for a result that a snapshot or the end of the engine has made unavailable."""
+
+
+class Observer(Protocol):
+    """The callbacks through which an `EngineClient` informs its state machine."""
+
+    def engine_progressed(self, database: str, events: list[Any]) -> None:
+        """Called when commands of `database` are committed, with the events that they published."""
+
+    def engine_failed(self, error: FileError) -> None:
+        """Called once if the engine stops by itself."""
+
+
+class Stream:
+    """The member's handle on a running request."""
+
+    def __init__(
+        self,
+        client: EngineClient,
+        id: int,
+        on_items: Callable[[list[Any]], None],
+        on_end: Callable[[str | None], None],
+    ) -> None:
+        self._client, self._id = client, id
+        self._on_items, self.on_end = on_items, on_end
+        self._paused = self._parked = False
+
+    def pause(self) -> None:
+        """Ask for no further items; the window that is being produced still arrives."""
+        self._paused = True
+
+    def resume(self) -> None:
+        """Ask for items again."""
+        self._paused = False
+        if self._parked and self._id in self._client.streams:
+            self._parked = False
+            self._client.post(More(self._id))
+
+    def cancel(self) -> None:
+        """Interrupt the request, unless it has ended.  Its callbacks are not called again."""
+        if self._client.streams.pop(self._id, None) is not None:
+            self._client.post(Cancel(self._id))
+
+    def deliver(self, message: Items) -> None:
+        """Pass the items of `message` on, and then end or continue the request."""
+        if message.items:
+            self._on_items(message.items)
+        if not message.ended:
+            self._parked = message.parked
+            if not self._paused:
+                self.resume()
+        elif self._client.streams.pop(self._id, None) is not None:
+            self.on_end(message.error)
+
+
+class EngineClient:
+    """Starts an engine, sends it commands and requests, and routes its answers.
+
+    Messages leave together, in the next iteration of the event loop.  By then the front end has
+    said which results it wants, so that the engine sends no others.
+    """
+
+    def __init__(self, start: Start, in_process: bool, observer: Observer) -> None:
+        self._observer = observer
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._outbox: list[ToEngine] = []
+        self._unsent: dict[int, EngineCommand] = {}
+        self._waiters: dict[int, Callable[[Any], None]] = {}
+        self.streams: dict[int, Stream] = {}
+        self._ids = count()
+        self.pending_bytes = 0
+        """The weight of the commands that the engine has not executed yet."""
+        self.found: dict[str, Position] = {}
+        """The position of each database file when it was opened."""
+        self.usage: Usage | None = None
+        self.error: FileError | None = None
+        """Why the engine no longer runs."""
+        self._link: Link | None = None
+        try:
+            self._link = (InProcessLink if in_process else ChildLink)(start, self._receive)
+        except OSError as error:
+            raise FileError(f"{start.directory}: the engine does not start: {error}") from error
+        self.pid = self._link.pid
+
+    def attach(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Let `loop` send and receive from now on; call this in its thread."""
+        if self._link is not None:
+            self._loop = loop
+            self._link.attach(loop)
+            loop.call_soon(self.flush)
+
+    def post(self, message: ToEngine) -> None:
+        """Queue `message`."""
+        if not self._outbox and self._loop is not None:
+            self._loop.call_soon(self.flush)
+        self._outbox.append(message)
+
+    def flush(self) -> None:
+        """Send the queued messages."""
+        messages, self._outbox = self._outbox, []
+        self._unsent.clear()
+        if self._link is None:
+            self._abandon_waiters()
+        elif messages:
+            self._link.send(messages)
+
+    def execute(self, database: str, command: EngineCommand) -> None:
+        """Queue `command` for `database`."""
+        last = self._outbox[-1] if self._outbox else None
+        if type(last) is Execute and last.database == database:
+            last.commands.append(command)
+        else:
+            self.post(Execute(database, [command]))
+        self._unsent[command.number] = command
+        self.pending_bytes += weight(command)
+
+    def await_result(self, number: int, done: Callable[[Any], None]) -> None:
+        """Pass the result of the command `number` to `done`; it is lost if the command has left."""
+        if (command := self._unsent.pop(number, None)) is None:
+            done(NO_RESULT)
+        else:
+            command.wanted, self._waiters[number] = True, done
+
+    def request(
+        self,
+        database: str,
+        kind: Kind,
+        body: Any,
+        on_items: Callable[[list[Any]], None],
+        on_end: Callable[[str | None], None],
+    ) -> Stream:
+        """Queue a request, and return its stream."""
+        request = Request(next(self._ids), database, kind, msgspec.Raw(encode(body)))
+        stream = self.streams[request.id] = Stream(self, request.id, on_items, on_end)
+        self.post(request)
+        return stream
+
+    def poll(self) -> None:
+        """Exchange messages now; without an event loop, also wait a little for an answer.
+
+        Raises FileError if the engine no longer runs.
+        """
+        self.flush()
+        if self._link is not None:
+            self._link.poll(POLL_S if self._loop is None else 0)
+        if self.error is not None:
+            raise self.error
+
+    def wait(self, condition: Callable[[], object]) -> None:
+        """Block until `condition()` is true.  Raises FileError."""
+        self.poll()
+        while not condition():
+            if self._link is not None:
+                self._link.poll(POLL_S)
+            self.poll()
+
+    def _receive(self, message: ToMember) -> None:
+        if isinstance(message, Executed):
+            self.pending_bytes -= message.weight
+            for number, result in message.results:
+                self._waiters.pop(number)(result)
+            for number in message.skipped:
+                self._waiters.pop(number)(NO_RESULT)
+            self._observer.engine_progressed(message.database, message.events)
+        elif isinstance(message, Items):
+            if (stream := self.streams.get(message.id)) is not None:
+                stream.deliver(message)
+        elif isinstance(message, Opened):
+            self.found[message.database] = message.position
+        elif isinstance(message, Usage):
+            self.usage = message
+        else:
+            self.close(error := FileError(message.reason))
+            self._observer.engine_failed(error)
+
+    def close(self, reason: FileError) -> None:
+        """End the engine, and tell everybody who waits for it."""
+        link, self._link = self._link, None
+        if link is not None:
+            self.error = reason
+            link.close()
+            self._abandon_waiters()
+
+    def _abandon_waiters(self) -> None:
+        waiters, streams, self._waiters, self.streams = self._waiters, self.streams, {}, {}
+        for done in waiters.values():
+            done(NO_RESULT)
+        for stream in streams.values():
+            stream.on_end("this member's database engine has stopped; try again")

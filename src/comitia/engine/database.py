@@ -1,0 +1,205 @@
+"""One SQLite file of the engine: its connections, its position in the log, syncs and copies."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import apsw
+
+from comitia.engine.directory import SUFFIX, WAL_SUFFIX
+from comitia.engine.executor import Call
+from comitia.engine.messages import WINDOW_BYTES, EngineCommand, Position
+from comitia.system.fsync import sync, sync_directory
+
+TABLE = "_comitia"
+"""The table whose one row holds the file's `Position`."""
+IDLE_READERS = 4
+BUSY_TIMEOUT_MS = 60_000
+WAL_LIMIT_BYTES = 64 << 20
+"""SQLite's write-ahead log shrinks to this size after a long read has let it grow."""
+_WAL_HEADER_BYTES, _FRAME_HEADER_BYTES = 32, 24
+
+DAMAGE = (apsw.CorruptError, apsw.NotADBError, apsw.IOError)
+"""The errors after which a member cannot trust its file."""
+_LOCAL = (
+    *DAMAGE,
+    apsw.FullError,
+    apsw.CantOpenError,
+    apsw.NoMemError,
+    apsw.BusyError,
+    apsw.ProtocolError,
+    apsw.PermissionsError,
+    MemoryError,
+    OSError,
+)
+
+
+class Database:
+    """A SQLite file in WAL mode, which records the last command that it has executed.
+
+    A commit does not sync, because the replicated log is durable.  After a power failure the file
+    is intact but older, and `sync` limits how much older.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        name: str,
+        options: dict[str, Any],
+        connect: Callable[[str, int], apsw.Connection],
+    ) -> None:
+        """Open or create the file.  Raises apsw.Error and OSError."""
+        self.name, self.options, self._connect = name, options, connect
+        self.path = directory / f"{name}{SUFFIX}"
+        self._wal = directory / f"{name}{WAL_SUFFIX}"
+        # Closing any descriptor of a file drops all POSIX locks that the process has on it, and so
+        # SQLite's.  This one is therefore closed last, and nothing else opens the file.
+        self._fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
+        self._idle: list[apsw.Connection] = []
+        self._lock = threading.Lock()
+        self.events: list[Any] = []
+        try:
+            self.writer = self.connect(readonly=False)
+            """The connection of the writer thread."""
+            self.position = self._prepare()
+        except BaseException:
+            os.close(self._fd)
+            raise
+
+    def _prepare(self) -> Position:
+        writer = self.writer
+        if (mode := writer.pragma("journal_mode", "wal")) != "wal":
+            raise OSError(f"its file system allows no write-ahead log, only {mode}")
+        if not writer.table_exists("main", TABLE):
+            writer.execute(
+                f"BEGIN; CREATE TABLE {TABLE}(number INTEGER NOT NULL, checksum INTEGER NOT NULL);"
+                f"INSERT INTO {TABLE} VALUES (0, 0); COMMIT"
+            )
+        return Position(*writer.execute(f"SELECT number, checksum FROM {TABLE}").get)
+
+    def connect(self, readonly: bool) -> apsw.Connection:
+        """Return a new connection, which the caller must close."""
+        flags = apsw.SQLITE_OPEN_READONLY if readonly else apsw.SQLITE_OPEN_READWRITE
+        return _configured(self._connect(str(self.path), flags))
+
+    @contextmanager
+    def reader(self, call: Call | None = None) -> Iterator[apsw.Connection]:
+        """Lend a read-only connection, which is interrupted if `call` is cancelled."""
+        with self._lock:
+            idle = self._idle.pop() if self._idle else None
+        connection = idle or self.connect(readonly=True)
+        if call is not None:
+            call.on_cancel = connection.interrupt
+        reusable = False
+        try:
+            yield connection
+            if connection.in_transaction:
+                connection.execute("ROLLBACK")
+            # An unfinished statement would show its old snapshot to the next borrower.
+            reusable = connection.txn_state() == apsw.SQLITE_TXN_NONE
+        finally:
+            if call is not None:
+                call.on_cancel = None
+                reusable = reusable and not call.cancelled  # its interrupt may still arrive
+            with self._lock:
+                if reusable := reusable and len(self._idle) < IDLE_READERS:
+                    self._idle.append(connection)
+            if not reusable:
+                connection.close(force=True)
+
+    def commit(self, command: EngineCommand, connection: apsw.Connection | None = None) -> None:
+        """Commit the open transaction, if any, with `command` as the last that the file has.
+
+        The transaction is that of `connection`, by default `writer`.  Only the writer thread may
+        commit, because `copy` relies on that.
+        """
+        connection = connection or self.writer
+        position = Position(command.number, command.checksum)
+        connection.execute(f"UPDATE {TABLE} SET number = ?, checksum = ?", position)
+        if connection.in_transaction:
+            connection.execute("COMMIT")
+        self.position = position
+
+    def publish(self, event: Any) -> None:
+        """Pass `event` to the state machine's `on_events` when the current batch is committed."""
+        self.events.append(event)
+
+    @staticmethod
+    def is_fatal(error: BaseException) -> bool:
+        """Return whether `error` comes from this member's disk or memory, not from a command.
+
+        Other members do not get such an error, so it must never become a command's result.
+        """
+        return isinstance(error, _LOCAL)
+
+    def sync(self) -> None:
+        """Make all committed transactions durable, without waiting for an open one.
+
+        Each is in the write-ahead log, or else in the main file, which SQLite syncs before it
+        reuses the log.
+        """
+        with self._wal.open("rb") as wal:  # SQLite keeps no lock on this file
+            sync(wal.fileno())
+        sync(self._fd)
+        sync_directory(self.path.parent)
+        sync_directory(self.path.parent.parent)
+
+    def copy(self) -> Generator[tuple[str, bytes]]:
+        """Yield the database in pieces, each with the suffix of its file.
+
+        The first piece is empty, and fixes the state that is copied; the writer thread must ask for
+        it between two commands.  From then on a read transaction keeps SQLite from reusing the
+        write-ahead log, and from moving later pages to the main file.  Earlier pages may still move
+        there during the copy, but the copied part of the log has them too.  So the copy waits for
+        no reader, and no writer waits for the copy.
+        """
+        path, flags = str(self.path), apsw.SQLITE_OPEN_READWRITE
+        with closing(_configured(apsw.Connection(path, flags=flags))) as pin:
+            pin.execute(f"BEGIN; SELECT * FROM {TABLE}").fetchall()
+            with closing(_configured(apsw.Connection(path, flags=flags))) as other:
+                page_bytes = other.pragma("page_size")
+                busy, frames, moved = other.execute("PRAGMA wal_checkpoint(PASSIVE)").get
+            if busy or frames < 0:
+                raise OSError("another program is writing to it")
+            yield SUFFIX, b""
+            for piece in _pieces(self._fd, os.fstat(self._fd).st_size):
+                yield SUFFIX, piece
+            if moved < frames:
+                size = _WAL_HEADER_BYTES + frames * (_FRAME_HEADER_BYTES + page_bytes)
+                with self._wal.open("rb") as wal:
+                    for piece in _pieces(wal.fileno(), size):
+                        yield WAL_SUFFIX, piece
+
+    def size(self) -> int:
+        """Return the bytes of the files.  Raises OSError if one was removed or replaced."""
+        found = self.path.stat()
+        if not os.path.samestat(found, os.fstat(self._fd)):
+            raise OSError("the file was replaced while it was in use")
+        return found.st_size + self._wal.stat().st_size
+
+    def close(self) -> None:
+        """Close all connections of this object, and the file."""
+        for connection in (*self._idle, self.writer):
+            connection.close(force=True)
+        os.close(self._fd)
+
+
+def _configured(connection: apsw.Connection) -> apsw.Connection:
+    connection.set_busy_timeout(BUSY_TIMEOUT_MS)
+    connection.pragma("synchronous", "normal")
+    connection.pragma("journal_size_limit", WAL_LIMIT_BYTES)
+    connection.pragma("checkpoint_fullfsync", True)  # on macOS, a plain fsync is not durable
+    return connection
+
+
+def _pieces(fd: int, size: int) -> Iterator[bytes]:
+    """Yield the first `size` bytes of a file, or fewer if it shrinks."""
+    at = 0
+    while piece := os.pread(fd, min(WINDOW_BYTES, size - at), at):
+        at += len(piece)
+        yield piece

@@ -1,0 +1,45 @@
+"""The directory of an engine: the names of its files, and the lock that keeps other engines out."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import re
+import time
+from pathlib import Path
+
+from comitia.machines.file_owner import FileError
+
+SUFFIX = ".sqlite"
+WAL_SUFFIX = SUFFIX + "-wal"
+DATABASE_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
+"""Names have no capitals, because some file systems would take two of them for one file."""
+LOCK_TIMEOUT_S = 30.0
+
+
+def lock(directory: Path) -> int:
+    """Create and lock `directory`; closing the returned descriptor unlocks it.
+
+    The engine of a killed member may still be in the middle of a write, so this waits for it.
+    Raises FileError and OSError.
+    """
+    directory.mkdir(parents=True, exist_ok=True)
+    fd = os.open(directory / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
+    deadline_s = time.monotonic() + LOCK_TIMEOUT_S
+    try:
+        while True:
+            try:
+                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                return fd
+            except BlockingIOError:
+                if time.monotonic() > deadline_s:
+                    raise FileError(f"{directory} is locked by another engine") from None
+                time.sleep(0.02)
+    except BaseException:
+        os.close(fd)
+        raise
+
+
+def database_files(directory: Path) -> list[Path]:
+    """Return the database files in `directory`, with SQLite's files beside them."""
+    return sorted([*directory.glob(f"*{SUFFIX}"), *directory.glob(f"*{SUFFIX}-*")])

@@ -1,0 +1,178 @@
+"""Carries messages between a member and its engine: a child process, or an object for tests."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import select
+import socket
+import subprocess
+import sys
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+from comitia.engine.messages import (
+    Fatal,
+    FrameBuffer,
+    Start,
+    ToEngine,
+    ToMember,
+    decode_to_engine,
+    decode_to_member,
+    encode,
+    framed,
+)
+from comitia.system.io_thread import CLOSING_S
+
+Receiver = Callable[[ToMember], None]
+
+
+class Link(Protocol):
+    """The member's end of the connection to an engine.  Only `poll` and `close` may block."""
+
+    @property
+    def pid(self) -> int | None:
+        """The engine's process id, if it has a process."""
+
+    def attach(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Let `loop` pass the engine's messages to the receiver; until then only `poll` does."""
+
+    def send(self, messages: Sequence[ToEngine]) -> None:
+        """Send `messages`, in order."""
+
+    def poll(self, timeout_s: float) -> None:
+        """Pass the messages that have arrived to the receiver; wait up to `timeout_s` for some."""
+
+    def close(self) -> None:
+        """End the engine."""
+
+
+class ChildLink:
+    """A `Link` to an engine in a child process."""
+
+    def __init__(self, start: Start, receive: Receiver) -> None:
+        """Start the process.  Raises OSError."""
+        self._receive, self._directory = receive, start.directory
+        self._socket, theirs = socket.socketpair()
+        # SQLite's 'localtime' must mean the same on all members.
+        environment = os.environ | {"TZ": "UTC", "PYTHONPATH": os.pathsep.join(sys.path)}
+        arguments = "-P", "-m", "comitia.engine.child", str(theirs.fileno()), str(os.getpid())
+        with theirs:
+            try:
+                self._process = subprocess.Popen(
+                    [sys.executable, *arguments],
+                    stdin=subprocess.DEVNULL,
+                    stdout=subprocess.DEVNULL,
+                    pass_fds=[theirs.fileno()],
+                    env=environment,
+                    start_new_session=True,  # Ctrl-C is for the member
+                )
+            except OSError:
+                self._socket.close()
+                raise
+        self.pid: int | None = self._process.pid
+        self._socket.setblocking(False)
+        self._frames, self._unsent = FrameBuffer(), bytearray(framed([start]))
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._awaits_room = self._closed = False
+
+    def attach(self, loop: asyncio.AbstractEventLoop) -> None:
+        if not self._closed:
+            self._loop = loop
+            loop.add_reader(self._socket, self._read)
+            self._write()
+
+    def send(self, messages: Sequence[ToEngine]) -> None:
+        self._unsent += framed(messages)
+        self._write()
+
+    def _write(self) -> None:
+        try:
+            with contextlib.suppress(BlockingIOError):
+                while self._unsent:
+                    del self._unsent[: self._socket.send(self._unsent)]
+        except ConnectionError:
+            self._unsent.clear()  # `_read` reports why the engine has ended
+        if self._loop is not None and self._awaits_room != bool(self._unsent):
+            self._awaits_room = bool(self._unsent)
+            if self._awaits_room:
+                self._loop.add_writer(self._socket, self._write)
+            else:
+                self._loop.remove_writer(self._socket)
+
+    def _read(self) -> None:
+        try:
+            data = self._socket.recv(1 << 18)
+        except BlockingIOError:
+            return
+        except ConnectionError:
+            data = b""
+        if not data:
+            self.close()
+            code = self._process.returncode or 0
+            how = f"by signal {-code}" if code < 0 else f"with status {code}"
+            self._receive(Fatal(f"{self._directory}: the engine's process has ended {how}"))
+        for payload in self._frames.feed(data):
+            if not self._closed:
+                self._receive(decode_to_member(payload))
+
+    def poll(self, timeout_s: float) -> None:
+        if self._closed:
+            return
+        ready = select.poll()
+        ready.register(self._socket, select.POLLIN | (select.POLLOUT if self._unsent else 0))
+        if ready.poll(timeout_s * 1000):
+            self._write()
+            self._read()
+
+    def close(self) -> None:
+        if self._closed:
+            return
+        self._closed = True
+        if self._loop is not None and not self._loop.is_closed():
+            self._loop.remove_reader(self._socket)
+            self._loop.remove_writer(self._socket)
+        self._socket.close()
+        self._process.kill()  # the log has every command that it has not committed
+        try:
+            self._process.wait(CLOSING_S)
+        except subprocess.TimeoutExpired:
+            return  # its disk hangs; its lock keeps the next engine waiting
+
+
+class InProcessLink:
+    """A `Link` to an engine without a process or threads, which does all its work within `send`.
+
+    Messages are encoded all the same, so that both links deliver the same values.
+    """
+
+    pid = None
+
+    def __init__(self, start: Start, receive: Receiver) -> None:
+        from comitia.engine.worker import Engine  # a member with a child never loads SQLite
+
+        self._receive = receive
+        self._answers: deque[bytes] = deque()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._engine = Engine(start, lambda each: self._answers.append(encode(each)), threads=False)
+
+    def attach(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        loop.call_soon(self.poll, 0)
+
+    def send(self, messages: Sequence[ToEngine]) -> None:
+        for message in messages:
+            self._engine.handle(decode_to_engine(encode(message)))
+        self._engine.check_files()
+        if self._loop is not None:
+            self._loop.call_soon(self.poll, 0)
+
+    def poll(self, timeout_s: float) -> None:
+        while self._answers:
+            self._receive(decode_to_member(self._answers.popleft()))
+
+    def close(self) -> None:
+        self._engine.close()
+        self._answers.clear()

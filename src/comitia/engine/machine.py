@@ -1,0 +1,353 @@
+"""The base class of state machines whose commands an engine executes on SQLite files."""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+import weakref
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from hashlib import blake2b
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from comitia.engine import snapshots
+from comitia.engine.client import NO_RESULT, EngineClient, Stream
+from comitia.engine.directory import DATABASE_NAME
+from comitia.engine.messages import EngineCommand, Kind, Notify, Open, Position, Start, encode
+from comitia.kernel import DecodeError
+from comitia.machines.file_owner import FileError, FileHost, FileOwner
+from comitia.machines.reply import Failure, Reply
+from comitia.machines.state_machine import Command, Millis, OnReplies
+from comitia.system import seams
+
+MAX_DATABASES = 64
+"""The most databases of one machine; the limit is part of the replicated behaviour."""
+BUSY_BYTES = 4 << 20
+"""While the engine is this far behind, front ends should hold back new writes."""
+PAUSE_BYTES = 32 << 20
+"""While the engine is this far behind, the member applies no further slot, for any service."""
+
+_checksum_input = struct.Struct("<qqq").pack
+_START = Position()
+
+
+class EngineMachine(FileOwner):
+    """A `StateMachine` that numbers its commands, and lets an engine execute them.
+
+    A subclass sets `directory_name` and `executor`, and implements `apply_command`.  The engine
+    starts with the first command or request, so an unused machine costs no process.
+    """
+
+    executor = ""
+    """The service's subclass of `Executor`, as `module:name`; only the engine imports it."""
+    in_process = False
+    """Whether the engine runs without a process or threads, for tests, as in a simulation."""
+    supported_level = level = 0  # the multiplexer keeps the feature level
+
+    def __init__(self) -> None:
+        self.number = 0
+        """The number of the last command, in whichever database."""
+        self.time_ms: Millis = 0
+        self.databases: dict[str, Position] = {}
+        """The position of each database that has had a command."""
+        self.options: dict[str, Any] = {}
+        """This member's settings for the executor, which must not change what a command does."""
+        self.on_events: Callable[[str, list[Any]], None] = lambda database, events: None
+        """Called with the events that committed commands of a database have published."""
+        self.on_room: list[Callable[[], None]] = []
+        """Called whenever the engine has made progress and is not `busy`."""
+        self._host: FileHost | None = None
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._client: EngineClient | None = None
+        self._opened: set[str] = set()
+        self._unpacked_bytes = 0  # nonzero if the files come from a complete snapshot
+        self._paused = False
+
+    # -- what a subclass implements --
+
+    def apply_command(self, command: Command, origin: int) -> Reply:
+        """Apply one command of the member `origin`; usually, return the result of `submit`."""
+        raise NotImplementedError
+
+    def read_command(self, command: Command, now_ms: Millis) -> Reply:
+        """Answer a read of the state in memory.  Reads of a database use `request` instead."""
+        return Failure("ERR unknown command")
+
+    def save_state(self) -> bytes:
+        """Return the subclass's replicated state in memory, for snapshots and digests."""
+        return b""
+
+    def load_state(self, state: bytes) -> None:
+        """Adopt a result of `save_state`.  Raises DecodeError."""
+
+    # -- commands --
+
+    def accepts(self, database: str) -> bool:
+        """Return whether `database` exists, or has a valid name and may still be created."""
+        return database in self.databases or (
+            len(self.databases) < MAX_DATABASES and DATABASE_NAME.fullmatch(database) is not None
+        )
+
+    def submit(self, database: str, payload: bytes) -> int:
+        """Pass a command to the engine, and return its number.
+
+        All members must make the same calls, so only `apply_command` and `resume` may call this.
+        """
+        client = self._open(database)
+        number = self.number = self.number + 1
+        before = self.databases.get(database, _START).checksum
+        digest = blake2b(_checksum_input(before, number, self.time_ms), digest_size=8)
+        digest.update(payload)
+        checksum = int.from_bytes(digest.digest(), signed=True)
+        self.databases[database] = Position(number, checksum)
+        client.execute(database, EngineCommand(number, checksum, self.time_ms, payload))
+        if client.pending_bytes > PAUSE_BYTES:
+            self._pause(True)
+        return number
+
+    def result(self, number: int, done: Callable[[Any], None]) -> None:
+        """Pass the result of the command `number` to `done`, once the command is committed.
+
+        Call this as soon as the number arrives as a reply.  `done` gets `NO_RESULT` if this member
+        has learned of the command from a snapshot, or if its engine stops first.
+        """
+        if self._client is None:
+            done(NO_RESULT)
+        else:
+            self._client.await_result(number, done)
+
+    # -- local requests --
+
+    def request(
+        self,
+        database: str,
+        request: Any,
+        on_items: Callable[[list[Any]], None],
+        on_end: Callable[[str | None], None],
+        *,
+        writer: bool = False,
+    ) -> Stream:
+        """Run `Executor.read` once the engine has executed all commands submitted so far.
+
+        `on_end` gets None after the last item, or the text of an error.  If `writer` is true, the
+        request runs on the writer thread, before any later command.
+        """
+        kind = Kind.WRITER if writer else Kind.READ
+        return self._open(database).request(database, kind, request, on_items, on_end)
+
+    def notify(self, database: str, message: Any) -> None:
+        """Pass `message` to `Executor.notify`, without waiting for queued commands."""
+        if self._client is not None and database in self._opened:
+            self._client.post(Notify(database, msgspec.Raw(encode(message))))
+
+    def drain(self) -> None:
+        """Block until all commands and requests have ended; for tests.  Raises FileError."""
+        if (client := self._client) is not None:
+            client.wait(lambda: not (client.pending_bytes or client.streams))
+
+    @property
+    def busy(self) -> bool:
+        """Whether the engine is so far behind that new writes should wait."""
+        return self._client is not None and self._client.pending_bytes > BUSY_BYTES
+
+    @property
+    def disk_low(self) -> bool:
+        """Whether the disk is nearly full.  Refuse writes then: a full one stops the member."""
+        return bool(self._client and self._client.usage and self._client.usage.disk_low)
+
+    @property
+    def pid(self) -> int | None:
+        """The process id of the engine; None if it has no process."""
+        return None if self._client is None else self._client.pid
+
+    # -- the engine --
+
+    def _open(self, database: str) -> EngineClient:
+        """Return the engine's client; first start the engine and open `database`, if necessary."""
+        client = self._client
+        if client is None:
+            client = self._start()
+            if self._loop is not None:
+                client.attach(self._loop)
+        if database not in self._opened:
+            if not self.accepts(database):
+                raise ValueError(f"no database can be called {database!r} here")
+            self._opened.add(database)
+            position = self.databases.get(database, _START)
+            client.post(Open(database, position, unpacked=bool(self._unpacked_bytes)))
+        return client
+
+    def _start(self) -> EngineClient:
+        assert self._host is not None, "the machine has no directory: call open_files first"
+        start = Start(self._host.directory, self.executor, self.options)
+        in_process = self.in_process or seams.simulator is not None
+        self._client = EngineClient(start, in_process, self)
+        return self._client
+
+    def _stop(self) -> None:
+        client, self._client, self._opened = self._client, None, set()
+        if client is not None:
+            client.close(FileError("the engine was stopped"))
+        self._pause(False)
+
+    def _pause(self, paused: bool) -> None:
+        if paused != self._paused and self._host is not None:
+            self._paused = paused
+            self._host.pause_delivery(paused)
+
+    def engine_progressed(self, database: str, events: list[Any]) -> None:
+        """End the backpressure if the engine has caught up, and pass `events` on."""
+        if self._client is not None and self._client.pending_bytes <= PAUSE_BYTES // 2:
+            self._pause(False)
+        if events:
+            self.on_events(database, events)
+        if not self.busy:
+            for resume in self.on_room:
+                resume()
+
+    def engine_failed(self, error: FileError) -> None:
+        """Stop the member."""
+        assert self._host is not None
+        self._host.fail(error)
+
+    # -- see `StateMachine` --
+
+    def apply(
+        self,
+        commands: Sequence[Command],
+        time_ms: Millis = 0,
+        origin: int = 0,
+        told: OnReplies | None = None,
+    ) -> list[Reply]:
+        """Apply `commands` with `apply_command`."""
+        self.time_ms = max(self.time_ms, time_ms)
+        replies = [self.apply_command(command, origin) for command in commands]
+        if told is not None and replies:
+            told(replies)
+        return replies
+
+    def read(
+        self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
+    ) -> list[Reply]:
+        """Answer `commands` with `read_command`."""
+        replies = [self.read_command(command, now_ms) for command in commands]
+        if told is not None and replies:
+            told(replies)
+        return replies
+
+    def due(self, now_ms: Millis) -> bool:
+        """Return False: nothing in the files expires by itself."""
+        return False
+
+    def facts(self) -> Mapping[str, str]:
+        """Return the number of databases and of commands."""
+        return {self.directory_name: f"databases={len(self.databases)},commands={self.number}"}
+
+    def forget(self, origin: int) -> None:
+        """Do nothing: clients hold nothing here."""
+
+    def digest(self) -> bytes:
+        """Return a digest of the state in memory, whose checksums stand for the files."""
+        return blake2b(self._header(), digest_size=32).digest()
+
+    def _header(self) -> bytes:
+        databases = dict(sorted(self.databases.items()))
+        return encode(snapshots.Header(self.number, self.time_ms, databases, self.save_state()))
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Return a complete snapshot, which the engine streams from the files."""
+        return self._snapshot(Kind.COPY)
+
+    def checkpoint(self, directory: str) -> Iterator[bytes]:
+        """Return the positions of the databases; the iterator ends when the files are durable."""
+        return self._snapshot(Kind.SYNC)
+
+    def _snapshot(self, kind: Kind) -> Iterator[bytes]:
+        readers = [snapshots.FileReader(self._open(name), name, kind) for name in self.databases]
+        chunks = snapshots.chunks_of(self._header(), readers)
+        for reader in readers:  # an abandoned copy would let SQLite's log grow for ever
+            weakref.finalize(chunks, _call_in, self._loop, reader.stream.cancel)
+        return chunks
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        """Replace the files by those of a complete snapshot.  Raises DecodeError and FileError."""
+        rest = iter(chunks)
+        header = snapshots.decode_header(next(rest, b""))
+        self._stop()
+        if header.databases or self.databases:
+            assert self._host is not None, "the machine has no directory: call open_files first"
+            self._unpacked_bytes = snapshots.unpack(rest, header, Path(self._host.directory))
+        self._adopt(header, rest)
+
+    def restore_checkpoint(self, chunks: Iterable[bytes], directory: str) -> None:
+        """Return to a checkpoint.  The files stay, and the engine skips the commands they have."""
+        rest = iter(chunks)
+        header = snapshots.decode_header(next(rest, b""))
+        self._stop()
+        self._unpacked_bytes = 0
+        self._adopt(header, rest)
+
+    def _adopt(self, header: snapshots.Header, rest: Iterator[bytes]) -> None:
+        """Take the state from `header`, and let a new engine check that the files match it."""
+        if any(rest):
+            raise DecodeError("the snapshot of the databases has chunks after its end")
+        self.number, self.time_ms, self.databases = header.number, header.time_ms, header.databases
+        self.load_state(header.state)
+        if not self.databases:
+            return
+        client = self._start()
+        for name in self.databases:
+            self._open(name)
+        if self._loop is None or self._loop is not _running_loop():  # no client waits meanwhile
+            client.wait(lambda: client.found.keys() >= self.databases.keys())
+        if self._loop is not None:
+            self._loop.call_soon_threadsafe(client.attach, self._loop)
+
+    # -- see `FileOwner` --
+
+    def open_files(self, host: FileHost) -> None:
+        self._host, self._loop = host, _running_loop()
+
+    def close_files(self) -> None:
+        if self._client is not None:  # it stays, so that a late request starts no new engine
+            self._client.close(FileError("the engine was stopped"))
+
+    @property
+    def uses_files(self) -> bool:
+        return bool(self.databases)
+
+    @property
+    def file_bytes(self) -> int:
+        usage = self._client and self._client.usage
+        return usage.file_bytes if usage else self._unpacked_bytes
+
+    @property
+    def files_ahead(self) -> bool:
+        found = self._client.found if self._client is not None else {}
+        return any(
+            name not in found or found[name].number > position.number
+            for name, position in self.databases.items()
+        )
+
+    def adopt_files(self) -> None:
+        for name, found in self._client.found.items() if self._client is not None else ():
+            if name in self.databases and found.number > self.databases[name].number:
+                self.databases[name] = found
+                self.number = max(self.number, found.number)
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
+def _call_in(loop: asyncio.AbstractEventLoop | None, call: Callable[[], None]) -> None:
+    """Run `call` in the thread of `loop`, or at once if there is no loop."""
+    if loop is None:
+        call()
+    elif not loop.is_closed():
+        loop.call_soon_threadsafe(call)

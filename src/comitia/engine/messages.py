@@ -1,0 +1,184 @@
+"""The messages between a member and its engine, and their frames: a length, then MessagePack."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable
+from enum import IntEnum
+from typing import Any, NamedTuple
+
+import msgspec
+
+WINDOW_BYTES = 256 << 10
+"""A request pauses when it has produced this much, until the member asks for more."""
+_LENGTH = struct.Struct("<Q")
+
+
+class Position(NamedTuple):
+    """The last command of a database, and a running checksum of all its commands up to that one."""
+
+    number: int = 0
+    checksum: int = 0
+
+
+class EngineCommand(msgspec.Struct, array_like=True, gc=False):
+    """One replicated command for a database."""
+
+    number: int
+    checksum: int
+    time_ms: int
+    """The cluster time of the command's batch."""
+    payload: bytes
+    wanted: bool = False
+    """Whether a client of this member waits for the result.  The effect must not depend on it."""
+
+
+def weight(command: EngineCommand) -> int:
+    """Return the approximate bytes of memory that `command` takes while it waits."""
+    return len(command.payload) + 128
+
+
+class Message(msgspec.Struct, array_like=True, tag=True):
+    """The base class of all messages."""
+
+
+class Start(Message):
+    """The first message to an engine."""
+
+    directory: str
+    executor: str
+    """The subclass of `Executor`, as `module:name`."""
+    options: dict[str, Any]
+
+
+class Open(Message):
+    """Opens a database, whose file must have at least the commands up to `position`."""
+
+    database: str
+    position: Position
+    unpacked: bool
+    """Whether the file comes from a complete snapshot, rather than from an earlier run."""
+
+
+class Execute(Message):
+    """Executes commands, in order after all earlier ones."""
+
+    database: str
+    commands: list[EngineCommand]
+
+
+class Kind(IntEnum):
+    """What a `Request` does."""
+
+    READ = 0
+    """Calls `Executor.read` on a reader thread."""
+    WRITER = 1
+    """Calls `Executor.read` on the writer thread, in order with the commands."""
+    SYNC = 2
+    """Makes the file durable."""
+    COPY = 3
+    """Streams the file as it is before the next command."""
+
+
+class Request(Message):
+    """Starts a local request once all earlier commands of its database are executed."""
+
+    id: int
+    database: str
+    kind: Kind
+    body: msgspec.Raw
+
+
+class More(Message):
+    """Asks for the next window of a request's items."""
+
+    id: int
+
+
+class Cancel(Message):
+    """Ends a request early."""
+
+    id: int
+
+
+class Notify(Message):
+    """Calls `Executor.notify` at once."""
+
+    database: str
+    body: msgspec.Raw
+
+
+class Opened(Message):
+    """Answers `Open` with the position of the file."""
+
+    database: str
+    position: Position
+
+
+class Executed(Message):
+    """Reports committed commands."""
+
+    database: str
+    weight: int
+    results: list[tuple[int, Any]]
+    """The number and the result of each wanted command."""
+    skipped: list[int]
+    """The numbers of the wanted commands that the file already had."""
+    events: list[Any]
+
+
+class Items(Message):
+    """Carries items of a request."""
+
+    id: int
+    items: list[Any]
+    parked: bool = False
+    """Whether the request now waits for `More`."""
+    ended: bool = False
+    error: str | None = None
+
+
+class Usage(Message):
+    """Reports the size of the files, and whether their disk is nearly full."""
+
+    file_bytes: int
+    disk_low: bool
+
+
+class Fatal(Message):
+    """Reports that the engine has stopped; the member must stop too."""
+
+    reason: str
+
+
+ToEngine = Start | Open | Execute | Request | More | Cancel | Notify
+ToMember = Opened | Executed | Items | Usage | Fatal
+
+encode = msgspec.msgpack.Encoder().encode
+decode_to_engine = msgspec.msgpack.Decoder(ToEngine).decode
+decode_to_member = msgspec.msgpack.Decoder(ToMember).decode
+
+
+def framed(messages: Iterable[Message]) -> bytes:
+    """Return the frames of `messages`."""
+    return b"".join([_LENGTH.pack(len(data)) + data for data in map(encode, messages)])
+
+
+class FrameBuffer:
+    """Splits a stream of bytes into the payloads of its frames."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+
+    def feed(self, data: bytes) -> list[bytearray]:
+        """Append `data`, and return the payloads that are now complete."""
+        buffer, at, found = self._buffer, 0, []
+        buffer += data
+        while (begin := at + _LENGTH.size) <= len(buffer):
+            end = begin + _LENGTH.unpack_from(buffer, at)[0]
+            if end > len(buffer):
+                break
+            found.append(buffer[begin:end])
+            at = end
+        del buffer[:at]
+        return found

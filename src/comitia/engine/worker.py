@@ -1,0 +1,331 @@
+"""The engine itself: it gives each database a writer thread, and runs reads on other threads."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pkgutil
+import shutil
+import threading
+import traceback
+from collections import deque
+from collections.abc import Callable, Generator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import apsw
+import msgspec
+
+from comitia.engine import directory
+from comitia.engine.database import DAMAGE, Database
+from comitia.engine.executor import Call, Executor
+from comitia.engine.messages import (
+    WINDOW_BYTES,
+    Cancel,
+    EngineCommand,
+    Execute,
+    Executed,
+    Fatal,
+    Items,
+    Kind,
+    More,
+    Notify,
+    Open,
+    Opened,
+    Request,
+    Start,
+    ToEngine,
+    ToMember,
+    Usage,
+    encode,
+    weight,
+)
+from comitia.machines.file_owner import FileError
+from comitia.system import disk
+
+READER_THREADS = 32
+MAX_GROUP = 1000
+"""Commands that arrive while the writer is busy share a batch, until it has this many."""
+RESERVE_BYTES = 256 << 20
+"""The disk is low with less free space than this, or than a twentieth of a small disk."""
+
+Job = Callable[[], None]
+
+
+class Engine:
+    """Handles the messages of a member; one thread calls all its public methods."""
+
+    def __init__(self, start: Start, send: Callable[[ToMember], None], threads: bool) -> None:
+        """`send` must be safe in any thread.  Without `threads`, `handle` does all work itself."""
+        self.directory, self.options = Path(start.directory), start.options
+        self.send, self._threads = send, threads
+        self._writers: dict[str, DatabaseWriter] = {}
+        self.requests: dict[int, RunningRequest] = {}
+        self.on_reader = self.pool(READER_THREADS, self.directory)
+        self._usage: Usage | None = None
+        self._failed = False
+        self._lock_fd: int | None = None
+        self._guarded(self.directory, partial(self._start, start.executor))
+
+    def _start(self, executor: str) -> None:
+        self.executor_class: type[Executor] = pkgutil.resolve_name(executor)
+        self._lock_fd = directory.lock(self.directory)
+
+    def pool(self, size: int, path: Path) -> Callable[[Job], object]:
+        """Return a function that runs jobs about `path` on up to `size` threads, oldest first."""
+        if not self._threads:
+            return partial(self._guarded, path)
+        threads = ThreadPoolExecutor(size)
+        return lambda job: threads.submit(self._guarded, path, job)
+
+    def _guarded(self, path: Path, job: Job) -> None:
+        """Run `job`; if it raises, stop the engine, because a command may be half executed."""
+        try:
+            if not self._failed:
+                job()
+        except BaseException as error:  # noqa: BLE001 - the member reports it, and stops
+            self._failed = True
+            if isinstance(error, FileError):
+                reason = str(error)
+            elif isinstance(error, apsw.Error | OSError):
+                reason = f"{path}: {error}"
+            else:
+                reason = f"{path}: the engine has failed:\n{traceback.format_exc()}"
+            self.send(Fatal(reason))
+
+    def handle(self, message: ToEngine) -> None:
+        """Start the work that `message` asks for."""
+        self._guarded(self.directory, partial(self._handle, message))
+
+    def _handle(self, message: ToEngine) -> None:
+        if isinstance(message, Execute):
+            self._writers[message.database].execute(message.commands)
+        elif isinstance(message, Request):
+            writer = self._writers[message.database]
+            request = self.requests[message.id] = RunningRequest(self, writer, message)
+            writer.schedule(request)
+        elif isinstance(message, More | Cancel):
+            if (running := self.requests.get(message.id)) is not None:
+                running.resume(cancel=isinstance(message, Cancel))
+        elif isinstance(message, Notify):
+            self._writers[message.database].notify(msgspec.msgpack.decode(message.body))
+        else:
+            assert isinstance(message, Open), message
+            self._writers[message.database] = DatabaseWriter(self, message)
+
+    def check_files(self) -> None:
+        """Report the size of the files if it has changed, and stop if one was removed."""
+        self._guarded(self.directory, self._check_files)
+
+    def _check_files(self) -> None:
+        size = sum(each.database.size() for each in self._writers.values() if each.opened)
+        reserve = min(RESERVE_BYTES, shutil.disk_usage(self.directory).total // 20)
+        usage = Usage(size, disk.free_bytes(self.directory) < reserve)
+        if usage != self._usage:
+            self._usage = usage
+            self.send(usage)
+
+    def close(self) -> None:
+        """Release the files of an engine without threads; one with threads just exits."""
+        for request in list(self.requests.values()):
+            request.resume(cancel=True)
+        for writer in self._writers.values():
+            if writer.opened:
+                writer.executor.close()
+                writer.database.close()
+        if self._lock_fd is not None:
+            os.close(self._lock_fd)
+
+
+class DatabaseWriter:
+    """Executes the commands of one database in order, and starts requests between them."""
+
+    def __init__(self, engine: Engine, message: Open) -> None:
+        self._engine, self._name, self._unpacked = engine, message.database, message.unpacked
+        self._path = engine.directory / f"{self._name}{directory.SUFFIX}"
+        self.on_writer = engine.pool(1, self._path)
+        self.opened = False
+        self.replaying = False
+        """Whether the file is ahead of the commands so far, and so not known to match the log."""
+        self._lock = threading.Lock()
+        self._group: list[EngineCommand] | None = None  # the queued batch that may still grow
+        self._received = message.position.number
+        self._executed = -1  # reads wait until the file is open
+        self._reads: deque[tuple[int, RunningRequest]] = deque()  # each with the command it awaits
+        self.on_writer(partial(self._open, message))
+
+    def _open(self, message: Open) -> None:
+        engine, expected = self._engine, message.position
+        if expected.number and not self._path.exists():
+            raise FileError(f"{self._path} is missing")
+        connect = engine.executor_class.connect
+        self.database = Database(engine.directory, self._name, engine.options, connect)
+        try:
+            found = self.database.position
+            if found.number < expected.number:
+                raise FileError(
+                    f"{self._path} is older than this node's snapshot: it ends with command "
+                    f"{found.number}, not {expected.number}"
+                )
+            if found.number == expected.number and found != expected:
+                raise self._foreign()
+            self.replaying = found != expected
+            self.executor = engine.executor_class(self.database)
+        except BaseException:
+            self.database.close()
+            raise
+        self.opened = True
+        engine.send(Opened(self._name, found))
+        self._advance(expected.number)
+
+    def _foreign(self) -> FileError:
+        return FileError(
+            f"{self._path} has commands that this node's log does not have: it comes from another "
+            "cluster, or is newer than the rest of the data directory"
+        )
+
+    def notify(self, message: Any) -> None:
+        """Pass `message` to the executor: at once, or as soon as there is one."""
+        if self.opened:
+            self.executor.notify(message)
+        else:
+            self.on_writer(lambda: self.executor.notify(message))
+
+    def execute(self, commands: list[EngineCommand]) -> None:
+        """Queue `commands` for the writer thread."""
+        with self._lock:
+            self._received = commands[-1].number
+            if self._group is not None and len(self._group) < MAX_GROUP:
+                self._group += commands
+                return
+            self._group = commands
+        self.on_writer(partial(self._execute, commands))
+
+    def _execute(self, commands: list[EngineCommand]) -> None:
+        with self._lock:
+            if self._group is commands:
+                self._group = None
+        database = self.database
+        skipped = self._skip(commands) if self.replaying else []
+        new, results = commands[len(skipped) :], []
+        if new:
+            pairs = zip(new, self.executor.execute_batch(new), strict=True)
+            results = [(command.number, result) for command, result in pairs if command.wanted]
+            if database.position.number != new[-1].number:
+                database.commit(new[-1])
+        events, database.events = database.events, []
+        unanswered = [command.number for command in skipped if command.wanted]
+        self._engine.send(
+            Executed(self._name, sum(map(weight, commands)), results, unanswered, events)
+        )
+        self._advance(commands[-1].number)
+
+    def _skip(self, commands: list[EngineCommand]) -> list[EngineCommand]:
+        """Return the first `commands`, which the file has.  Raises FileError if it has others."""
+        position = self.database.position
+        for count, command in enumerate(commands, 1):
+            # A client of this process sent a wanted command, so no earlier run can have seen it.
+            if command.wanted and not self._unpacked:
+                raise self._foreign()
+            if command.number >= position.number:
+                if (command.number, command.checksum) != position:
+                    raise self._foreign()
+                self.replaying = False
+                return commands[:count]
+        return commands
+
+    def schedule(self, request: RunningRequest) -> None:
+        """Start `request` once all commands that have arrived so far are executed."""
+        with self._lock:
+            if request.kind in (Kind.WRITER, Kind.COPY):
+                self._group = None  # later commands must not overtake it
+                run = self.on_writer
+            elif self._executed < self._received:
+                self._reads.append((self._received, request))
+                return
+            else:
+                run = self._engine.on_reader
+        run(request.step)
+
+    def _advance(self, number: int) -> None:
+        """Start the reads that have waited for the commands up to `number`."""
+        ready = []
+        with self._lock:
+            self._executed = number
+            while self._reads and self._reads[0][0] <= number:
+                ready.append(self._reads.popleft()[1])
+        for request in ready:
+            self._engine.on_reader(request.step)
+
+
+class RunningRequest:
+    """A request whose items leave in windows; between two windows it holds no thread."""
+
+    def __init__(self, engine: Engine, writer: DatabaseWriter, request: Request) -> None:
+        self._engine, self._writer, self._request = engine, writer, request
+        self.kind = request.kind
+        self._call = Call(self._send_now)
+        self._items = self._produce()
+        self._window: list[msgspec.Raw] = []
+        self._lock = threading.Lock()
+        self._parked = False
+
+    def _produce(self) -> Generator[Any]:
+        writer = self._writer
+        if self.kind is Kind.SYNC:
+            writer.database.sync()
+        elif self.kind is Kind.COPY:
+            yield from writer.database.copy()
+        elif writer.replaying:
+            raise LookupError("this member is still replaying its log; try again")
+        else:
+            yield from writer.executor.read(msgspec.msgpack.decode(self._request.body), self._call)
+
+    def _send_now(self, item: Any) -> None:
+        items, self._window = [*self._window, item], []
+        self._engine.send(Items(self._request.id, items))
+
+    def step(self) -> None:
+        """Produce and send one window of items."""
+        ended, text = True, None
+        try:
+            ended = self._fill_window()
+        except Exception as error:
+            if isinstance(error, DAMAGE) or self.kind in (Kind.SYNC, Kind.COPY):
+                raise FileError(f"{self._writer.database.path}: {error}") from error
+            text = str(error) or type(error).__name__
+        items, self._window = self._window, []
+        with self._lock:
+            self._parked = parked = not (ended or self._call.cancelled)
+        if not parked:
+            del self._engine.requests[self._request.id]
+            self._items.close()
+        self._engine.send(Items(self._request.id, items, parked, not parked, text))
+
+    def _fill_window(self) -> bool:
+        """Collect the next items, and return whether the request has ended."""
+        size = 0
+        while not self._call.cancelled:
+            try:
+                data = encode(next(self._items))
+            except StopIteration:
+                break
+            self._window.append(msgspec.Raw(data))
+            size += len(data)
+            if size >= WINDOW_BYTES:
+                return False
+        return True
+
+    def resume(self, cancel: bool) -> None:
+        """Produce the next window, or end the request if `cancel` is true."""
+        with self._lock:
+            self._call.cancelled |= cancel
+            parked, self._parked = self._parked, False
+        if parked:
+            run = self._writer.on_writer if self.kind is Kind.WRITER else self._engine.on_reader
+            run(self.step)
+        elif cancel and (interrupt := self._call.on_cancel) is not None:
+            with contextlib.suppress(apsw.ConnectionClosedError):  # the read has just ended
+                interrupt()
