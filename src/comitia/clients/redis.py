@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 from random import Random
 from typing import Any
 
@@ -12,6 +12,7 @@ import hiredis
 from comitia.clients.admin import credentials
 from comitia.clients.errors import REQUEST_TIMEOUT_S, IndeterminateOutcome, RequestRefused
 from comitia.clients.streams import Targets
+from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import bulk_command
 from comitia.wire.redis.outcomes import CommandOutcome, outcome_of
@@ -38,9 +39,13 @@ class RedisConnection:
         Raises OSError if replies are missing: unanswered commands may have been executed.
         """
         self._writer.write(b"".join(map(bulk_command, commands)))
+        return await self.receive(len(commands), self._timeout_s)
+
+    async def receive(self, count: int, timeout_s: float) -> list[Any]:
+        """Return the next `count` replies or pushed messages.  Raises OSError."""
         replies: list[Any] = []
-        async with asyncio.timeout(self._timeout_s):
-            while len(replies) < len(commands):
+        async with asyncio.timeout(timeout_s):
+            while len(replies) < count:
                 try:
                     reply = self._parser.gets()
                 except hiredis.ProtocolError as error:
@@ -70,6 +75,29 @@ class RedisClient:
 
         Raises RequestRefused or IndeterminateOutcome.
         """
+        return await self._last_reply(args)
+
+    async def transaction(self, *commands: Sequence[bytes]) -> object:
+        """Send `commands` between MULTI and EXEC, and return their replies; see `execute`."""
+        return await self._last_reply([b"MULTI"], *commands, [b"EXEC"])
+
+    async def subscribe(self, channel: bytes, seconds: float) -> AsyncGenerator[bytes, None]:
+        """Yield the messages of `channel` for `seconds`, and then disconnect; see `execute`."""
+        try:
+            await self.execute(b"SUBSCRIBE", channel)
+            assert self._connection is not None
+            until_s = time.monotonic() + seconds
+            while (left_s := until_s - time.monotonic()) > 0:
+                [[_, _, message]] = await self._connection.receive(1, left_s)
+                yield message
+        except TimeoutError:
+            return
+        except OSError as error:
+            raise IndeterminateOutcome(str(error)) from error
+        finally:
+            self.disconnect()
+
+    async def _last_reply(self, *commands: Sequence[bytes]) -> object:
         if self._connection is None:
             at = self._rng.choice(self._targets())
             try:
@@ -77,7 +105,7 @@ class RedisClient:
             except OSError as error:
                 raise RequestRefused(f"{at} is not reached: {error}") from error
         try:
-            [reply] = await self._connection.execute(args)
+            *_, reply = await self._connection.execute(*commands)
         except OSError as error:
             self.disconnect()
             raise IndeterminateOutcome(str(error) or "no answer in time") from error

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import struct
+from collections.abc import Callable, Collection
 from random import Random
 from typing import Final
 
@@ -25,8 +26,8 @@ from comitia.clients.streams import Stream, Targets, open_stream
 from comitia.system import time
 
 CREATE, DELETE, EXISTS, GET_DATA, SET_DATA, GET_CHILDREN, SYNC, PING = 1, 2, 3, 4, 5, 8, 9, 11
-CLOSE, AUTH, SET_WATCHES = -11, 100, 101
-XIDS: Final = {PING: -2, AUTH: -4, SET_WATCHES: -8}
+CLOSE, AUTH, SET_WATCHES, SET_WATCHES_2, ADD_WATCH = -11, 100, 101, 105, 106
+XIDS: Final = {PING: -2, AUTH: -4, SET_WATCHES: -8, SET_WATCHES_2: -8}
 """The fixed xids of the operations that have one."""
 EVENT_XID: Final = -1
 EPHEMERAL, SEQUENTIAL = 1, 2
@@ -35,8 +36,10 @@ INDETERMINATE_CODES: Final = (-4, -7, -118, -122)
 """The error codes ConnectionLoss, OperationTimeout, SessionMoved and RequestTimeout."""
 STAT: Final = struct.Struct(">qqqqiiiqiiq")
 MAX_HANDSHAKE_BYTES: Final = 1024
-CHILDREN: Final = 9
-"""The index of numChildren in an unpacked Stat."""
+VERSION, CHILDREN = 4, 9
+"""The indexes of version and numChildren in an unpacked Stat."""
+RECURSIVE: Final = 1
+"""The mode of addWatch for a persistent, recursive watch."""
 
 
 def integer(number: int) -> bytes:
@@ -47,6 +50,11 @@ def integer(number: int) -> bytes:
 def buffer(content: bytes) -> bytes:
     """Prefix `content` with its length, as in a Jute `buffer` or a frame."""
     return integer(len(content)) + content
+
+
+def vector(contents: Collection[bytes]) -> bytes:
+    """Encode a Jute `vector` of buffers."""
+    return integer(len(contents)) + b"".join(map(buffer, sorted(contents)))
 
 
 def buffer_at(record: bytes, at: int) -> bytes:
@@ -92,6 +100,10 @@ class ZooKeeperClient:
         self._xid = self._epoch = 0
         self.zxid = 0
         """The highest zxid in any reply."""
+        self.connections = 0
+        """How many connections this client has opened."""
+        self.on_event: Callable[[bytes], None] = lambda path: None
+        """Called with the path of each watch event; events are read along with replies."""
         self.abandon()
 
     def abandon(self) -> None:
@@ -106,6 +118,8 @@ class ZooKeeperClient:
         """
         self.watched: set[bytes] = set()
         """The paths whose data watches have not fired yet."""
+        self.recursive: set[bytes] = set()
+        """The paths of the persistent, recursive watches."""
 
     @property
     def predates_restore(self) -> bool:
@@ -157,6 +171,11 @@ class ZooKeeperClient:
             names.append(buffer_at(reply, at))
             at += 4 + len(names[-1])
         return names
+
+    async def watch_recursively(self, path: bytes) -> None:
+        """Set a persistent watch on `path` and all nodes below it."""
+        await self._call(ADD_WATCH, buffer(path) + integer(RECURSIVE))
+        self.recursive.add(path)
 
     async def ping(self) -> None:
         """Send a ping, which keeps the session alive."""
@@ -212,6 +231,7 @@ class ZooKeeperClient:
         """
         at = self._rng.choice(self._targets())
         self._stream = await open_stream(at, self._tls)
+        self.connections += 1
         timeout_ms = round(self._timeout_s * 1000)
         self._stream[1].write(connect_request(timeout_ms, self.id, self._password, self.zxid))
         answer = await self._frame(epoch, MAX_HANDSHAKE_BYTES)
@@ -221,10 +241,12 @@ class ZooKeeperClient:
         if self.id not in (0, id):
             raise UnexpectedReply(f"session {self.id:#x} was continued as {id:#x}")
         self.id, self._password, self._timeout_s = id, buffer_at(answer, 16), timeout_ms / 1000
-        if self.watched:
-            paths = integer(len(self.watched)) + b"".join(map(buffer, self.watched))
-            request = struct.pack(">q", self.zxid) + paths + integer(0) + integer(0)
-            if (error := (await self._exchange(SET_WATCHES, request, epoch))[0]) != 0:
+        if self.watched or self.recursive:
+            operation = SET_WATCHES_2 if self.recursive else SET_WATCHES
+            paths: list[Collection[bytes]] = [self.watched, (), ()]
+            paths += [(), self.recursive] if self.recursive else []
+            request = struct.pack(">q", self.zxid) + b"".join(map(vector, paths))
+            if (error := (await self._exchange(operation, request, epoch))[0]) != 0:
                 raise UnexpectedReply(f"setWatches was answered with error {error}")
 
     async def _exchange(self, operation: int, request: bytes, epoch: int) -> tuple[int, bytes]:
@@ -241,7 +263,8 @@ class ZooKeeperClient:
             answered, zxid, error = struct.unpack_from(">iqi", frame)
             if answered != EVENT_XID:
                 break
-            self.watched.discard(buffer_at(frame, 24))
+            self.watched.discard(path := buffer_at(frame, 24))
+            self.on_event(path)
         if answered != xid:
             raise UnexpectedReply(f"request {xid} got the reply to request {answered}")
         if error == EXPIRED:

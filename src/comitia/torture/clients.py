@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from pathlib import Path
 from random import Random
 from typing import Any, Generic, Protocol, TypeVar
 
@@ -13,7 +14,7 @@ from comitia.clients.redis import RedisClient
 from comitia.history import Recorder
 from comitia.kernel.cluster_time import FASTER_MS, REPORT_INTERVAL_MS
 from comitia.system import time
-from comitia.torture.lock_history import HoldInterval
+from comitia.torture.lock_history import HoldInterval, LeaseLoss
 
 KEYS = 4
 GENERATION_S = 20.0
@@ -32,10 +33,17 @@ class WorkloadResults:
     recorder: Recorder = field(default_factory=lambda: Recorder(time.monotonic_ns))
     holds: list[HoldInterval] = field(default_factory=list)
     violations: list[str] = field(default_factory=list)
+    lease_losses: list[LeaseLoss] = field(default_factory=list)
+    renewals: list[tuple[float, float]] = field(default_factory=list)
+    """When each renewal of a `LeaseHolder` was sent, and when it succeeded or failed."""
     answered: int = 0
     refused: int = 0
     unknown: int = 0
     processes: int = 0
+
+    def report(self, invariant: str, text: str) -> None:
+        """Record a violation of `invariant`, a short name by which the simulator groups them."""
+        self.violations.append(f"{invariant}: {text}")
 
     def new_process(self) -> int:
         """Return a new logical process ID for the linearizability history.
@@ -82,6 +90,8 @@ class WorkloadClient(Generic[C]):
 
     pause_s = 0.05
     """The client waits up to this long between two commands."""
+    essential = False
+    """Whether the checks of other clients need this one, so that the simulator must keep it."""
 
     def __init__(self, connection: C, results: WorkloadResults, number: int, rng: Random) -> None:
         self.connection, self.results, self.number, self.rng = connection, results, number, rng
@@ -98,7 +108,7 @@ class WorkloadClient(Generic[C]):
                 self.results.refused += 1
                 await asyncio.sleep(0.05)
             except UnexpectedReply as error:
-                self.results.violations.append(str(error))
+                self.results.report("replies", str(error))
             except IndeterminateOutcome:
                 self.results.unknown += 1
             await asyncio.sleep(self.rng.random() * self.pause_s)
@@ -110,12 +120,30 @@ class WorkloadClient(Generic[C]):
     async def final_check(self) -> None:
         """Check the final state, after all faults are over.  Raises RequestError."""
 
+    def disconnect(self) -> None:
+        """Close all connections of this client."""
+        self.connection.disconnect()
+
 
 class ClientPool:
     """Creates the clients of one run, each with its own seeded random generator."""
 
-    def __init__(self, seed: int, pause_s: float, results: WorkloadResults) -> None:
-        self._seed, self._pause_s, self._findings = seed, pause_s, results
+    def __init__(
+        self,
+        seed: int,
+        pause_s: float,
+        results: WorkloadResults,
+        protocol: str = "raft",
+        large_bytes: int = BULK_BYTES,
+    ) -> None:
+        self.protocol = protocol
+        self.large_bytes = large_bytes
+        """The size of the values that fill the log, so that members take snapshots."""
+        self.checks: list[Callable[[Path], Iterable[str]]] = []
+        """The checks of whole histories, which run after the cluster has stopped.  Each may save
+        its history in the given directory, and yields its violations as "invariant: text".
+        """
+        self.seed, self._pause_s, self._findings = seed, pause_s, results
         self.clients: list[WorkloadClient[Any]] = []
 
     def add(
@@ -131,7 +159,7 @@ class ClientPool:
         """
         for _ in range(count):
             number = len(self.clients) + 1
-            rng = Random(f"{self._seed} client {number}")
+            rng = Random(f"{self.seed} client {number}")
             client = client_type(connect(rng), self._findings, number, rng, *extra)
             client.pause_s = self._pause_s
             self.clients.append(client)
@@ -198,9 +226,10 @@ class CounterClient(WorkloadClient[CounterAPI]):
         """
         most = self.acknowledged + self.unknown
         if not max(least, self.acknowledged) <= value <= most:
-            self.results.violations.append(
+            self.results.report(
+                "counters",
                 f"{self.key.decode()} is {value} after {self.acknowledged} acknowledged and "
-                f"{self.unknown} unknown increments, the last of which gave {self.last}"
+                f"{self.unknown} unknown increments, the last of which gave {self.last}",
             )
 
     async def final_check(self) -> None:
@@ -242,9 +271,10 @@ class RedisLockClient(WorkloadClient[RedisClient]):
             return
         since_s, until_s, holder = self.locks.held.get(lock, (0.0, 0.0, ""))
         if since_s < sent_s and answered_s < until_s:
-            self.results.violations.append(
+            self.results.report(
+                "early-expiry",
                 f"lock:{lock} was given to {me} {until_s - answered_s:.3f} s before the time of "
-                f"{holder} was over"
+                f"{holder} was over",
             )
         self.locks.held[lock] = answered_s, sent_s + MIN_HELD_MS / 1000, me
 
@@ -253,16 +283,22 @@ class RedisLockClient(WorkloadClient[RedisClient]):
         await asyncio.sleep(LOCK_MS / 1000 + 1)
         for lock in self.locks.held:
             if (holder := await self.connection.execute(b"GET", b"lock:%d" % lock)) is not None:
-                self.results.violations.append(f"lock:{lock} is still held by {holder}")
+                self.results.report("late-expiry", f"lock:{lock} is still held by {holder}")
 
 
 class LargeValueClient(WorkloadClient[KeyValueAPI]):
     """A test client that writes large values, to provoke log compaction and snapshot transfers."""
 
     def __init__(
-        self, connection: KeyValueAPI, results: WorkloadResults, number: int, rng: Random
+        self,
+        connection: KeyValueAPI,
+        results: WorkloadResults,
+        number: int,
+        rng: Random,
+        size: int = BULK_BYTES,
     ) -> None:
         super().__init__(connection, results, number, rng)
+        self._size = size
         self.possible: dict[int, set[int]] = {}
 
     async def step(self) -> None:
@@ -281,8 +317,8 @@ class LargeValueClient(WorkloadClient[KeyValueAPI]):
         return b"bulk:%d:%d" % (self.number, key)
 
     def value(self, value: int) -> bytes:
-        """Return about `BULK_BYTES` bytes that repeat the digits of the number `value`."""
-        return b"%020d" % value * (BULK_BYTES // 20)
+        """Return a large value that repeats the digits of the number `value`."""
+        return b"%020d" % value * (self._size // 20)
 
     async def final_check(self) -> None:
         for key, possible in self.possible.items():
@@ -290,4 +326,6 @@ class LargeValueClient(WorkloadClient[KeyValueAPI]):
             number = 0 if found is None else int(str(found)[:20])
             whole = found is None or str(found).encode() == self.value(number)
             if number not in possible or not whole:
-                self.results.violations.append(f"{self.name(key).decode()} is not what was written")
+                self.results.report(
+                    "durability", f"{self.name(key).decode()} is not what was written"
+                )

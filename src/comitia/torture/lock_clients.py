@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from random import Random
 from typing import Protocol
 
@@ -13,8 +14,8 @@ from comitia.clients.errors import (
     UnexpectedReply,
 )
 from comitia.system import time
-from comitia.torture.clients import ConnectionAPI, WorkloadClient, WorkloadResults
-from comitia.torture.lock_history import HoldInterval
+from comitia.torture.clients import ClientPool, ConnectionAPI, WorkloadClient, WorkloadResults
+from comitia.torture.lock_history import HoldInterval, LeaseLoss
 
 TTL_S = 4
 """The time to live of a contender's session."""
@@ -97,6 +98,45 @@ class LockContender(WorkloadClient[LockSessionAPI]):
                 hold.until_s = self.connection.valid_until_s
 
 
+class LeaseHolder(WorkloadClient[LockSessionAPI]):
+    """Holds a lock of its own for the whole run, and never stops trying to renew its session.
+
+    It records how long renewals take, and when it loses the session.  Whether the faults excuse
+    either is for the simulator to check, which knows when the cluster could have served.
+    """
+
+    async def step(self) -> None:
+        try:
+            await self.connection.acquire(f"lease{self.number}", str(self.number))
+            await self._keep()
+            await self.connection.release()
+        except (RequestRefused, IndeterminateOutcome):
+            self.connection.abandon()
+            raise
+
+    async def _keep(self) -> None:
+        renewed_s = promised_s = 0.0
+        while not self.finished():
+            sent_s = time.monotonic()
+            try:
+                await self.connection.renew()
+                renewed_s, promised_s = sent_s, self.connection.valid_until_s - time.monotonic()
+            except SessionExpiredError:
+                if renewed_s:
+                    loss = LeaseLoss(
+                        f"client {self.number}", renewed_s, promised_s, time.monotonic()
+                    )
+                    self.results.lease_losses.append(loss)
+                raise
+            except UnexpectedReply:
+                raise
+            except (RequestRefused, IndeterminateOutcome):
+                self.results.unknown += 1
+            finally:
+                self.results.renewals.append((sent_s, time.monotonic()))
+            await asyncio.sleep(self.rng.uniform(TTL_S / 8, TTL_S / 4))
+
+
 class LockObserver(WorkloadClient[LockSessionAPI]):
     """Looks up the current lock holder or leader, and records it in the lock history."""
 
@@ -115,3 +155,11 @@ class LockObserver(WorkloadClient[LockSessionAPI]):
                 raise IndeterminateOutcome(
                     f"{name} is still held by {holder[0]}, which has vanished"
                 )
+
+
+def add_lock_clients(pool: ClientPool, connect: Callable[[Random], LockSessionAPI]) -> None:
+    """Add contenders, lease holders and an observer to `pool`; `connect` makes their sessions."""
+    for name in (LOCK, ELECTION):
+        pool.add(3, LockContender, connect, name)
+    pool.add(2, LeaseHolder, connect)
+    pool.add(1, LockObserver, connect)

@@ -25,6 +25,17 @@ class HoldInterval(msgspec.Struct):
     """The owner had not lost the lock before this time."""
 
 
+class LeaseLoss(msgspec.Struct):
+    """A lease or session that ended although its owner kept trying to renew it."""
+
+    name: str
+    renewed_s: float
+    """When the owner sent the last renewal that was acknowledged."""
+    promised_s: float
+    """For how long that renewal was promised to last."""
+    noticed_s: float
+
+
 def find_violations(holds: Iterable[HoldInterval]) -> Iterator[str]:
     """Yield a message for each violation of mutual exclusion or fencing-token order in `holds`."""
     ordered = sorted(holds, key=lambda hold: (hold.name, hold.token))

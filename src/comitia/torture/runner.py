@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
+from importlib import import_module
 from itertools import islice
-from math import inf
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -15,7 +14,6 @@ import msgspec
 
 from comitia.clients.admin import call
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused, UnexpectedReply
-from comitia.clients.redis import RedisClient
 from comitia.clients.request_gate import RequestGate
 from comitia.history import Register, check, operations, to_json_lines
 from comitia.node.config import OFF
@@ -25,22 +23,12 @@ from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.system.ports import free_block
 from comitia.torture import lock_history
-from comitia.torture.clients import (
-    ClientPool,
-    CounterClient,
-    LargeValueClient,
-    RedisLockClient,
-    RedisLockHolders,
-    RegisterClient,
-    WorkloadClient,
-    WorkloadResults,
-)
-from comitia.torture.etcd import clients as etcd
-from comitia.torture.etcd import history_check
+from comitia.torture.clients import BULK_BYTES, ClientPool, WorkloadClient, WorkloadResults
 from comitia.torture.faults import FAULTS, RECOVERY_TIMEOUT_S, FaultInjector, RecoveryTimeout
+from comitia.torture.lock_clients import LockContender
 from comitia.torture.partition_proxy import PartitionProxy
 from comitia.torture.user_program import ProgramRunner
-from comitia.torture.zookeeper import clients as zookeeper
+from comitia.torture.workloads import WORKLOADS
 
 CHECK_TIMEOUT_S = 120.0
 CONVERGENCE_TIMEOUT_S = 60.0
@@ -59,7 +47,7 @@ class TorturePlan(msgspec.Struct, kw_only=True, frozen=True):
     """The names of the faults to inject; if empty, all that are possible."""
     data: Path
     door: str = "redis"
-    """The front end that the clients use."""
+    """The name of the workload: see `WORKLOADS`."""
     pause_ms: int = 50
     """Clients wait up to this long between two commands."""
     options: str = ""
@@ -70,6 +58,8 @@ class TorturePlan(msgspec.Struct, kw_only=True, frozen=True):
     """Whether every single-node fault hits the leader; otherwise at least half of them do."""
     program: tuple[str, ...] = ()
     """The command line of a user's program that replaces the built-in clients, if any."""
+    large_bytes: int = BULK_BYTES
+    """The size of the values that fill the log."""
 
 
 class TortureReport(msgspec.Struct, kw_only=True):
@@ -99,19 +89,11 @@ class TortureWorkload:
         """Create the test clients for `plan`; `targets()` returns the server addresses they use."""
         self._plan = plan
         self.results, self.gate = WorkloadResults(), RequestGate()
-        self._histories: etcd.Histories = {}
-        pool = ClientPool(plan.seed, plan.pause_ms / 1000, self.results)
-        if plan.door == "zookeeper":
-            zookeeper.add_clients(pool, targets, self.gate)
-        elif plan.door == "etcd":
-            etcd.add_clients(pool, targets, self.gate, self._histories)
-        else:
-            connection = partial(RedisClient, targets)
-            pool.add(6, RegisterClient, connection)
-            if plan.protocol != "abd":  # a protocol that only reads and writes
-                pool.add(3, CounterClient, connection)
-                pool.add(4, RedisLockClient, connection, RedisLockHolders())
-            pool.add(2, LargeValueClient, connection)
+        pool = ClientPool(
+            plan.seed, plan.pause_ms / 1000, self.results, plan.protocol, plan.large_bytes
+        )
+        import_module(WORKLOADS[plan.door].module).add_clients(pool, targets, self.gate)
+        self._checks = pool.checks
         self.clients = pool.clients
 
     async def run_during(self, scenario: Awaitable[None]) -> None:
@@ -127,7 +109,7 @@ class TortureWorkload:
             await _final_checks(self.clients, self.results, self._plan.slack * RECOVERY_TIMEOUT_S)
         finally:
             for client in self.clients:
-                client.connection.disconnect()
+                client.disconnect()
 
     def check_histories(self) -> None:
         """Check the recorded histories of operations, and add any violations to `self.results`.
@@ -140,16 +122,13 @@ class TortureWorkload:
         end_s = time.monotonic() + CHECK_TIMEOUT_S
         verdict = check(operations(events), Register(), expired=lambda: time.monotonic() > end_s)
         if not verdict:
-            results.violations.append(str(verdict))
+            results.report("linearizability", str(verdict))
         if results.holds:
             (data / "tenures.json").write_bytes(msgspec.json.encode(results.holds))
-            results.violations += islice(
-                lock_history.find_violations(results.holds), MAX_VIOLATIONS
-            )
-        for epoch, each in self._histories.items():
-            each.restored_s = [*self.gate.closed_s, inf][epoch]
-            (data / f"ledger-{epoch}.json").write_bytes(msgspec.json.encode(each))
-            results.violations += islice(history_check.find_violations(each), MAX_VIOLATIONS)
+            for text in islice(lock_history.find_violations(results.holds), MAX_VIOLATIONS):
+                results.report("mutual-exclusion", text)
+        for each in self._checks:
+            results.violations += islice(each(data), MAX_VIOLATIONS)
 
 
 async def torture(plan: TorturePlan, on_progress: Callable[[str], None]) -> TortureReport:
@@ -159,19 +138,21 @@ async def torture(plan: TorturePlan, on_progress: Callable[[str], None]) -> Tort
     await proxy.start()
     if cluster.gateway is None:  # otherwise nodes speak TLS, and the proxy cannot see who connects
         cluster.relayed = dict(proxy.ports)
-    if plan.door != "redis":
+    spec = WORKLOADS[plan.door]
+    if spec.frontend != "redis":
         cluster.settings["redis"] = OFF
-        cluster.doors[plan.door] = free_block(range(len(cluster.ids)))
+        cluster.doors[spec.frontend] = free_block(range(len(cluster.ids)))
     began_s = time.monotonic()
 
     def targets() -> Sequence[Address]:
-        if plan.door == "redis":
+        if spec.frontend == "redis":
             return cluster.addresses(cluster.ids)
-        return [Address("127.0.0.1", cluster.door(plan.door, id)) for id in cluster.ids]
+        return [Address("127.0.0.1", cluster.door(spec.frontend, id)) for id in cluster.ids]
 
     async def scenario() -> None:
         deadline_s = time.monotonic() + plan.slack * RECOVERY_TIMEOUT_S
-        while plan.door != "redis" and not results.holds:  # let the first fault hit a lock holder
+        locks = any(isinstance(client, LockContender) for client in workload.clients)
+        while locks and not results.holds:  # let the first fault hit a lock holder
             if time.monotonic() > deadline_s:
                 raise RecoveryTimeout("no client gets a lock, although there was no fault")
             await asyncio.sleep(0.1)
@@ -185,7 +166,7 @@ async def torture(plan: TorturePlan, on_progress: Callable[[str], None]) -> Tort
 
     workload, runner = TortureWorkload(plan, targets), ProgramRunner(plan.program, targets)
     results = workload.results
-    gate = None if plan.door == "redis" or plan.program else workload.gate
+    gate = workload.gate if spec.survives_restore and not plan.program else None
     rng = Random(f"{plan.seed} faults")
     faults = FaultInjector(cluster, proxy, rng, plan.slack, gate, at_leader=plan.at_leader)
     try:
@@ -240,7 +221,7 @@ async def _final_checks(
                 break
             except (RequestRefused, IndeterminateOutcome) as error:
                 if isinstance(error, UnexpectedReply) or time.monotonic() > deadline_s:
-                    results.violations.append(f"after all faults: {error}")
+                    results.report("recovery", f"after all faults: {error}")
                     break
                 await asyncio.sleep(0.2)
 

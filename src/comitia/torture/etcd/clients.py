@@ -5,10 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from base64 import b64decode
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import groupby
+from math import inf
+from pathlib import Path
 from random import Random
 from typing import Any
+
+import msgspec
 
 from comitia.clients.errors import (
     IndeterminateOutcome,
@@ -35,8 +39,9 @@ from comitia.torture.etcd.history_check import (
     RecordedRead,
     RecordedTransaction,
     RecordedWatch,
+    find_violations,
 )
-from comitia.torture.lock_clients import ELECTION, LOCK, TTL_S, LockContender, LockObserver
+from comitia.torture.lock_clients import ELECTION, TTL_S, add_lock_clients
 
 KEYS = 8
 COMPACTED = "required revision has been compacted"
@@ -327,6 +332,8 @@ class FinalWatchClient(TransactionClient, WatchClient):
     It writes one last revision, and then watches until it has received the events up to that one.
     """
 
+    essential = True
+
     async def run(self, finished: Callable[[], bool]) -> None:
         return
 
@@ -348,9 +355,16 @@ def add_clients(
     pool: ClientPool,
     targets: Targets,
     gate: RequestGate,
-    histories: Histories,
+    histories: Histories | None = None,
 ) -> None:
-    """Add the clients of the etcd workload to `pool`."""
+    """Add the clients of the etcd workload to `pool`, with the check of the `histories`."""
+    recorded = {} if histories is None else histories
+
+    def check(data: Path) -> Iterator[str]:
+        for epoch, each in recorded.items():
+            each.restored_s = [*gate.closed_s, inf][epoch]
+            (data / f"ledger-{epoch}.json").write_bytes(msgspec.json.encode(each))
+            yield from (f"revisions: {text}" for text in find_violations(each))
 
     def gateway(rng: Random) -> EtcdClient:
         return EtcdClient(targets, rng, gate)
@@ -359,14 +373,13 @@ def add_clients(
         return EtcdLockSession(gateway(rng), gateway(rng))
 
     pool.add(3, RegisterClient, lambda rng: EtcdKeys(gateway(rng)))
-    pool.add(1, LargeValueClient, lambda rng: EtcdKeys(gateway(rng)))
+    pool.add(1, LargeValueClient, lambda rng: EtcdKeys(gateway(rng)), pool.large_bytes)
     for count, client_type in (
         (3, TransactionClient),
         (1, CompactionClient),
         (3, WatchClient),
         (1, FinalWatchClient),
     ):
-        pool.add(count, client_type, gateway, histories)
-    for name in (LOCK, ELECTION):
-        pool.add(3, LockContender, lock_session, name)
-    pool.add(1, LockObserver, lock_session)
+        pool.add(count, client_type, gateway, recorded)
+    add_lock_clients(pool, lock_session)
+    pool.checks.append(check)

@@ -18,7 +18,13 @@ from comitia.clients.streams import Targets
 from comitia.clients.zookeeper import CHILDREN, EPHEMERAL, SEQUENTIAL, ZooKeeperClient
 from comitia.system import time
 from comitia.torture.clients import ClientPool, CounterClient, LargeValueClient, RegisterClient
-from comitia.torture.lock_clients import ELECTION, LOCK, TTL_S, LockContender, LockObserver
+from comitia.torture.lock_clients import TTL_S, add_lock_clients
+from comitia.torture.zookeeper.session_clients import (
+    DIGITS,
+    EqualWriteClient,
+    EventListener,
+    EventWriter,
+)
 
 T = TypeVar("T")
 
@@ -26,8 +32,6 @@ LONG_TIMEOUT_S = 30
 """The timeout of sessions that own no ephemeral nodes."""
 ATTEMPTS = 200
 """A client tries a request this often before it abandons its session."""
-DIGITS = 10
-"""The name of a sequential node ends with this many digits."""
 
 
 async def with_retries(request: Callable[[], Awaitable[T]]) -> T:
@@ -178,15 +182,19 @@ class ZooKeeperLockSession:
 def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     """Add the clients of the ZooKeeper workload to `pool`."""
 
+    def session(rng: Random) -> ZooKeeperClient:
+        return ZooKeeperClient(targets, LONG_TIMEOUT_S, rng, gate)
+
     def nodes(rng: Random) -> ZooKeeperKeys:
-        return ZooKeeperKeys(ZooKeeperClient(targets, LONG_TIMEOUT_S, rng, gate))
+        return ZooKeeperKeys(session(rng))
 
     def queueing(rng: Random) -> ZooKeeperLockSession:
         return ZooKeeperLockSession(ZooKeeperClient(targets, TTL_S, rng, gate))
 
     pool.add(4, RegisterClient, nodes)
     pool.add(3, CounterClient, nodes)
-    pool.add(1, LargeValueClient, nodes)
-    for name in (LOCK, ELECTION):
-        pool.add(3, LockContender, queueing, name)
-    pool.add(2, LockObserver, queueing)
+    pool.add(1, LargeValueClient, nodes, pool.large_bytes)
+    add_lock_clients(pool, queueing)
+    pool.add(1, EqualWriteClient, session, session(Random(f"{pool.seed} reader")))
+    pool.add(1, EventWriter, session)
+    pool.add(1, EventListener, session)

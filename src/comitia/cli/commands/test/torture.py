@@ -12,6 +12,7 @@ from random import SystemRandom
 import click
 
 from comitia.cli.support.node_options import output_option
+from comitia.torture.workloads import WORKLOADS
 
 
 @click.command(epilog="Example: comitia torture --protocol raft --minutes 60")
@@ -25,8 +26,8 @@ from comitia.cli.support.node_options import output_option
     "--door",
     default="redis",
     show_default=True,
-    type=click.Choice(["redis", "zookeeper", "etcd"]),
-    help="The front end that the clients use.",
+    type=click.Choice(list(WORKLOADS)),
+    help="The service that the clients use.",
 )
 @click.option(
     "--minutes",
@@ -157,8 +158,9 @@ def check_faults(names: tuple[str, ...], door: str) -> None:
         raise click.UsageError("wrong-clock needs libfaketime: apt install faketime")
     if "full-disk" in names and sys.platform != "linux":
         raise click.UsageError("full-disk needs Linux, which can limit another process's files")
-    if "restore" in names and door == "redis":
-        raise click.UsageError("restore needs --door zookeeper or --door etcd")
+    if "restore" in names and not WORKLOADS[door].survives_restore:
+        able = [f"--door {name}" for name, spec in WORKLOADS.items() if spec.survives_restore]
+        raise click.UsageError(f"restore needs {' or '.join(able)}")
 
 
 def with_frontend(names: Sequence[str], door: str, lenient: bool) -> list[str]:
@@ -167,9 +169,9 @@ def with_frontend(names: Sequence[str], door: str, lenient: bool) -> list[str]:
     Unless `lenient` is set, raise UsageError if any of them does not.
     """
     from comitia import protocols
-    from comitia.frontends.registry import frontends_of
+    from comitia.frontends.registry import secondary_frontends
 
-    able = [name for name in names if door in frontends_of(protocols.load(name))]
+    able = [name for name in names if door == "redis" or secondary_frontends(protocols.load(name))]
     if not lenient and (unable := [name for name in names if name not in able]):
         raise click.UsageError(f"{unable[0]} has no front end for {door}; raft has one")
     return able
