@@ -24,6 +24,8 @@ from comitia.kernel import Protocol
 from comitia.sim.determinism import simulate_checked
 from comitia.sim.run import DEFAULT_STEPS, Outcome, Settings
 
+Simulate = Callable[[Protocol, int, Settings], Outcome]
+
 TASK_S = {True: 0.5, False: 15.0}
 """The target duration of a task, by whether the engine is local; a cluster has more overhead."""
 FIRST_TASK = 4
@@ -47,6 +49,7 @@ def seeds(
     timeout_s: float | None = None,
     bundle: Bundle | None = None,
     on_progress: Callable[[Results, ResultBatch], None] | None = None,
+    simulate: Simulate = simulate_checked,
 ) -> Results:
     """Simulate the protocol that `load` returns, once for each seed of `span`.
 
@@ -58,6 +61,7 @@ def seeds(
       the missing and the lost seeds, and returns the earlier results too.
     - `timeout_s` limits the time per seed; a seed that exceeds it is recorded as lost.
     - `on_progress(all results, new results)` is called at the start and after each task.
+    - `simulate(protocol, seed, settings)` runs one seed; it must be a module-level function.
     """
     if span.step != 1:
         raise ValueError(f"the seeds of a campaign follow each other, unlike those of {span}")
@@ -76,7 +80,7 @@ def seeds(
         lost = [range(seed, seed + 1) for seed in results.lost if seed in span]
         if gaps := results.done.gaps(span) + lost:
             pool = stack.enter_context(open_pool(on, jobs, bundle, kept=out is not None))
-            for line in _SeedScheduler(pool, gaps).run(timeout_s, load, settings):
+            for line in _SeedScheduler(pool, gaps).run(timeout_s, load, settings, simulate):
                 with _defer_interrupt():
                     results.add(line)
                     if file is not None:
@@ -187,11 +191,15 @@ _loaded: dict[str, Protocol] = {}
 
 
 def _simulate(
-    campaign: str, piece: range, load: Callable[[], Protocol], settings: Settings
+    campaign: str,
+    piece: range,
+    load: Callable[[], Protocol],
+    settings: Settings,
+    simulate: Simulate,
 ) -> Iterator[Outcome | None]:
     if campaign not in _loaded:
         _loaded[campaign] = load()
         gc.freeze()
     yield None  # a heartbeat: the timeout of the first seed starts now
     for seed in piece:
-        yield simulate_checked(_loaded[campaign], seed, settings)
+        yield simulate(_loaded[campaign], seed, settings)

@@ -19,6 +19,7 @@ from comitia.node.admin.systemd_status import StatusNotifier
 from comitia.node.config import Config
 from comitia.node.listen_addresses import listening
 from comitia.node.storage import datadir
+from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.service.auth import PasswordFile
 from comitia.service.heartbeat_watchdog import HeartbeatWatchdog
 from comitia.service.member import ClusterMember
@@ -38,7 +39,11 @@ class ServerMember:
     """
 
     def __init__(
-        self, config: Config, protocol: KernelProtocol, front: Callable[[], Server]
+        self,
+        config: Config,
+        protocol: KernelProtocol,
+        front: Callable[[], Server],
+        segment_bytes: int = SEGMENT_BYTES,
     ) -> None:
         """Bind all of this member's sockets, and build its `Server` by calling the factory `front`.
 
@@ -51,7 +56,9 @@ class ServerMember:
         self.doors = {name: str(at) for name, at in doors.items()}
         self.sockets = {name: listening(name, at) for name, at in self.doors.items()}
         self._peer, self._http_at = listening("peer", config.peer), listening("http", config.http)
-        self._member = ClusterMember(config, protocol, self.server.application)
+        self._member = ClusterMember(
+            config, protocol, self.server.application, segment_bytes=segment_bytes
+        )
         self.host = self._member.host
         self._passwords = PasswordFile(config.password_file, self.server.protect)
         if self.host.certificates is not None:
@@ -59,6 +66,8 @@ class ServerMember:
         self.host.restarts = True
         self.host.served = {name: config.served_at(name) for name in self.doors}
         self.host.passwords = lambda: fingerprints(self._passwords.found)
+        self.serves = False
+        """Whether the member has opened its ports to clients."""
         self._reloading: asyncio.Task[None] | None = None
         self._events = EventLog(self.host, Path(config.data) / datadir.EVENTS)
 
@@ -74,6 +83,7 @@ class ServerMember:
         with contextlib.suppress(TimeoutError):  # without the others, only stale reads are served
             await asyncio.wait_for(self.host.clocks.known.wait(), TIME_S)
         await self.server.open(self.host, self.sockets)
+        self.serves = True
         log.info("extension in C", node=self.host.id, state=extension.described())
         log.info("serving", node=self.host.id, http=self.config.http, **self.doors)
 
@@ -113,14 +123,14 @@ async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Serv
         member = ServerMember(config, protocol, front)
         member.host.on_settled = collector.freeze
         with HeartbeatWatchdog(member.host.at_work).running():
-            await _run(member, stopped)
+            await serve_until(member, stopped)
         del member
         if not stopped.is_set():
             collector.unfreeze()
             trim_heap()
 
 
-async def _run(member: ServerMember, stopped: asyncio.Event) -> None:
+async def serve_until(member: ServerMember, stopped: asyncio.Event) -> None:
     """Start `member` and serve clients until the event `stopped` is set, the node fails, or the
     node needs a restart (for example to take a new ID).
     """

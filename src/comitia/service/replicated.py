@@ -38,6 +38,7 @@ from comitia.service.machine_files import MachineFiles
 from comitia.service.outcome import NotExecuted, Reason, ReplyCallback, Unknown
 from comitia.service.peer_queries import PeerQueries
 from comitia.service.proposals import ProposalQueue
+from comitia.system import seams
 
 MAX_EMPTY_BATCHES = 8
 """The most empty batches in flight; they only advance cluster time, to expire keys."""
@@ -440,6 +441,8 @@ class ReplicatedService(BaseService):
             return
         if status is BatchStatus.NEXT:
             waiting = self._timed = self._take_waiting(batch)
+            if seams.simulator is not None:
+                seams.simulator.executed(len(batch.commands))
             replies = self.sessions.execute(batch, None if waiting is None else waiting.on_replies)
             if waiting is not None:
                 self._executed(waiting, replies, reads=False)

@@ -15,21 +15,21 @@ from comitia.system import seams
 def write(fd: int, data: bytes | memoryview) -> int:
     """Write to a file as `os.write` does."""
     if seams.simulator is not None:
-        seams.simulator.before_write(fd)
+        seams.simulator.before_write(fd, os.lseek(fd, 0, os.SEEK_CUR), len(data))
     return os.write(fd, data)
 
 
 def pwrite(fd: int, data: bytes | memoryview, offset: int) -> int:
     """Write to a file at `offset` as `os.pwrite` does."""
     if seams.simulator is not None:
-        seams.simulator.before_write(fd)
+        seams.simulator.before_write(fd, offset, len(data))
     return os.pwrite(fd, data, offset)
 
 
 def allocate(fd: int, size: int) -> None:
     """Reserve space for the first `size` bytes of a file as `os.posix_fallocate` does."""
     if seams.simulator is not None:
-        seams.simulator.before_write(fd)
+        seams.simulator.before_write(fd, 0, size)
     os.posix_fallocate(fd, 0, size)
 
 

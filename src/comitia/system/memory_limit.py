@@ -130,5 +130,5 @@ def trim_heap() -> None:
     memory.  Trimming takes 20 ms per 100 MB, so call this in a thread.
     """
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-    if trim is not None:
+    if trim is not None and seams.simulator is None:
         trim(0)

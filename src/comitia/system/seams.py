@@ -10,6 +10,7 @@ Members run unchanged in the simulator, because they reach the outside only in t
 | forks | `compute_in_fork` |
 | files | real ones, written with `comitia.system.disk` and synced with `comitia.system.fsync` |
 | sockets | `listening` and `Dialer.open`, and then the loop's transports |
+| the cost of work | `ReplicatedService`, which reports the commands that it executes |
 | memory, boot id | `comitia.system.memory_limit`, `Clocks` |
 
 The clocks and generators are bound anew, since hot paths use them.  The other functions ask
@@ -49,6 +50,9 @@ class Simulator(Protocol):
     def sleep(self, seconds: float) -> None:
         """Block the process for `seconds`."""
 
+    def executed(self, commands: int) -> None:
+        """Charge the process for executing this many commands of clients."""
+
     def submit(self, thread: IOThread, work: Callable[[], T]) -> IOJob[T]:
         """Run `work` later, after the earlier jobs of `thread`."""
 
@@ -60,8 +64,8 @@ class Simulator(Protocol):
     ) -> tuple[asyncio.Transport, P]:
         """Open a connection.  Raises OSError."""
 
-    def before_write(self, fd: int) -> None:
-        """Raise OSError if the disk is full."""
+    def before_write(self, fd: int, offset: int, size: int) -> None:
+        """Note a write of `size` bytes at `offset`.  Raises OSError if the disk is full."""
 
     def sync(self, fd: int) -> None:
         """Make the content of a file, or the entries of a directory, survive a power failure."""

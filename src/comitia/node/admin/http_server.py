@@ -38,6 +38,7 @@ from comitia.node.storage import backup_file
 from comitia.node.storage.compaction import SnapshotBusy
 from comitia.node.storage.node_id_change import assign_node_id
 from comitia.node.tls.listener import TlsListener
+from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.system.fork import compute_in_fork
 from comitia.system.io_thread import IOThread
@@ -382,7 +383,7 @@ class _HttpConnection(H11Protocol):
         super().connection_made(transport)
 
     def data_received(self, data: bytes) -> None:
-        date = b"date", formatdate(usegmt=True).encode()
+        date = b"date", formatdate(time.time(), usegmt=True).encode()
         self.server_state.default_headers = [date, *self.config.encoded_headers]
         super().data_received(data)
 

@@ -21,8 +21,10 @@ from comitia.cli.support.object_loader import protocol_named, with_refinement
 from comitia.cli.support.progress import ProgressBar, progress_bar
 from comitia.cli.support.trace_directory import default_trace_directory
 from comitia.system.signals import stopping_like_ctrl_c
+from comitia.torture.workloads import WORKLOADS
 
 if TYPE_CHECKING:
+    from comitia.campaigns.seed_campaign import Simulate
     from comitia.campaigns.seed_results import ResultBatch, Results
     from comitia.history.trace import Header, TraceEvent
     from comitia.kernel import Protocol
@@ -52,6 +54,21 @@ def _option(text: str) -> tuple[str, Any]:
 
 @click.command()
 @click.argument("protocol")
+@click.option(
+    "--cluster",
+    is_flag=True,
+    help="Simulate whole servers, with their storage, front ends and clients.",
+)
+@click.option(
+    "--door",
+    type=click.Choice(list(WORKLOADS)),
+    help="With --cluster: the service that the clients use.  [default: each in turn]",
+)
+@click.option(
+    "--seconds",
+    type=click.IntRange(1),
+    help="With --cluster: the virtual time during which faults begin.  [default: 12]",
+)
 @click.option(
     "--seeds",
     type=click.IntRange(1),
@@ -131,6 +148,9 @@ def _option(text: str) -> tuple[str, Any]:
 )
 def command(
     protocol: str,
+    cluster: bool,
+    door: str | None,
+    seconds: int | None,
     seeds: int,
     seed: int | None,
     first: int,
@@ -156,10 +176,29 @@ def command(
 
     Example: comitia sim raft --seeds 10000 --faults all
     """
+    from comitia.sim.determinism import simulate_checked
     from comitia.sim.faults.kinds import parse_faults
     from comitia.sim.run import DEFAULT_STEPS, Settings
 
+    if seed is not None and (on != PROCESSES or out is not None):
+        raise click.UsageError("--seed runs in this process: --on and --out belong to --seeds")
+    span = range(first, first + seeds) if seed is None else range(seed, seed + 1)
     found = _protocol(protocol, refines)
+    if cluster:
+        from comitia.cli.support import cluster_simulation
+        from comitia.cluster_sim.run import simulate
+
+        whole = cluster_simulation.settings_for(
+            found, protocol, faults, nodes, door, seconds, twice, dict(map(_option, options))
+        )
+        if seed is not None:
+            sys.exit(cluster_simulation.run_one(found, seed, whole))
+        campaign = _CampaignRunner(protocol, whole, span, simulate)
+        code = campaign.run_on_workers(on, jobs, out, timeout)
+        cluster_simulation.print_counterexamples(found, whole, campaign.results.tally)
+        sys.exit(1 if campaign.results.tally.failed or campaign.results.lost else code)
+    if door is not None or seconds is not None:
+        raise click.UsageError("--door and --seconds need --cluster")
     try:
         chosen = parse_faults(faults)
     except ValueError as error:
@@ -178,10 +217,7 @@ def command(
         refines=refines,
     )
     _check(found, settings)
-    if seed is not None and (on != PROCESSES or out is not None):
-        raise click.UsageError("--seed runs in this process: --on and --out belong to --seeds")
-    span = range(first, first + seeds) if seed is None else range(seed, seed + 1)
-    campaign = _CampaignRunner(protocol, settings, span)
+    campaign = _CampaignRunner(protocol, settings, span, simulate_checked)
     code = (
         campaign.run_on_workers(on, jobs, out, timeout)
         if seed is None
@@ -241,11 +277,12 @@ class _CampaignRunner:
     results.
     """
 
-    def __init__(self, name: str, settings: Settings, span: range) -> None:
+    def __init__(self, name: str, settings: Settings, span: range, simulate: Simulate) -> None:
         from comitia.campaigns.seed_results import Results
         from comitia.sim.seed_summary import Tally
 
         self._name, self._settings, self._span = name, settings, span
+        self._simulate = simulate
         self.results = Results()
         self._new = Tally()
         """The totals of this run, without the seeds that earlier runs have left in `--out`."""
@@ -254,11 +291,10 @@ class _CampaignRunner:
     def run_in_process(self, protocol: Protocol) -> int:
         """Run one seed in this process, where a debugger can reach it; return the exit code."""
         from comitia.campaigns.seed_results import ResultBatch
-        from comitia.sim.determinism import simulate_checked
 
         def run() -> None:
             line = ResultBatch([(self._span.start, self._span.stop)])
-            line.tally.add(simulate_checked(protocol, self._span.start, self._settings))
+            line.tally.add(self._simulate(protocol, self._span.start, self._settings))
             self.results.add(line)
             self._record(self.results, line)
 
@@ -286,6 +322,7 @@ class _CampaignRunner:
                     timeout_s=timeout,
                     bundle=bundle_of(self._name, [self._settings.refines]),
                     on_progress=partial(self._on_progress, bar),
+                    simulate=self._simulate,
                 )
 
         given = {"--on": on != PROCESSES and on, "--jobs": jobs, "--timeout": timeout, "--out": out}

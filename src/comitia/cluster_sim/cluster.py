@@ -1,0 +1,286 @@
+"""A cluster of real members on simulated machines, with the means to break and to operate it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import msgspec
+
+from comitia.clients.streams import open_stream
+from comitia.cluster_sim.disk import Disk
+from comitia.cluster_sim.process import describe
+from comitia.cluster_sim.world import Machine, World
+from comitia.frontends.registry import frontends_of, keeps_log, server_factory
+from comitia.kernel import Protocol
+from comitia.node.config import Config
+from comitia.node.host import Host
+from comitia.service.member_process import ServerMember, serve_until
+from comitia.system.addresses import Address
+
+PEER_PORT, HTTP_PORT, FIRST_FRONTEND_PORT = 7101, 7201, 7001
+TURN_S = 20e-6
+"""The processor time of one turn of a member's event loop."""
+POLL_S = 0.05
+RECOVERY_TIMEOUT_S = 60.0
+"""A cluster without faults must be healthy within this time."""
+ADMIN_TIMEOUT_S = 20.0
+
+
+@dataclass(frozen=True)
+class Hardware:
+    """The speeds of the members' machines, and limits that are small enough to be reached."""
+
+    command_s: float = 10e-6
+    sync_s: float = 0.5e-3
+    socket_bytes: int = 256 << 10
+    segment_bytes: int = 1 << 20
+    log_bytes: int = 1 << 20
+    """A member takes a snapshot when its log has grown by this much."""
+
+
+@dataclass
+class Member:
+    """A member's machine, and what runs on it."""
+
+    machine: Machine
+    server: ServerMember | None = None
+    """None while the member does not run."""
+    stop: asyncio.Event = field(default_factory=asyncio.Event)
+    """Has the effect of SIGTERM on the present process."""
+    holds: int = 0
+    """How many faults keep the member down."""
+
+
+class SimulatedCluster:
+    """The members of a simulated run.  Use it from the clients' machine, where scenarios run."""
+
+    def __init__(
+        self,
+        world: World,
+        protocol: Protocol,
+        directory: Path,
+        nodes: int,
+        hardware: Hardware,
+        settings: Mapping[str, Any],
+    ) -> None:
+        """Prepare `nodes` members; `settings` are those of `comitia serve`."""
+        self.world, self.protocol, self.hardware = world, protocol, hardware
+        self._directory, self._settings = directory, settings
+        self._frontends = frontends_of(protocol)
+        self._lives: list[asyncio.Task[None]] = []  # kept, so that none is ever finalized
+        self.members: dict[int, Member] = {}
+        """All members that have ever run, by ID."""
+        self.ids = [self.add_machine() for _ in range(nodes)]
+        """The IDs of the present members."""
+        self._founders = {str(id): str(self.peer_address(id)) for id in self.ids}
+        self.rng = Random(f"{world.seed} scenario")
+        """A seeded generator for the scenario's own choices."""
+
+    # -- addresses and state --
+
+    def address(self, frontend: str, id: int) -> Address:
+        """Return the address at which member `id` serves the clients of `frontend`."""
+        if frontend not in self._frontends:
+            raise ValueError(f"no front end {frontend!r}; there are: {', '.join(self._frontends)}")
+        return Address(self.machine(id).host, FIRST_FRONTEND_PORT + self._frontends.index(frontend))
+
+    def targets(self, frontend: str, *ids: int) -> Callable[[], list[Address]]:
+        """Return the `targets` for a client of `comitia.clients`: the members `ids`, or all."""
+        return lambda: [self.address(frontend, id) for id in ids or self.ids]
+
+    def peer_address(self, id: int) -> Address:
+        """Return the address at which the other members reach member `id`."""
+        return Address(self.machine(id).host, PEER_PORT)
+
+    def machine(self, id: int) -> Machine:
+        """Return the machine of member `id`."""
+        return self.members[id].machine
+
+    def hosts(self) -> dict[int, Host]:
+        """Return the `Host` of each present member that runs and has begun to serve."""
+        servers = {id: self.members[id].server for id in self.ids}
+        return {id: server.host for id, server in servers.items() if server and server.serves}
+
+    def leader(self) -> int | None:
+        """Return the running member that leads in the highest epoch, if there is one."""
+        views = {id: host.view for id, host in self.hosts().items()}
+        leaders = [id for id, view in views.items() if view.leader == id]
+        return max(leaders, key=lambda id: views[id].epoch, default=None)
+
+    def trouble(self) -> str | None:
+        """Return why the cluster is not healthy; None if all serve and follow one leader."""
+        hosts, leader = self.hosts(), self.leader()
+        for id in self.ids:
+            if (host := hosts.get(id)) is None:
+                return f"n{id} does not serve"
+            if leader is None or host.view.leader != leader:
+                return f"n{id} does not follow the leader" if leader else "nobody leads"
+            if disk := host.storage.stuck or host.storage.low:
+                return f"the disk of n{id} takes no writes: {disk}"
+            if not host.caught_up or not {*self.ids} <= {id, *host.links.connected}:
+                return f"n{id} has not caught up, or does not reach all others"
+        return None
+
+    async def wait_until_healthy(self) -> int:
+        """Wait until the cluster is healthy, and return its leader; otherwise fail the run."""
+        deadline_s = self.world.now + RECOVERY_TIMEOUT_S
+        while (trouble := self.trouble()) is not None:
+            if self.world.now > deadline_s:
+                self.world.fail("recovery", f"after {RECOVERY_TIMEOUT_S:.0f} s, {trouble}")
+            await asyncio.sleep(POLL_S)
+        leader = self.leader()
+        assert leader is not None
+        return leader
+
+    # -- starting and stopping --
+
+    def add_machine(self) -> int:
+        """Add a machine for a member that is yet to be started, and return that member's ID."""
+        id, hardware, world = len(self.members) + 1, self.hardware, self.world
+        disk = Disk(self._directory / f"n{id}", Random(f"{world.seed} disk {id}"), hardware.sync_s)
+        machine = Machine(world, f"n{id}", f"10.0.0.{id}", disk)
+        machine.turn_s, machine.command_s = TURN_S, hardware.command_s
+        machine.socket_bytes = hardware.socket_bytes
+        machine.boot()
+        self.members[id] = Member(machine)
+        return id
+
+    def start(self, id: int) -> None:
+        """Start member `id` on the data that it has, unless it runs."""
+        member = self.members[id]
+        if member.machine.process is None:
+            member.stop = asyncio.Event()
+            process = member.machine.spawn()
+            life = process.create_task(self._serve(id))
+            self._lives.append(life)
+
+    async def _serve(self, id: int) -> None:
+        """Do what `comitia serve` does, in the member's process."""
+        member, config = self.members[id], self._config(id)
+        process, stop = member.machine.process, member.stop
+        assert process is not None
+        protocol, front = server_factory(self.protocol, config.reads, config.timeout_ms)
+        try:
+            while not stop.is_set():
+                server = ServerMember(config, protocol, front, self.hardware.segment_bytes)
+                server.host.compaction.log_bytes = self.hardware.log_bytes
+                member.server = server
+                await serve_until(server, stop)
+                member.server = None
+        except Exception as error:  # noqa: BLE001 - it ends the whole run
+            if process.alive:
+                self.world.fail("member-stops", f"n{id} has stopped: {describe(error)}")
+        if process.alive:
+            self.kill(id)
+
+    def _config(self, id: int) -> Config:
+        given = {
+            "node": id,
+            "protocol": self.protocol.name,
+            "data": str(self._directory / f"n{id}"),
+            "members": self._founders,
+            "peer": str(self.peer_address(id)),
+            "http": f"{self.machine(id).host}:{HTTP_PORT}",
+            "doors": {name: str(self.address(name, id)) for name in self._frontends},
+        }
+        config = msgspec.convert({**self._settings, **given}, Config)
+        if config.reads != "stale" and keeps_log(self.protocol):
+            config.options = {"reads": config.reads, **config.options}
+        return config
+
+    def kill(self, id: int) -> None:
+        """Kill the process of member `id`; the operating system keeps what it has written."""
+        self.members[id].server = None
+        self.machine(id).kill()
+
+    def lose_power(self, id: int) -> None:
+        """Cut the power of member `id`: its peers are not told, and unsynced writes may go."""
+        self.members[id].server = None
+        self.machine(id).lose_power()
+
+    async def stop(self, id: int) -> None:
+        """Stop member `id` cleanly, and wait until its process has ended."""
+        process = self.machine(id).process
+        self.members[id].stop.set()
+        while process is not None and process.alive:
+            await asyncio.sleep(POLL_S)
+
+    def pause(self, id: int, seconds: float) -> None:
+        """Let member `id` do nothing for the next `seconds`."""
+        if (process := self.machine(id).process) is not None:
+            process.pause(seconds)
+
+    @contextlib.contextmanager
+    def partition(self, *ids: int) -> Iterator[None]:
+        """Cut the members `ids` off from the other members; clients still reach all of them."""
+        inside = [self.machine(id) for id in ids]
+        outside = [self.machine(id) for id in self.members if id not in ids]
+        links = [link for a in inside for b in outside for link in (a.link_to(b), b.link_to(a))]
+        for link in links:
+            link.cut()
+        try:
+            yield
+        finally:
+            for link in links:
+                link.heal()
+
+    # -- operating --
+
+    async def admin(self, id: int, path: str, body: object = None) -> Any:
+        """Ask the HTTP API of member `id`, with POST if there is a `body`; return its JSON answer.
+
+        Raises OSError, also if the member refuses.
+        """
+        content = b"" if body is None else json.dumps(body).encode()
+        async with asyncio.timeout(ADMIN_TIMEOUT_S):
+            reader, writer = await open_stream(Address(self.machine(id).host, HTTP_PORT), None)
+            try:
+                writer.write(
+                    b"%b %b HTTP/1.0\r\nhost: member\r\ncontent-type: application/json\r\n"
+                    b"content-length: %d\r\n\r\n%b"
+                    % (b"POST" if content else b"GET", path.encode(), len(content), content)
+                )
+                head, _, answer = (await reader.read()).partition(b"\r\n\r\n")
+            finally:
+                writer.transport.abort()
+        if head.split()[1:2] != [b"200"]:
+            raise OSError(f"n{id} answers {path} with {answer.decode() or 'nothing'}")
+        return json.loads(answer)
+
+    async def replace(self, id: int) -> None:
+        """Start a new member, let it take the place of member `id`, and switch that one off."""
+        new = self.add_machine()
+        self.start(new)
+        voters, places = {*self.ids, new} - {id}, {new: str(self.peer_address(new))}
+        as_learner = True
+        while True:
+            leader = new if self._leads(new) else self.leader()
+            server = None if leader is None else self.members[leader].server
+            if leader is not None and server is not None:
+                view = server.host.view
+                as_learner = as_learner and new not in (*view.voters, *view.learners)
+                wanted = (view.voters, [new]) if as_learner else (voters, [])
+                body = {"voters": sorted(wanted[0]), "learners": wanted[1], "places": places}
+                try:
+                    await self.admin(leader, "/members", body)
+                except OSError as error:
+                    self.world.note("operator", str(error) or "no answer in time")
+                    as_learner = as_learner and "no learners" not in str(error)
+                else:
+                    if not as_learner:
+                        break
+            await asyncio.sleep(0.5)
+        self.ids = sorted(voters)
+        self.members[id].holds += 1  # no fault starts it again
+        self.kill(id)
+
+    def _leads(self, id: int) -> bool:
+        server = self.members[id].server
+        return server is not None and server.host.view.leader == id

@@ -1,0 +1,72 @@
+"""Shrinks the plan of a failing run, and explains the failure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from comitia.cluster_sim.plan import Plan
+from comitia.cluster_sim.run import RunResult, Scenario, run
+from comitia.kernel import Protocol
+
+ATTEMPTS = 40
+"""The most runs per shrink; unlike a time limit, this gives the same result on every machine."""
+LOG_LINES = 60
+"""An explanation shows this many of the last lines of the log."""
+
+
+@dataclass
+class Counterexample:
+    """A plan, and its failing run."""
+
+    plan: Plan
+    result: RunResult
+
+    def lines(self) -> Iterator[str]:
+        """Yield the explanation: the plan, the end of the log, and the violation."""
+        plan, result, hardware = self.plan, self.result, self.plan.hardware
+        assert result.violation is not None
+        yield (
+            f"seed {plan.seed}: {plan.nodes} members; a command takes "
+            f"{hardware.command_s * 1e6:.0f} µs, a sync {hardware.sync_s * 1e3:g} ms; a snapshot "
+            f"every {hardware.log_bytes >> 10:,} KiB"
+        )
+        if result.clients:
+            clients = ", ".join(f"{kind} {number}" for number, kind in result.clients)
+            yield f"clients: {clients}, of the workload {plan.door}"
+        faults = ", ".join(f"{fault.kind} for {fault.lasts_s:.1f} s" for fault in plan.faults)
+        yield f"faults:  {faults or 'none'}"
+        for number, line in enumerate(result.log):
+            if line.who == "fault" or number >= len(result.log) - LOG_LINES:
+                yield str(line)
+        yield f"{result.virtual_s:8.3f}  ✘ {result.violation.invariant}: {result.violation.text}"
+
+    def __str__(self) -> str:
+        return "\n".join(self.lines())
+
+
+def shrink(
+    protocol: Protocol, plan: Plan, result: RunResult, scenario: Scenario | None = None
+) -> Counterexample:
+    """Remove faults and clients from `plan`, whose run gave `result`, as long as the same invariant
+    is still broken; return the smallest plan found.
+    """
+    assert result.violation is not None
+    invariant, attempts = result.violation.invariant, ATTEMPTS
+    best = Counterexample(plan._replace(clients=tuple(n for n, _ in result.clients)), result)
+    if invariant == "determinism":
+        return best
+    for part in ("faults", "clients", "faults"):
+        size = len(getattr(best.plan, part))
+        while size and attempts:
+            start = 0
+            while start < len(items := getattr(best.plan, part)) and attempts:
+                attempts -= 1
+                smaller = best.plan._replace(**{part: items[:start] + items[start + size :]})
+                found = run(protocol, smaller, scenario)
+                if found.violation is not None and found.violation.invariant == invariant:
+                    best = Counterexample(smaller, found)
+                else:
+                    start += size
+            size = min(size // 2, len(items))
+    return best

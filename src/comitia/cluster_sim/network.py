@@ -1,0 +1,362 @@
+"""Simulated TCP: ordered streams with seeded delays, short reads, send buffers and cut links."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import socket
+from collections import deque
+from collections.abc import Callable, Iterable
+from enum import Enum
+from random import Random
+from typing import TYPE_CHECKING, Any, TypeVar, cast
+
+if TYPE_CHECKING:
+    from comitia.cluster_sim.process import Process
+    from comitia.cluster_sim.world import Machine
+
+P = TypeVar("P", bound=asyncio.Protocol)
+
+DELAY_S = (100e-6, 500e-6)
+"""The usual range of a link's delay; one segment in a hundred takes twenty times as long."""
+READ_BYTES = 256 << 10
+HIGH_WATER_BYTES = 64 << 10
+"""As in asyncio: the most bytes of one read, and the buffer at which a transport pauses writers."""
+SHORT_READS = 0.02
+"""The probability that a read ends after a few bytes, anywhere in a message."""
+BYTE_S = 2e-9
+"""The processor time for each byte that a process reads."""
+CONNECT_TIMEOUT_S = 127.0
+"""How long Linux tries to connect."""
+
+
+class Control(Enum):
+    """The segments that carry no data."""
+
+    FIN = 1
+    RESET = 2
+
+
+class Link:
+    """One direction of the path between two machines."""
+
+    def __init__(self, source: Machine, target: Machine) -> None:
+        self._world = source.world
+        self.rng = Random(f"{source.world.seed} link {source.name} {target.name}")
+        self.slowdown = 1.0
+        """The factor by which delays are longer than usual."""
+        self.loss = 0.0
+        """The probability that a segment of data is lost, and its connection reset."""
+        self._cuts = 0
+        self._held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+
+    def send(self, after_s: float, not_before_s: float, *call: Any) -> float:
+        """Let the target run `call`, a function and its arguments, one delay after the time
+        `after_s`, but not before `not_before_s`; return the time of arrival.
+        """
+        delay_s = self.rng.uniform(*DELAY_S) * (20 if self.rng.random() < 0.01 else 1)
+        at = max(after_s + delay_s * self.slowdown, not_before_s)
+        self._world.schedule(at, self._arrive, call[0], call[1:])
+        return at
+
+    def _arrive(self, action: Callable[..., None], arguments: tuple[Any, ...]) -> None:
+        if self._cuts:
+            self._held.append((action, arguments))
+        else:
+            action(*arguments)
+
+    def cut(self) -> None:
+        """Deliver nothing until `heal`.  Nothing is lost, because TCP sends it again."""
+        self._cuts += 1
+
+    def heal(self) -> None:
+        """Undo one `cut`."""
+        self._cuts -= 1
+        held, self._held = self._held, []
+        for action, arguments in held:
+            self._arrive(action, arguments)
+
+
+class SocketStandIn:
+    """Offers the methods of a socket that servers call besides those of its transport."""
+
+    family = socket.AF_INET
+
+    def __init__(self, address: tuple[str, int], peer: tuple[str, int] | None = None) -> None:
+        self._address, self._peer = address, peer
+
+    def getpeername(self) -> tuple[str, int]:
+        """Return the remote host and port.  Raises OSError for a socket that listens."""
+        if self._peer is None:
+            raise _error(errno.ENOTCONN)
+        return self._peer
+
+    def getsockname(self) -> tuple[str, int]:
+        """Return the local host and port."""
+        return self._address
+
+    def getsockopt(self, level: int, name: int, size: int = 0) -> bytes | int:
+        """Report that every option is zero."""
+        return bytes(size) if size else 0
+
+    def setsockopt(self, level: int, name: int, value: object) -> None:
+        """Ignore an option."""
+
+
+class ListeningSocket(SocketStandIn):
+    """A bound port, and the server that asyncio makes of it.
+
+    As in a real kernel, connections are established even while the process does not accept them.
+    """
+
+    def __init__(self, process: Process, port: int) -> None:
+        machine = process.machine
+        if port in machine.ports:
+            raise _error(errno.EADDRINUSE)
+        super().__init__((machine.host, port))
+        self.process, machine.ports[port] = process, self
+        self._backlog: deque[Endpoint] = deque()
+        self._protocol: Callable[[], asyncio.Protocol] | None = None
+
+    def listen(self, backlog: int) -> None:
+        """Ignore the length of the backlog, which has no limit here."""
+
+    def serve(self, protocol: Callable[[], asyncio.Protocol]) -> None:
+        """Accept connections, each for a new `protocol()`."""
+        self._protocol = protocol
+        self.process.call_soon(self._accept)
+
+    def established(self, endpoint: Endpoint) -> None:
+        """Add a new connection to the backlog."""
+        self._backlog.append(endpoint)
+        self.process.call_soon(self._accept)
+
+    def _accept(self) -> None:
+        while self._backlog and self._protocol is not None:
+            self._backlog.popleft().attach(self._protocol())
+
+    def close(self) -> None:
+        """Free the port, and reset the connections that were not accepted."""
+        ports = self.process.machine.ports
+        if ports.get(self._address[1]) is self:
+            del ports[self._address[1]]
+        while self._backlog:
+            self._backlog.popleft().reset()
+
+    async def start_serving(self) -> None:
+        """Do nothing: `serve` has started."""
+
+    async def wait_closed(self) -> None:
+        """Do nothing: `close` takes no time."""
+
+
+class Endpoint(asyncio.Transport):
+    """One end of a connection, and its transport."""
+
+    peer: Endpoint
+
+    def __init__(self, process: Process, port: int, link: Link) -> None:
+        self.process, self._link = process, link
+        self._address = process.machine.host, port
+        self._protocol: asyncio.Protocol | None = None
+        self._inbox: deque[bytes | Control] = deque()
+        self._outbox: list[bytes] = []
+        self._arrival_s = 0.0  # of the last segment, which later ones must not overtake
+        self._unread = 0  # the bytes that were written here and that the peer has not read
+        self._high_water = HIGH_WATER_BYTES
+        self._reading, self._closed, self._choked = True, False, False
+        process.endpoints[self] = None
+
+    def attach(self, protocol: asyncio.Protocol) -> None:
+        """Hand the connection to `protocol`."""
+        self._protocol = protocol
+        protocol.connection_made(self)
+        self._poll()
+
+    # -- sending --
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        if self._closed or not data:
+            return
+        self._outbox.append(bytes(data))
+        self._unread += len(self._outbox[-1])
+        self.process.written[self] = None
+        if not self._choked and self.get_write_buffer_size() > self._high_water:
+            assert self._protocol is not None
+            self._choked = True
+            self._protocol.pause_writing()
+
+    def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
+        self.write(b"".join(list_of_data))
+
+    def flush(self) -> None:
+        """Send all output of this turn as one segment."""
+        if not self._outbox:
+            return
+        data, self._outbox = b"".join(self._outbox), []
+        if self._link.loss and self._link.rng.random() < self._link.loss:
+            self.reset()
+        elif self.process.alive:
+            self.process.world.fingerprint.update(b"%r%b" % (self.process.now, data))
+            self._send(data)
+
+    def _send(self, segment: bytes | Control) -> None:
+        if self.process.machine.powered:
+            now_s = max(self.process.now, self.process.world.now)
+            self._arrival_s = self._link.send(now_s, self._arrival_s, self.peer._arrive, segment)
+
+    def get_write_buffer_size(self) -> int:
+        """Return the unread bytes that do not fit into the buffers of the two kernels."""
+        return max(0, self._unread - self.process.machine.socket_bytes)
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        self._high_water = HIGH_WATER_BYTES if high is None else high
+
+    def _drained(self) -> None:
+        if self._choked and self.get_write_buffer_size() <= self._high_water // 4:
+            self._choked = False
+            if self._protocol is not None and not self._closed:
+                self._protocol.resume_writing()
+
+    # -- receiving --
+
+    def _arrive(self, segment: bytes | Control) -> None:
+        if not self._closed:
+            self._inbox.append(segment)
+            self._poll()
+        elif isinstance(segment, bytes):
+            self._send(Control.RESET)  # also after a reboot, which the peer learns only now
+
+    def _poll(self) -> None:
+        if self._inbox and self._reading and self._protocol is not None and not self._closed:
+            self.process.readable[self] = None
+            self.process.wake()
+
+    def read(self) -> None:
+        """Pass what has arrived to the protocol."""
+        inbox, protocol = self._inbox, self._protocol
+        if self._closed or not self._reading or not inbox or protocol is None:
+            return
+        if inbox[0] is Control.RESET:
+            self._close(None, _error(errno.ECONNRESET))
+        elif inbox[0] is Control.FIN:
+            inbox.popleft()
+            if not protocol.eof_received():
+                self.close()
+        elif isinstance(protocol, asyncio.BufferedProtocol):
+            with memoryview(protocol.get_buffer(-1)) as buffer:
+                data = self._take(len(buffer))
+                buffer[: len(data)] = data
+            protocol.buffer_updated(len(data))
+        else:
+            protocol.data_received(self._take(READ_BYTES))
+        self._poll()
+
+    def _take(self, most: int) -> bytes:
+        inbox, rng, data = self._inbox, self._link.rng, b""
+        if rng.random() < SHORT_READS:
+            most = min(most, rng.randint(1, 100))
+        while inbox and len(data) < most and isinstance(inbox[0], bytes):
+            data += cast(bytes, inbox.popleft())
+        if len(data) > most:
+            inbox.appendleft(data[most:])
+            data = data[:most]
+        self.process.work(len(data) * BYTE_S)
+        self.peer._unread -= len(data)
+        if self.peer._choked:
+            self.peer.process.call_soon(self.peer._drained)
+        return data
+
+    def pause_reading(self) -> None:
+        self._reading = False
+
+    def resume_reading(self) -> None:
+        self._reading = True
+        self._poll()
+
+    def is_reading(self) -> bool:
+        return self._reading and not self._closed
+
+    # -- closing --
+
+    def _close(self, segment: Control | None, error: OSError | None = None) -> None:
+        if self._closed:
+            return
+        self._closed = True
+        del self.process.endpoints[self]
+        if segment is not None:
+            self._send(segment)
+        if self._protocol is not None:
+            self.process.call_soon(self._protocol.connection_lost, error)
+
+    def close(self) -> None:
+        self.flush()
+        self._close(Control.FIN)
+
+    def abort(self) -> None:
+        self.flush()
+        self._close(Control.RESET)
+
+    def reset(self) -> None:
+        """Break the connection from outside, so that both ends get an error."""
+        self._outbox.clear()
+        self._close(Control.RESET, _error(errno.ECONNRESET))
+
+    def write_eof(self) -> None:
+        self.flush()
+        if not self._closed:
+            self._send(Control.FIN)
+
+    def can_write_eof(self) -> bool:
+        return True
+
+    def is_closing(self) -> bool:
+        return self._closed
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        if name == "socket":
+            return SocketStandIn(self._address, self.peer._address)
+        return {"peername": self.peer._address, "sockname": self._address}.get(name, default)
+
+
+async def connect(
+    process: Process, protocol: Callable[[], P], target: Machine, port: int
+) -> tuple[asyncio.Transport, P]:
+    """Connect `process` to a port of `target`.  Raises OSError."""
+    source, world = process.machine, process.world
+    there, back = source.link_to(target), target.link_to(source)
+    near = Endpoint(process, 32768 + next(source.connections) % 28000, there)
+    answer: asyncio.Future[bool] = process.create_future()
+
+    def on_request() -> None:
+        if answer.done() or not process.alive:
+            return
+        if not target.powered:  # nobody answers, so the kernel asks again
+            there.send(world.now + 1, 0, on_request)
+            return
+        if (listening := target.ports.get(port)) is not None:
+            near.peer = far = Endpoint(listening.process, port, back)
+            far.peer = near
+            listening.established(far)
+        back.send(world.now, 0, on_answer, listening is not None)
+
+    def on_answer(accepted: bool) -> None:
+        if not answer.done():
+            answer.set_result(accepted)
+
+    near.peer = near  # until the target accepts, a reset reaches nobody else
+    there.send(process.now, 0, on_request)
+    try:
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            if not await answer or near.is_closing():
+                raise _error(errno.ECONNREFUSED)
+    except BaseException:
+        near.abort()
+        raise
+    near.attach(made := protocol())
+    return near, made
+
+
+def _error(number: int) -> OSError:
+    return OSError(number, os.strerror(number))

@@ -1,0 +1,215 @@
+"""A simulated process: an asyncio event loop that runs in virtual time, one turn when it is due."""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections import deque
+from collections.abc import Callable, Coroutine
+from contextvars import Context
+from heapq import heappop, heappush
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+from comitia.cluster_sim.threads import SimulatedThread
+
+if TYPE_CHECKING:
+    from comitia.cluster_sim.network import Endpoint, ListeningSocket
+    from comitia.cluster_sim.world import Machine
+    from comitia.system.io_thread import IOThread
+
+
+class Process(asyncio.AbstractEventLoop):
+    """One life of a process, from its start to its end, and its event loop.
+
+    What the simulator does not offer, such as `add_reader` or subprocesses, raises
+    NotImplementedError at the line that asks for it.
+    """
+
+    def __init__(self, machine: Machine) -> None:
+        self.machine, self.world = machine, machine.world
+        self.now = self.world.now
+        """The true time that this process has reached.  Its work moves it ahead of the world."""
+        self.alive = True
+        self.processor_s = 0.0
+        self.endpoints: dict[Endpoint, None] = {}
+        """The open connections."""
+        self.readable: dict[Endpoint, None] = {}
+        self.written: dict[Endpoint, None] = {}
+        """The connections whose output of this turn has not left yet."""
+        self.threads: dict[IOThread, SimulatedThread] = {}
+        self._ready: deque[asyncio.Handle] = deque()
+        self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
+        self._due = inf  # the time of the next turn that the world knows of
+
+    # -- turns --
+
+    def wake(self, at: float = 0.0) -> None:
+        """Ask the world for a turn at the true time `at`, or as soon as possible."""
+        at = max(at, self.now, self.world.now)
+        if at < self._due:
+            self._due = at
+            self.world.schedule(at, self._turn, at)
+
+    def _turn(self, at: float) -> None:
+        """Do what asyncio does in one pass: read connections, then run timers and callbacks."""
+        if at != self._due or not self.alive:
+            return  # an earlier turn has replaced this one
+        if at < self.now:  # the process was paused
+            self._due = inf
+            self.wake()
+            return
+        self.now, self._due = at, -inf  # nothing schedules a turn during this one
+        self.world.enter(self)
+        self.work(self.machine.turn_s)
+        ready, timers = self._ready, self._timers
+        if self.readable:
+            endpoints, self.readable = [*self.readable], {}
+            self.machine.rng.shuffle(endpoints)
+            for endpoint in endpoints:
+                self.call_soon(endpoint.read)
+        while timers and timers[0][0] <= self.now:
+            ready.append(heappop(timers)[2])
+        for _ in range(len(ready)):
+            handle = ready.popleft()
+            if not handle.cancelled() and self.alive:
+                handle._run()
+        self.flush()
+        self._due = inf
+        while timers and timers[0][2].cancelled():
+            heappop(timers)
+        if ready or self.readable:
+            self.wake()
+        elif timers:
+            self.wake(timers[0][0])
+
+    def work(self, seconds: float) -> None:
+        """Spend `seconds` of processor time."""
+        self.now += seconds
+        self.processor_s += seconds
+
+    def flush(self) -> None:
+        """Send what was written to connections; do this before the process waits or ends."""
+        while self.written:
+            written, self.written = self.written, {}
+            for endpoint in written:
+                endpoint.flush()
+
+    def pause(self, seconds: float) -> None:
+        """Run nothing, not even threads, for `seconds`, as between SIGSTOP and SIGCONT."""
+        self.now = max(self.now, self.world.now + seconds)
+
+    def end(self) -> None:
+        """End like a killed process: no further callback and no `finally` runs."""
+        self.flush()
+        self.alive = False
+        self.machine.ports.clear()
+        for endpoint in [*self.endpoints]:
+            endpoint.reset()
+
+    @property
+    def pending(self) -> int:
+        """The number of timers and tasks that are waiting."""
+        timers = sum(not handle.cancelled() for _, _, handle in self._timers)
+        return timers + len(asyncio.all_tasks(self))
+
+    # -- the event loop's interface --
+
+    def time(self) -> float:
+        return self.now - self.machine.booted_s
+
+    def call_soon(  # type: ignore[override]
+        self, callback: Callable[..., object], *args: Any, context: Context | None = None
+    ) -> asyncio.Handle:
+        handle = asyncio.Handle(callback, args, self, context)
+        self._ready.append(handle)
+        if self._due > self.now:
+            self.wake()
+        return handle
+
+    call_soon_threadsafe = call_soon  # type: ignore[assignment]
+
+    def call_later(  # type: ignore[override]
+        self,
+        delay: float,
+        callback: Callable[..., object],
+        *args: Any,
+        context: Context | None = None,
+    ) -> asyncio.TimerHandle:
+        return self.call_at(self.time() + delay, callback, *args, context=context)
+
+    def call_at(  # type: ignore[override]
+        self,
+        when: float,
+        callback: Callable[..., object],
+        *args: Any,
+        context: Context | None = None,
+    ) -> asyncio.TimerHandle:
+        handle = asyncio.TimerHandle(when, callback, args, self, context)
+        at = when + self.machine.booted_s
+        heappush(self._timers, (at, next(self.world.order), handle))
+        if self._due > at:
+            self.wake(at)
+        return handle
+
+    def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
+        """Do nothing: a cancelled timer stays in the heap until it is the first."""
+
+    def create_future(self) -> asyncio.Future[Any]:
+        return asyncio.Future(loop=self)
+
+    def create_task(  # type: ignore[override]
+        self, coro: Coroutine[Any, Any, Any], **options: Any
+    ) -> asyncio.Task[Any]:
+        return asyncio.Task(coro, loop=self, **options)
+
+    def run_in_executor(  # type: ignore[override]
+        self, executor: object, func: Callable[..., Any], *args: Any
+    ) -> asyncio.Future[Any]:
+        done = self.create_future()
+        job = SimulatedThread(self).submit(lambda: func(*args))
+
+        def finish() -> None:
+            if done.done():
+                return
+            if job.error is None:
+                done.set_result(job.result())
+            else:
+                done.set_exception(job.error)
+
+        job.then(finish)
+        return done
+
+    async def create_server(  # type: ignore[override]
+        self, protocol_factory: Callable[[], asyncio.Protocol], *, sock: ListeningSocket, **_: Any
+    ) -> ListeningSocket:
+        sock.serve(protocol_factory)
+        return sock
+
+    async def create_connection(  # type: ignore[override]
+        self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int, **options: Any
+    ) -> tuple[asyncio.Transport, asyncio.Protocol]:
+        if options.get("ssl"):
+            raise NotImplementedError("the simulator has no TLS")
+        return await self.world.connect(protocol_factory, host, port)
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        if self.alive:
+            error = context.get("exception")
+            text = context["message"] if error is None else describe(error)
+            self.world.fail("exception", f"in {self.machine.name}: {text}")
+
+    def get_debug(self) -> bool:
+        return False
+
+    def is_running(self) -> bool:
+        return True
+
+    def is_closed(self) -> bool:
+        return False
+
+
+def describe(error: BaseException) -> str:
+    """Return the text of `error`, followed by the innermost frames of its traceback."""
+    frames = traceback.format_tb(error.__traceback__)[-5:]
+    return f"{type(error).__name__}: {error}\n{''.join(frames)}".rstrip()

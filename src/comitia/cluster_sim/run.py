@@ -1,0 +1,256 @@
+"""Executes the plan of one seed, in a forked process."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import logging
+import os
+import pickle
+import signal
+import sys
+import tempfile
+import traceback
+import warnings
+from collections.abc import Awaitable, Callable, MutableMapping
+from dataclasses import dataclass
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from random import Random
+from typing import Any, NoReturn
+
+import structlog
+
+from comitia.cluster_sim.cluster import SimulatedCluster
+from comitia.cluster_sim.faults import FaultInjector
+from comitia.cluster_sim.invariants import Monitor, check_replicas, report_violations
+from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan
+from comitia.cluster_sim.world import START_S, LogLine, Violation, World
+from comitia.frontends.registry import keeps_log, server_factory
+from comitia.kernel import Protocol
+from comitia.kernel.node_contract import check_node
+from comitia.sim.run import Failure, Outcome, Settings
+from comitia.system.logging import Logger
+from comitia.torture.runner import TorturePlan, TortureWorkload
+from comitia.torture.workloads import WORKLOADS
+
+Scenario = Callable[[SimulatedCluster], Awaitable[None]]
+"""A test's own code, which runs in place of a workload."""
+
+LARGE_BYTES = 4 << 10
+CLIENT_SHARE = 0.5
+"""The probability that a client of the workload takes part in a run."""
+LIMIT_S = 3600.0
+"""A run that lasts this much longer than its faults, in virtual time, will never end."""
+PROCESSOR_LIMIT_S = 120.0
+"""A run is stopped after this much real processor time: some callback may never return."""
+RAM_DISK = Path("/dev/shm")
+LAZY_IMPORTS = (
+    "anyio._backends._asyncio", "comitia.node.admin.http_server", "uvicorn.lifespan.off",
+    "uvicorn.protocols.http.h11_impl",
+)  # fmt: skip
+
+
+@dataclass
+class RunResult:
+    """What has happened in one run."""
+
+    violation: Violation | None
+    fingerprint: str = ""
+    """A hash of all bytes that were sent, with their times."""
+    turns: int = 0
+    events: int = 0
+    answered: int = 0
+    virtual_s: float = 0.0
+    log: tuple[LogLine, ...] = ()
+    clients: tuple[tuple[int, str], ...] = ()
+    """The number and the kind of each client that took part."""
+
+
+def check_supported(protocol: Protocol) -> None:
+    """Raise ValueError unless the cluster simulator can run `protocol`."""
+    if not keeps_log(protocol) or protocol.keys is not None:
+        raise ValueError(
+            f"whole servers are simulated only for logs that tolerate crashes, such as raft; "
+            f"{protocol.name} is not one"
+        )
+
+
+def simulate(protocol: Protocol, seed: int, settings: Settings) -> Outcome:
+    """Run `seed`, as one of a campaign."""
+    assert isinstance(settings, ClusterSettings)
+    result = run_checked(protocol, draw_plan(seed, settings), settings.twice)
+    failure = result.violation and Failure(seed, *result.violation, result.turns)
+    virtual_ms = round(1000 * result.virtual_s)
+    return Outcome(seed, result.turns, result.events, result.answered, virtual_ms, failure)
+
+
+def run_checked(
+    protocol: Protocol, plan: Plan, twice: bool, scenario: Scenario | None = None
+) -> RunResult:
+    """Run `plan`; with `twice`, also check that a second run sends the same bytes."""
+    result = run(protocol, plan, scenario)
+    if twice and (again := run(protocol, plan, scenario).fingerprint) != result.fingerprint:
+        text = f"two runs have the fingerprints {result.fingerprint} and {again}"
+        result.violation = Violation("determinism", text)
+    return result
+
+
+def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> RunResult:
+    """Run `plan` with its workload, or with `scenario` in place of that.
+
+    The run gets a forked process.  There the coroutines and files of killed members can stay as
+    they are, without any finalizer running, and no run sees what an earlier one has left behind.
+    """
+    check_supported(protocol)
+    _import_everything(protocol, plan.door)
+    parent = RAM_DISK if os.access(RAM_DISK, os.W_OK) else None
+    with (
+        tempfile.TemporaryDirectory(prefix="comitia-sim-", dir=parent) as directory,
+        tempfile.TemporaryFile(dir=directory) as answer,
+    ):
+        for stream in (sys.stdout, sys.stderr):
+            stream.flush()  # otherwise both processes would write what is buffered
+        with warnings.catch_warnings():  # the child uses no lock of this process's other threads
+            warnings.simplefilter("ignore", DeprecationWarning)
+            child = os.fork()
+        if child == 0:
+            _in_child(partial(_run, protocol, plan, scenario, directory), answer.fileno())
+        try:
+            code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        except BaseException:
+            os.kill(child, signal.SIGKILL)
+            os.waitpid(child, 0)
+            raise
+        if code != 0:
+            return RunResult(Violation("exception", f"the simulation has ended with code {code}"))
+        answer.seek(0)
+        result: RunResult = pickle.load(answer)  # noqa: S301 - written by this program's own fork
+        return result
+
+
+_imported: set[tuple[str, str]] = set()
+
+
+def _import_everything(protocol: Protocol, door: str) -> None:
+    """Import and prepare what members would, so that not every forked run has to."""
+    if (protocol.name, door) not in _imported:
+        _imported.add((protocol.name, door))
+        for name in (*LAZY_IMPORTS, WORKLOADS[door].module):
+            import_module(name)
+        server_factory(protocol)[1]()
+        check_node(protocol.make(1, (1, 2, 3)))  # it reads the code of the class only once
+
+
+def _in_child(work: Callable[[], RunResult], answer: int) -> NoReturn:
+    code = 1
+    try:
+        gc.disable()  # a collection would finalize a dead member's objects in another's turn
+        signal.signal(signal.SIGPROF, _stop_busy_run)
+        signal.setitimer(signal.ITIMER_PROF, PROCESSOR_LIMIT_S, 1)
+        with open(answer, "wb") as file:
+            pickle.dump(work(), file)
+        code = 0
+    except Exception:  # noqa: BLE001 - the parent reports the exit code
+        traceback.print_exc()
+    finally:
+        for stream in (sys.stdout, sys.stderr):
+            stream.flush()
+        os._exit(code)
+
+
+def _stop_busy_run(number: int, frame: object) -> None:
+    raise RuntimeError(f"the run has used {PROCESSOR_LIMIT_S:.0f} s of processor time")
+
+
+_worlds: list[World] = []
+"""In a forked run: its world, which must outlive the run so that nothing in it is finalized."""
+
+
+def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: str) -> RunResult:
+    os.chdir(directory)  # members then have the same paths in every run, also in their messages
+    _worlds.append(world := World(plan.seed))
+    _capture_logs(world)
+    cluster = SimulatedCluster(world, protocol, Path(), plan.nodes, plan.hardware, plan.settings)
+    workload = None if scenario else _workload(protocol, plan, cluster)
+    world.run(_main(plan, cluster, workload, scenario), plan.seconds + LIMIT_S)
+    result = RunResult(None, world.fingerprint.hexdigest(), world.turns, world.events)
+    if workload is not None:
+        if world.violation is None:
+            workload.check_histories()
+            report_violations(world, workload.results)
+        result.answered = workload.results.answered
+        result.clients = tuple((each.number, type(each).__name__) for each in workload.clients)
+    result.violation, result.virtual_s = world.violation, world.now - START_S
+    result.log = tuple(world.log)
+    return result
+
+
+def _workload(protocol: Protocol, plan: Plan, cluster: SimulatedCluster) -> TortureWorkload:
+    """Return the workload of `comitia torture`, with only the clients that `plan` wants."""
+    settings = TorturePlan(
+        protocol=protocol.name,
+        nodes=plan.nodes,
+        seconds=plan.seconds,
+        seed=plan.seed,
+        faults=(),
+        data=Path(),
+        door=plan.door,
+        pause_ms=plan.pause_ms,
+        large_bytes=LARGE_BYTES,
+    )
+    workload = TortureWorkload(settings, cluster.targets(WORKLOADS[plan.door].frontend))
+    rng, wanted = Random(f"{plan.seed} clients"), plan.clients
+    if wanted is None:
+        wanted = tuple(each.number for each in workload.clients if rng.random() < CLIENT_SHARE)
+    workload.clients = [
+        each for each in workload.clients if each.essential or each.number in wanted
+    ]
+    return workload
+
+
+async def _main(
+    plan: Plan,
+    cluster: SimulatedCluster,
+    workload: TortureWorkload | None,
+    scenario: Scenario | None,
+) -> None:
+    for id in cluster.ids:
+        cluster.start(id)
+    await cluster.wait_until_healthy()
+    injector = FaultInjector(cluster)
+
+    async def inject() -> None:
+        await asyncio.gather(injector.run(plan.faults), asyncio.sleep(plan.seconds))
+        await cluster.wait_until_healthy()
+
+    if workload is not None:
+        monitor = Monitor(cluster, injector, workload.results)
+        sampling = asyncio.create_task(monitor.run())
+        sampling.add_done_callback(lambda task: task.result())
+        await workload.run_during(inject())
+        monitor.check()
+        await monitor.check_drained()
+    elif scenario is not None:
+        await asyncio.gather(scenario(cluster), *([inject()] if plan.faults else []))
+    if cluster.trouble() is None or workload is not None:  # a scenario may leave members down
+        await check_replicas(cluster)
+
+
+def _capture_logs(world: World) -> None:
+    """Send the members' log lines to the log of the run."""
+
+    def capture(logger: object, level: str, event: MutableMapping[str, Any]) -> NoReturn:
+        what = event.pop("event")
+        facts = " ".join(f"{name}={value}" for name, value in event.items())
+        if world.running.alive and what not in ("extension in C", "serving"):
+            world.note(world.running.machine.name, f"{what}  {facts}".rstrip())
+        raise structlog.DropEvent
+
+    Logger.to_logging = False
+    structlog.configure(
+        processors=[capture],
+        wrapper_class=structlog.make_filtering_bound_logger(logging.INFO),
+        cache_logger_on_first_use=True,
+    )

@@ -1,0 +1,252 @@
+"""The simulated world: its machines, its true time, and the answers to `comitia.system.seams`.
+
+All that happens is an event in one heap: a turn of a process, or the arrival of a segment.  Work
+costs fixed amounts of virtual time, never measured ones, which would differ from run to run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import itertools
+import socket
+import sys
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from heapq import heappop, heappush
+from random import Random
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+
+from comitia.cluster_sim import network
+from comitia.cluster_sim.process import Process, describe
+from comitia.cluster_sim.threads import SimulatedThread
+from comitia.system import seams
+
+if TYPE_CHECKING:
+    from comitia.cluster_sim.disk import Disk
+    from comitia.system.io_thread import IOJob, IOThread
+
+T = TypeVar("T")
+P = TypeVar("P", bound=asyncio.Protocol)
+
+START_S = 1000.0
+"""The true time at which a run begins; the clients' monotonic clock shows the true time."""
+EPOCH_S = 1_800_000_000
+"""A correct wall clock is this far ahead of the true time."""
+MEMORY_BYTES, USED_BYTES = 4 << 30, 100 << 20
+FREE_READINGS, READING_S = 1000, 1e-6
+"""After this many readings of a clock in one turn, each costs time, so that a busy wait ends.  The
+first ones are free, so that a run does not depend on whether the C extension saves some.
+"""
+
+
+class Violation(NamedTuple):
+    """The first broken invariant of a run."""
+
+    invariant: str
+    text: str
+
+
+class LogLine(NamedTuple):
+    """Something that a member has logged, or that the simulator has done."""
+
+    time_s: float
+    who: str
+    text: str
+
+    def __str__(self) -> str:
+        return f"{self.time_s:8.3f}  {self.who:<7} {self.text}"
+
+
+class Machine:
+    """A computer with an address, clocks and perhaps a disk, which runs one process at a time."""
+
+    def __init__(self, world: World, name: str, host: str, disk: Disk | None = None) -> None:
+        self.world, self.name, self.host, self.disk = world, name, host, disk
+        self.rng = Random(f"{world.seed} machine {name}")
+        """Each machine and link has its own generator, so that shrinking changes little else."""
+        self.powered = True
+        self.booted_s = 0.0
+        self.clock_error_s = 0.0
+        """How far the wall clock is ahead."""
+        self.turn_s, self.command_s = 1e-6, 0.0
+        """The processor time for each turn of the event loop, and for each executed command."""
+        self.socket_bytes = 256 << 10
+        """How many bytes a connection takes from this machine before its peer reads any."""
+        self.on_sync: Callable[[], None] | None = None
+        """Called before the next sync takes effect, which is the worst moment to lose power."""
+        self.process: Process | None = None
+        self.ports: dict[int, network.ListeningSocket] = {}
+        self.connections = itertools.count()
+        self._links: dict[Machine, network.Link] = {}
+        world.machines[host] = self
+
+    def link_to(self, target: Machine) -> network.Link:
+        """Return the link from this machine to `target`."""
+        if target not in self._links:
+            self._links[target] = network.Link(self, target)
+        return self._links[target]
+
+    def boot(self) -> None:
+        """Switch the machine on; its monotonic clock begins anew."""
+        self.powered, self.booted_s = True, self.world.now - self.rng.uniform(5, 60)
+
+    def spawn(self) -> Process:
+        """Start a process, after booting if necessary."""
+        assert self.process is None, f"{self.name} already runs a process"
+        if not self.powered:
+            self.boot()
+        if self.disk is not None:
+            self.disk.mount()
+        self.process = Process(self)  # type: ignore[abstract]
+        self.world.processes.append(self.process)
+        return self.process
+
+    def kill(self) -> None:
+        """End the process, if there is one, as SIGKILL does."""
+        if self.process is not None:
+            self.process.end()
+            self.process = None
+
+    def lose_power(self) -> None:
+        """Stop without a word to any peer, and lose some of the writes that were not synced."""
+        if self.process is not None:
+            self.process.flush()
+        self.powered = False
+        self.kill()
+        if self.disk is not None:
+            self.disk.lose_power()
+
+
+class World:
+    """Runs the events of all machines in the order of their true times."""
+
+    def __init__(self, seed: int) -> None:
+        self.seed, self.now = seed, START_S
+        self.machines: dict[str, Machine] = {}
+        self.processes: list[Process] = []
+        """All processes, also the dead ones, whose coroutines must never be finalized."""
+        self.order = itertools.count()
+        self.fingerprint = hashlib.blake2b(digest_size=8)
+        """A hash of all bytes that were sent, with their times."""
+        self.log: list[LogLine] = []
+        self.violation: Violation | None = None
+        self.turns = self.events = self._readings = 0
+        self._events: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
+        self.clients = Machine(self, "clients", "10.0.1.1")
+        self.running = self.clients.spawn()
+        """The process that has the turn."""
+
+    def schedule(self, at: float, action: Callable[..., None], *arguments: Any) -> None:
+        """Call `action(*arguments)` at the true time `at`."""
+        heappush(self._events, (at, next(self.order), action, arguments))
+
+    def enter(self, process: Process) -> None:
+        """Give the turn to `process`."""
+        self.turns += 1
+        self._readings = 0
+        if process is not self.running:
+            self.running = process
+            asyncio._set_running_loop(process)
+
+    def run(self, main: Coroutine[Any, Any, None], limit_s: float) -> None:
+        """Run `main` on the clients' machine, until it ends or an invariant is broken."""
+        hooks, events = sys.get_asyncgen_hooks(), self._events
+        with seams.simulated_by(self, Random(f"{self.seed} members")):
+            sys.set_asyncgen_hooks(finalizer=self._finalize)
+            asyncio._set_running_loop(self.running)
+            try:
+                task = self.running.create_task(main)
+                while self.violation is None and not task.done():
+                    if not events or events[0][0] > START_S + limit_s:
+                        self.fail("timeout", f"the run has not ended in {limit_s:.0f} virtual s")
+                        break
+                    self.now, _, action, arguments = heappop(events)
+                    self.events += 1
+                    action(*arguments)
+            finally:
+                asyncio._set_running_loop(None)
+                sys.set_asyncgen_hooks(*hooks)
+        if task.done() and (error := task.exception()) is not None:
+            self.fail("scenario", describe(error))
+
+    def _finalize(self, generator: AsyncGenerator[Any, Any]) -> None:
+        self.running.create_task(generator.aclose())
+
+    def note(self, who: str, text: str) -> None:
+        """Add a line to the log of the run."""
+        self.log.append(LogLine(self.now - START_S, who, text))
+
+    def fail(self, invariant: str, text: str) -> None:
+        """End the run, because `invariant` is broken."""
+        self.violation = self.violation or Violation(invariant, text)
+
+    # -- the seams: see `comitia.system.seams.Simulator` --
+
+    def _read_clock(self) -> Process:
+        self._readings += 1
+        if self._readings > FREE_READINGS:
+            self.running.work(READING_S)
+        return self.running
+
+    def since_boot_s(self) -> float:
+        process = self._read_clock()
+        return process.now - process.machine.booted_s
+
+    def wall_s(self) -> float:
+        process = self._read_clock()
+        return EPOCH_S + process.now + process.machine.clock_error_s
+
+    def processor_s(self) -> float:
+        return self._read_clock().processor_s
+
+    def sleep(self, seconds: float) -> None:
+        self.running.flush()
+        self.running.now += seconds
+
+    def executed(self, commands: int) -> None:
+        self.running.work(commands * self.running.machine.command_s)
+
+    def submit(self, thread: IOThread, work: Callable[[], T]) -> IOJob[T]:
+        threads = self.running.threads
+        if thread not in threads:
+            threads[thread] = SimulatedThread(self.running)
+        return threads[thread].submit(work)
+
+    def listen(self, host: str, port: int) -> socket.socket:
+        return cast(socket.socket, network.ListeningSocket(self.running, port))
+
+    async def connect(
+        self, protocol: Callable[[], P], host: str, port: int
+    ) -> tuple[asyncio.Transport, P]:
+        if host not in self.machines:
+            raise OSError(f"the simulated network has no host {host}")
+        return await network.connect(self.running, protocol, self.machines[host], port)
+
+    @property
+    def _disk(self) -> Disk:
+        disk = self.running.machine.disk
+        assert disk is not None, f"{self.running.machine.name} has no simulated disk"
+        return disk
+
+    def before_write(self, fd: int, offset: int, size: int) -> None:
+        self._disk.before_write(fd, offset, size)
+
+    def sync(self, fd: int) -> None:
+        process = self.running
+        if process.machine.on_sync is not None:
+            process.machine.on_sync()
+        if process.alive:
+            process.flush()
+            process.now += self._disk.sync(fd)
+
+    def free_bytes(self) -> int:
+        return self._disk.free_bytes
+
+    def memory_limit(self) -> int:
+        return MEMORY_BYTES
+
+    def memory_used(self) -> int:
+        return USED_BYTES
+
+    def boot_id(self) -> str:
+        return f"{self.running.machine.booted_s:.6f}"
