@@ -82,7 +82,7 @@ def measure(up: subprocess.Popen[bytes], port: int) -> None:
 def main() -> None:
     """Start a new cluster four times; the first start compiles the modules and does not count."""
     parser = argument_parser(__doc__)
-    parser.add_argument("--port", type=int, default=23000, help="the first of 450 free ports")
+    parser.add_argument("--port", type=int, default=23000, help="the first of 750 free ports")
     port = parser.parse_args().port
     for number in range(4):
         with tempfile.TemporaryDirectory(dir=".") as data:

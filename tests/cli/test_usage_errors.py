@@ -20,6 +20,7 @@ from comitia.node.storage.wal import Wal
 from comitia.node.storage.wal_segment import Identity
 from comitia.ops import backup
 from comitia.ops.local_cluster import Ports
+from comitia.ops.local_setup import port_offsets
 from comitia.system.ports import free_block, free_ports
 
 
@@ -128,7 +129,7 @@ def read_only(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
 
 def test_a_read_only_disk_is_named_and_not_a_traceback(read_only: Path) -> None:
     assert "nothing can be written in" in comitia("doctor", "--data", str(read_only), code=1)
-    port = free_block([door + node for door in range(0, 500, 100) for node in range(3)])
+    port = free_block(port_offsets(3))
     said = comitia("up", "--data", str(read_only), "--port", str(port), code=1)
     assert "Read-only file system" in said
     rows = json.loads(comitia("doctor", "--data", str(read_only), "-o", "json", code=1))

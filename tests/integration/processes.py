@@ -19,6 +19,7 @@ from timeouts import wait
 from comitia.clients.admin import call
 from comitia.node.admin.status import NodeStatus
 from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.ops.local_setup import port_offsets
 from comitia.system.ports import free_block
 
 ROOT = Path(__file__).parents[2]
@@ -273,4 +274,4 @@ def values_of(client: redis.Redis, keys: list[str]) -> list[bytes | None]:
 
 def first_port() -> int:
     """Return a free `--port` for `comitia up` with up to four nodes."""
-    return free_block([4, 249, *(door + node for door in range(0, 500, 100) for node in range(4))])
+    return free_block([4, 249, *port_offsets(4)])

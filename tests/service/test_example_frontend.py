@@ -15,11 +15,15 @@ from example_frontend import ExampleFrontend
 from example_machine import ExampleMachine
 
 from comitia.cli import main
+from comitia.cli.commands.run import serve as serve_command
+from comitia.cli.commands.run.up import DASHBOARD_PORT_OFFSET
 from comitia.frontends import registry
 from comitia.machines.cluster_state import LEVEL
 from comitia.node.config import Config, ConfigError
-from comitia.ops.local_setup import default_frontend_ports, parse_frontend_ports
+from comitia.ops.local_setup import default_frontend_ports, parse_frontend_ports, port_offsets
 from comitia.protocols.raft import PROTOCOL
+from comitia.service import member_process
+from comitia.service.auth import AccessLevel
 from comitia.service.member_process import ServerMember
 from comitia.system.ports import free_block, free_ports
 
@@ -136,6 +140,40 @@ def test_a_front_door_that_does_not_exist_is_named(tmp_path: Path) -> None:
     config = Config(data=str(tmp_path), doors={"exmple": "127.0.0.1:0"})
     with pytest.raises(ConfigError, match=r"'exmple' here, only redis, .*example"):
         ServerMember(config, *registry.server_factory(PROTOCOL))
+
+
+def test_a_registered_front_end_gets_a_flag_that_adds_to_the_other_addresses(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    served: list[Config] = []
+
+    async def serve(config: Config, *server: object) -> None:
+        served.append(config)
+
+    monkeypatch.setattr(member_process, "run", serve)
+    monkeypatch.setattr(serve_command, "logs_to_stderr", lambda config: None)
+    monkeypatch.setattr(serve_command.faulthandler, "enable", lambda fd: None)
+    flags = ["--doors", "etcd=127.0.0.1:2379", "--example"]
+    assert CliRunner().invoke(main, ["serve", *flags, "127.0.0.1:5"]).exit_code == 0
+    assert served[0].doors == {"etcd": "127.0.0.1:2379", "example": "127.0.0.1:5"}
+    refused = CliRunner().invoke(main, ["serve", *flags, "nonsense"])
+    assert (refused.exit_code, "Error: example: " in refused.output) == (2, True)
+
+
+def test_a_user_can_be_admitted_to_a_registered_front_end(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with member(tmp_path, ports := tuple(free_ports(4))) as running:
+            redis = await Talk.to(ports[0])
+            assert await redis.ask("ACL SETUSER app on >secret +@example") == "+OK"
+            assert running.server.auth.right("example", "app") is AccessLevel.SERVICE
+            redis.writer.close()
+
+    asyncio.run(scenario())
+
+
+def test_the_default_ports_of_the_largest_local_cluster_differ() -> None:
+    offsets = [*port_offsets(49), 49, DASHBOARD_PORT_OFFSET]  # a gateway moves the Redis ports by 1
+    assert len(offsets) == len(set(offsets))
 
 
 def test_comitia_up_starts_without_a_usual_door_whose_port_is_taken(capsys) -> None:

@@ -6,6 +6,7 @@ import itertools
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from pkgutil import resolve_name
 from typing import Any, Literal, NamedTuple
 
 from comitia import protocols
@@ -35,6 +36,8 @@ class FrontendSpec(NamedTuple):
     """Makes the listener from the backend for its commands and from the state machine."""
     needs: int
     """The feature level that introduced the state machine: older members do not have it."""
+    port_offset: int | None = None
+    """`comitia up` serves it this far above the Redis ports; with None, only on request."""
 
 
 def _redis_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
@@ -42,34 +45,25 @@ def _redis_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
     return redis_listener(backend.service, backend.guard, backend.quotas)
 
 
-def _zookeeper_machine() -> StateMachine:
-    from comitia.machines.zookeeper.machine import ZooKeeper
-
-    return ZooKeeper()
-
-
-def _zookeeper_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
-    from comitia.frontends.zookeeper.listener import ZooKeeperListener
-
-    return ZooKeeperListener(backend, machine)
-
-
-def _etcd_machine() -> StateMachine:
-    from comitia.machines.etcd.machine import Etcd
-
-    return Etcd()
-
-
-def _etcd_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
-    from comitia.frontends.etcd.listener import EtcdListener
-
-    return EtcdListener(backend, machine)
+def _imported(name: str) -> Callable[..., Any]:
+    """Return a factory for the class `name`, as `module:Class`, that imports it when called."""
+    return lambda *arguments: resolve_name(f"comitia.{name}")(*arguments)
 
 
 FRONTENDS: dict[str, FrontendSpec] = {
     "redis": FrontendSpec(Redis, _redis_listener, needs=0),
-    "zookeeper": FrontendSpec(_zookeeper_machine, _zookeeper_listener, needs=2),
-    "etcd": FrontendSpec(_etcd_machine, _etcd_listener, needs=2),
+    "zookeeper": FrontendSpec(
+        _imported("machines.zookeeper.machine:ZooKeeper"),
+        _imported("frontends.zookeeper.listener:ZooKeeperListener"),
+        needs=2,
+        port_offset=300,
+    ),
+    "etcd": FrontendSpec(
+        _imported("machines.etcd.machine:Etcd"),
+        _imported("frontends.etcd.listener:EtcdListener"),
+        needs=2,
+        port_offset=400,
+    ),
 }
 """All front ends, by the name that they have in the configuration and in the log."""
 PRIMARY = "redis"
@@ -122,6 +116,7 @@ def _multiplexed_server(reads: Reads, timeout_ms: int) -> Server:
     multiplexer = Multiplexer(FRONTENDS[PRIMARY].machine(), secondary_machines())
     service = ReplicatedService(multiplexer, reads, timeout_ms)
     server = Server(service)
+    server.auth.services = tuple(FRONTENDS)
     for name, spec in FRONTENDS.items():
         prefix = b"" if name == PRIMARY else name.encode()
         backend = MachineBackend(service, prefix, spec.needs, server.auth, server.quotas)

@@ -29,7 +29,7 @@ LONGEST_ETCD_REQUEST = 32 << 20
 TABLES = ("members", "options", "doors", "advertise_doors")
 """Settings that are written name=value,name=value in variables and flags."""
 DOORS = ("redis", "zookeeper", "etcd")
-"""Front ends that have a setting of their own."""
+"""Front ends that have a setting of their own; the addresses of all others are in `doors`."""
 OFF = "off"
 """In place of a front end's address: the node does not open that port."""
 _UNITS_MS = {"h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
@@ -326,17 +326,26 @@ def gathered(
     return found | {n: (value, f"--{n.replace('_', '-')}") for n, value in given.items()}
 
 
-def load(path: Path | None, environment: Mapping[str, str], flags: Mapping[str, Any]) -> Config:
+def load(
+    path: Path | None,
+    environment: Mapping[str, str],
+    flags: Mapping[str, Any],
+    frontends: Mapping[str, str] | None = None,
+) -> Config:
     """Load a node's configuration from the TOML file at `path`, the environment variables and the
     command-line flags.
 
     Variables override the file, and flags override both.  A flag whose value is None is ignored.
+    `frontends` are further entries of `doors`, from the flags of single front ends.
+
     Raises ConfigError, with the line number if the faulty setting is in the file.
     """
     found = gathered(path, environment, flags)
     try:
         # Not strict: variables are text, even if they contain numbers.
         config = msgspec.convert({name: v for name, (v, _) in found.items()}, Config, strict=False)
+        for name, at in (frontends or {}).items():
+            config.doors[name] = at if at == OFF else str(config.address(name, at))
         config.check()
     except (msgspec.ValidationError, ConfigError) as error:
         # The error is in the first setting that the text names.

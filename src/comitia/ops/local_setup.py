@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 
 from comitia.clients.admin import credentials
-from comitia.frontends.registry import min_cluster_size, secondary_frontends
+from comitia.frontends.registry import FRONTENDS, min_cluster_size, secondary_frontends
 from comitia.kernel import Protocol
 from comitia.node.config import OFF, ConfigError, pairs
 from comitia.node.storage import datadir
@@ -21,8 +21,11 @@ from comitia.ops.errors import OperationError
 from comitia.ops.local_cluster import LocalCluster, LocalGateway, Ports
 from comitia.ops.temporary_cluster import protocol_options
 
-FRONTEND_PORT_OFFSETS = {"zookeeper": 300, "etcd": 400}
+FRONTEND_PORT_OFFSETS = {
+    name: spec.port_offset for name, spec in FRONTENDS.items() if spec.port_offset is not None
+}
 """By default, the ports of these front ends lie this far above the Redis ports."""
+PEER_PORT_OFFSET, HTTP_PORT_OFFSET = 100, 200
 
 
 class SetupError(OperationError):
@@ -59,7 +62,10 @@ def prepare_cluster(
         raise SetupError(str(error)) from error
     # Clients of a Byzantine cluster connect to a gateway, which gets the first port.
     gated = protocol.lies is not None
-    ports = {n + 1: Ports(port + gated + n, port + 100 + n, port + 200 + n) for n in range(size)}
+    ports = {
+        n + 1: Ports(port + gated + n, port + PEER_PORT_OFFSET + n, port + HTTP_PORT_OFFSET + n)
+        for n in range(size)
+    }
     if "tls" in settings:
         trust_certificates(Path(settings["tls"]), [*(f"n{id}" for id in ports), *["c1"] * gated])
     if "redis" in chosen:
@@ -78,6 +84,12 @@ def prepare_cluster(
     return cluster
 
 
+def port_offsets(size: int) -> list[int]:
+    """Return how far each port of `size` nodes lies above the first Redis port, by default."""
+    firsts = 0, PEER_PORT_OFFSET, HTTP_PORT_OFFSET, *FRONTEND_PORT_OFFSETS.values()
+    return [first + n for first in firsts for n in range(size)]
+
+
 def parse_frontend_ports(text: str, offered: Collection[str]) -> dict[str, int | None]:
     """Parse a list of front end ports, such as `name=port,name=off`, into a map from name to port;
     `off` becomes None.
@@ -92,7 +104,7 @@ def parse_frontend_ports(text: str, offered: Collection[str]) -> dict[str, int |
             if not offered:
                 raise ConfigError("--doors redis=off: this protocol serves only Redis clients")
             found[name] = None
-        elif port == OFF and (name in offered or name in FRONTEND_PORT_OFFSETS):
+        elif port == OFF and (name in offered or name in FRONTENDS):
             found[name] = None
         elif name not in offered:
             there = f"there are {', '.join(offered)}" if offered else "there is none"

@@ -20,8 +20,6 @@ from comitia.system.logging import Logger
 from comitia.system.login_throttle import LoginThrottle
 from comitia.system.periodic import aligned_delay
 
-SERVICES: Final = DOORS
-"""The names of the built-in services, to which a user can be given access."""
 RELOAD_S: Final = 5.0
 """How often the password file is read again."""
 
@@ -97,6 +95,8 @@ class Authenticator:
     """
 
     def __init__(self) -> None:
+        self.services: tuple[str, ...] = DOORS
+        """The names of the services to which a user can be given access."""
         self._source: UserSource = OperatorsOnly()
         self._passwords: Sequence[str] = ()
         self._callbacks: list[Callable[[], None]] = []

@@ -27,6 +27,7 @@ def redis_listener(
     databases = COUNT if isinstance(service, ReplicatedService) else 1
     listener = RedisListener(service, databases=databases)
     service.idle = lazy_free.free
+    listener.access.services = tuple(name for name in auth.services if name != "redis")
     auth.set_source(AclUsers(listener.access))
     if isinstance(service, ReplicatedService) and quotas is not None:
 

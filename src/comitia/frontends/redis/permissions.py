@@ -119,6 +119,8 @@ class AccessControl:
         """The entries of ACL LOG, the newest first."""
         self.protected = False
         """Whether a client needs a password to get all permissions."""
+        self.services: tuple[str, ...] = ()
+        """The other front ends; a rule such as `+@zookeeper` lets a user log in there."""
         self._throttle = LoginThrottle()
 
     def set_password(self, *passwords: bytes) -> None:

@@ -11,14 +11,41 @@ import click
 
 from comitia.cli.support.logs import logs_to_stderr
 from comitia.cli.support.object_loader import protocol_named
-from comitia.node.config import TABLES, ConfigError, load, pairs, password_in
+from comitia.node.config import DOORS, TABLES, ConfigError, load, pairs, password_in
 from comitia.node.listener_security_check import Unprotected, check_protected
 from comitia.ops.local_cluster import OUTDATED
 from comitia.system import gc as collector
 from comitia.system.event_loop import run
 
 
-@click.command(epilog="Example: comitia serve --config node1.toml")
+def _further_frontends() -> list[str]:
+    """Return the names of the front ends that have no setting of their own."""
+    with collector.paused():
+        from comitia.frontends.registry import FRONTENDS
+
+    return [name for name in FRONTENDS if name not in DOORS]
+
+
+class ServeCommand(click.Command):
+    """A command with the option `--NAME HOST:PORT` for every front end in the registry.
+
+    The options are added on demand, because the registry takes long to import.
+    """
+
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        """Return the options, with those of the further front ends before `--doors`."""
+        params = super().get_params(ctx)
+        at = [param.name for param in params].index("doors")
+        further = [
+            click.Option(
+                [f"--{name}"], metavar="HOST:PORT", help=f"The address for {name} clients."
+            )
+            for name in _further_frontends()
+        ]
+        return [*params[:at], *further, *params[at:]]
+
+
+@click.command(cls=ServeCommand, epilog="Example: comitia serve --config node1.toml")
 @click.option("--config", "path", type=click.Path(path_type=Path), help="A TOML file.")
 @click.option("--cluster", help="The cluster's name; nodes with another name are refused.")
 @click.option("--node", type=int, help="This node's ID, from 1.")
@@ -120,7 +147,8 @@ def command(path: Path | None, **flags: Any) -> None:
     try:
         for name in TABLES:
             flags[name] = None if flags[name] is None else pairs(flags[name])
-        config = load(path, os.environ, flags)
+        further = {name: flags.pop(name) for name in _further_frontends()}
+        config = load(path, os.environ, flags, {n: at for n, at in further.items() if at})
         protocol = protocol_named(config.protocol)
         password = password_in(config.password_file, os.environ)
         check_protected(config, password, signed=protocol.keys is not None)

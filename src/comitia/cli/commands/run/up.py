@@ -61,7 +61,7 @@ class StopRequested(Exception):
     show_default=True,
     type=click.IntRange(1, 65535 - 249),
     help="The first node's Redis port.  Ports for peers begin 100 above it, those for HTTP 200; "
-    "the dashboard's is 249 above; ZooKeeper's begin 300 above it, and etcd's 400.",
+    "the dashboard's is 249 above; the other front ends follow from 300 on, 100 apart.",
 )
 @click.option(
     "--doors",

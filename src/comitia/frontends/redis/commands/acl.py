@@ -21,15 +21,12 @@ from comitia.machines.redis.acl import (
 from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import TOO_NEW, Command, CommandTable, text_of
 from comitia.machines.reply import OK, Failure, Reply
-from comitia.service import auth
 from comitia.service.replicated import ReplicatedService
 from comitia.system import random, time
 from comitia.wire.zookeeper.sasl import keys_of
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
-SERVICES = tuple(name for name in auth.SERVICES if name != "redis")
-"""The other front ends; a rule such as `+@zookeeper` lets a user log in there."""
 
 _BITS = Failure(
     "ERR ACL GENPASS argument must be the number of bits for the output password, a positive "
@@ -73,7 +70,7 @@ def setuser(connection: ClientState, args: Args) -> Action:
     rules = [_with_hashed_password(rule) for rule in join_selectors(args[3:])]
     for rule in rules:
         for each in rule[1:-1].split() if rule[:1] == b"(" else [rule]:
-            _check(connection.server.table, each, rule)
+            _check(connection.server.table, access.services, each, rule)
     given = [*access.first_rules(name), *rules]
     known = access.all_users.get(name) or AclUser(name)
     try:
@@ -81,7 +78,7 @@ def setuser(connection: ClientState, args: Args) -> Action:
     except CommandError as refusal:
         return refusal.failure
     last = {rule[2:].lower(): rule[:2] for rule in rules if rule[:2] in (b"+@", b"-@")}
-    for service in SERVICES:
+    for service in access.services:
         if last.get(service.encode()) == b"+@" and not (user.everything or user.uses(service)):
             return Failure(f"ERR +@{service} has no effect beside +@all: write (+@{service})")
     if (user.everything or user.uses("zookeeper")) and connection.server.allows(3):
@@ -97,7 +94,7 @@ def _with_hashed_password(rule: bytes) -> bytes:
     return rule
 
 
-def _check(table: CommandTable, rule: bytes, said: bytes) -> None:
+def _check(table: CommandTable, services: Sequence[str], rule: bytes, said: bytes) -> None:
     """Raise an error if the ACL `rule` names an unknown command or category.
 
     The error message quotes `said`, the rule as the client wrote it.
@@ -110,7 +107,7 @@ def _check(table: CommandTable, rule: bytes, said: bytes) -> None:
         return
     name = rule[1:].lower()
     known = (
-        name[1:].decode(errors="replace") in (*CATEGORIES, *SERVICES, "all")
+        name[1:].decode(errors="replace") in (*CATEGORIES, *services, "all")
         if name[:1] == b"@"
         else table.get(name) is not None
     )
