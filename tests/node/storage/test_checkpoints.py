@@ -69,11 +69,12 @@ def test_no_complete_snapshot_begins_without_space_for_it(tmp_path: Path) -> Non
         FileSnapshots(fake_host(1 << 60), tmp_path).request_complete(2, 7)
 
 
-def test_writers_are_slowed_so_that_the_log_outlasts_a_long_transfer(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("stalls", [False, True])
+def test_writers_are_slowed_so_that_the_log_outlasts_a_transfer_unless_it_stalls(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stalls: bool
 ) -> None:
     host, step = fake_host(), 0
-    host.transfers.fraction_sent = lambda within_s: step / 1000
+    host.transfers.fraction_sent = lambda within_s: min(step, 100 if stalls else 1000) / 1000
     monkeypatch.setattr(file_snapshots, "time", SimpleNamespace(monotonic=lambda: step / 100))
 
     async def transfer() -> list[int]:
@@ -89,5 +90,8 @@ def test_writers_are_slowed_so_that_the_log_outlasts_a_long_transfer(
         return writes
 
     writes = asyncio.run(transfer())
-    assert 700 < host.compaction.grown_bytes < 800
+    if stalls:
+        assert writes[-600:] == list(range(400, 1000))
+    else:
+        assert 700 < host.compaction.grown_bytes < 800
     assert max(b - a for a, b in pairwise(writes)) <= 51

@@ -377,9 +377,13 @@ class Compaction:
         """Whether a snapshot or a streamed backup is reading the application's state.
 
         Only one of them may do so at a time.  A backup whose reader has stalled does not count.
+        Nor does a backup of files, which may take any time, once the log has filled its memory.
         """
-        copying = self._copying
-        return self._task is not None or (copying is not None and not copying.stalled)
+        if self._task is not None:
+            return True
+        if self._copying is None or self._copying.stalled:
+            return False
+        return not (self.fills(1) and self._host.application.files.sizes)
 
     async def copy(self) -> AsyncGenerator[tuple[Slot, bytes]]:
         """Stream the application's current state, as for a backup; yield (last applied slot,

@@ -31,6 +31,9 @@ RETRY_S = 10.0
 CHECK_S = 0.1
 LONGEST_HOLD_S = 0.5
 """Slowed writers get a turn at least this often, so that their leases and sessions stay alive."""
+STALLED_S = 2.0
+"""Writers do not wait for a transfer that stands still this long, as when the peer's disk is full.
+"""
 
 log = Logger("comitia.snapshots")
 
@@ -46,6 +49,7 @@ class FileSnapshots:
         self._needed_s = self._not_before_s = self._released_s = 0.0
         self._checkpoint_due = False
         self._base_bytes: int | None = None  # the growth of the log when the transfer began
+        self._sent, self._sent_s = 0.0, 0.0  # how far the transfer is, and since when
         self._timer: asyncio.TimerHandle | None = None
 
     def request_complete(self, peer: NodeId, slot: Slot) -> None:
@@ -107,8 +111,12 @@ class FileSnapshots:
         grown, budget = self._host.compaction.grown_bytes, self._host.compaction.kept_bytes
         if self._base_bytes is None:
             self._base_bytes = max(grown, budget // 4)
+        if sent != self._sent:
+            self._sent, self._sent_s = sent, time.monotonic()
+        if time.monotonic() - self._sent_s > STALLED_S:
+            return False
         granted = max(budget * 3 // 4 - self._base_bytes, budget // 16)
-        return sent < 1 and grown > self._base_bytes + sent * granted
+        return 0 < sent < 1 and grown > self._base_bytes + sent * granted
 
     def _on_timer(self) -> None:
         self._timer = None
