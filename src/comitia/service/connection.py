@@ -132,6 +132,21 @@ class ClientConnection(asyncio.Protocol):
         return self.id in self.port.strangers
 
     @property
+    def connected(self) -> bool:
+        """Whether the client has closed neither the connection nor its half of it."""
+        return self._transport is not None and not self._ended
+
+    @property
+    def lost(self) -> bool:
+        """Whether the connection is closed, so that nothing reaches the client any more."""
+        return self._transport is None
+
+    @property
+    def writable(self) -> bool:
+        """Whether the client keeps up with its replies; `flush` is called when it does again."""
+        return not self._choked
+
+    @property
     def pipelines(self) -> bool:
         """Whether this connection's protocol lets a client send all of its requests before reading
         the first reply.
@@ -331,6 +346,11 @@ class ClientConnection(asyncio.Protocol):
         self.left()
         if not self.busy:
             self.proceed()
+
+    def finish_after_input(self) -> None:
+        """Like `finish`, for a client that may still be sending: it gets time to read the reply."""
+        self._cut = True
+        self.finish()
 
     def _hang_up(self) -> None:
         """Send any buffered replies and close the connection.  Call this only when no command of

@@ -7,7 +7,6 @@ import contextlib
 import resource
 import socket
 import ssl
-from base64 import b64decode
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from email.utils import formatdate
 from typing import Annotated, Literal, cast
@@ -41,6 +40,7 @@ from comitia.node.tls.listener import TlsListener
 from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.system.fork import compute_in_fork
+from comitia.system.http_authorization import parse_authorization
 from comitia.system.io_thread import IOThread
 from comitia.system.login_throttle import TooManyAttempts
 
@@ -305,7 +305,7 @@ class AdminApi:
 
     def _stranger(self, request: Request) -> Response | None:
         """Authenticate `request`: return None if its user is an administrator, else an error."""
-        user, password = _credentials(request.headers.get("authorization", ""))
+        user, password = parse_authorization(request.headers.get("authorization", ""))
         try:
             admitted = self._admits(user, password, request.client.host if request.client else "")
         except TooManyAttempts as error:
@@ -345,24 +345,6 @@ async def _joined(head: bytes, pieces: AsyncGenerator[bytes]) -> AsyncIterator[b
         yield head
         async for piece in pieces:
             yield piece
-
-
-def _credentials(header: str) -> tuple[str, str]:
-    """Return (user, password) from a Basic or Bearer Authorization header.
-
-    A bearer token is the password of the user "default".  Without credentials, the result is
-    ("default", "").
-    """
-    kind, _, text = header.partition(" ")
-    if kind.lower() == "bearer":
-        return "default", text.strip()
-    if kind.lower() == "basic":
-        try:
-            user, _, password = b64decode(text, validate=True).decode().partition(":")
-        except ValueError:
-            return "", ""
-        return user or "default", password
-    return "default", ""
 
 
 class _HttpConnection(H11Protocol):

@@ -1,0 +1,23 @@
+"""Reads the credentials of an HTTP request, for the admin API and for front ends."""
+
+from __future__ import annotations
+
+from base64 import b64decode
+
+
+def parse_authorization(header: str) -> tuple[str, str]:
+    """Return (user, password) from a Basic or Bearer Authorization header.
+
+    A bearer token is the password of the user "default".  Without credentials, the result is
+    ("default", "").
+    """
+    kind, _, text = header.partition(" ")
+    if kind.lower() == "bearer":
+        return "default", text.strip()
+    if kind.lower() == "basic":
+        try:
+            user, _, password = b64decode(text, validate=True).decode().partition(":")
+        except ValueError:
+            return "", ""
+        return user or "default", password
+    return "default", ""
