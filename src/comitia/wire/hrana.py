@@ -200,6 +200,8 @@ class ClusterResult(_Tagged):
     members: list[Member]
     sqlite_version: str
     databases: list[str] = []
+    cluster: bytes = b""
+    """The ID that the cluster got at bootstrap."""
 
 
 class Chunk(_Tagged):
@@ -319,6 +321,12 @@ class Hello(_Tagged):
     user: str = ""
     password: str = ""
     options: Options = Options()
+    last_insert_rowid: int = 0
+    """What the SQL function of this name returns at first.  With this and the next two fields, a
+    client that reconnects continues where its last stream ended.
+    """
+    changes: int = 0
+    total_changes: int = 0
 
 
 class Interrupt(_Tagged):
