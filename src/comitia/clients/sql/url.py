@@ -1,0 +1,137 @@
+"""Parses the URL of a database: `comitia://[USER:PASSWORD@]HOST:PORT,.../DATABASE?OPTION=VALUE`."""
+
+from __future__ import annotations
+
+import functools
+import math
+import re
+import socket
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+from urllib.parse import parse_qsl, unquote
+
+from comitia.system.addresses import Address
+from comitia.wire.hrana import Options
+
+if TYPE_CHECKING:
+    import ssl
+
+SCHEME: Final = "comitia://"
+DEFAULT_PORT: Final = 7501
+LOCAL_CLUSTER: Final = tuple(Address("127.0.0.1", DEFAULT_PORT + n) for n in range(3))
+"""The SQL addresses of `comitia up`, which a URL without hosts means."""
+CONNECT_TIMEOUT_S: Final = 10.0
+LONGEST_S: Final = 86_400.0
+"""The largest value of any timeout."""
+
+_DEFAULTS = Options()
+_SECONDS = ("timeout", "connect_timeout", "idle_timeout", "time_limit")
+_CHOICES = {"reads": ("linearizable", "stale"), "mode": ("rw", "ro")}
+_OPTIONS = (*_SECONDS, *_CHOICES, "ca")
+
+
+@dataclass(frozen=True)
+class SqlTarget:
+    """A database, and how to reach the cluster that has it."""
+
+    addresses: tuple[Address, ...]
+    options: Options = field(default_factory=Options)
+    user: str = ""
+    password: str = field(default="", repr=False)
+    tls: ssl.SSLContext | None = None
+    connect_timeout_s: float = CONNECT_TIMEOUT_S
+    """How long a request may look for a member that serves it."""
+    dial: Callable[[float], socket.socket] | None = None
+    """Connects to an embedded member within a timeout; `addresses` is empty then."""
+
+
+def is_url(text: object) -> bool:
+    """Return whether `text` is meant as the URL of a cluster, rather than as a path."""
+    return isinstance(text, str) and text.startswith(SCHEME)
+
+
+def parse_url(url: str, defaults: Options = _DEFAULTS) -> SqlTarget:
+    """Return the target that `url` names, with `defaults` for the times that it does not give.
+
+    Raises ValueError, whose text contains no password.
+    """
+    if not is_url(url):
+        raise ValueError(f"the URL of a database begins with {SCHEME}, as in {SCHEME}HOST:PORT")
+    rest, _, query = url.removeprefix(SCHEME).partition("?")
+    authority, _, database = rest.partition("/")
+    login, _, hosts = authority.rpartition("@")
+    if "@" in database or ("@" in query and "=" not in query.partition("@")[0]):
+        raise ValueError("in the password of a URL, write / as %2F and ? as %3F")
+    user, _, password = login.partition(":")
+    given = _parse_options(query)
+    options = Options(
+        database=unquote(database) or defaults.database,
+        timeout=_seconds(given, "timeout", defaults.timeout),
+        idle_timeout=_seconds(given, "idle_timeout", defaults.idle_timeout),
+        time_limit=_seconds(given, "time_limit", defaults.time_limit),
+        stale=given.get("reads") == "stale",
+        readonly=given.get("mode") == "ro",
+    )
+    return SqlTarget(
+        tuple(map(_parse_address, hosts.split(","))) if hosts else LOCAL_CLUSTER,
+        options,
+        unquote(user),
+        unquote(password),
+        _tls_context(given["ca"]) if "ca" in given else None,
+        _seconds(given, "connect_timeout", CONNECT_TIMEOUT_S),
+    )
+
+
+def _parse_address(text: str) -> Address:
+    text = text.strip()
+    if re.fullmatch(r"\[.+\]|[^:]*[^:0-9][^:]*", text):
+        return Address(text.strip("[]"), DEFAULT_PORT)
+    return Address.parse(text)
+
+
+def _parse_options(query: str) -> dict[str, str]:
+    given = dict(parse_qsl(query, keep_blank_values=True))
+    for name, value in given.items():
+        if name not in _OPTIONS:
+            raise ValueError(f"the URL has no option {name!r}, only {', '.join(_OPTIONS)}")
+        if name in _CHOICES and value not in _CHOICES[name]:
+            raise ValueError(f"{name} is {' or '.join(_CHOICES[name])}, not {value!r}")
+    return given
+
+
+def _seconds(given: dict[str, str], name: str, default: float) -> float:
+    try:
+        seconds = float(given.get(name, default))
+    except ValueError:
+        seconds = math.nan
+    if not seconds >= 0:
+        raise ValueError(f"{name} is a number of seconds, not {given.get(name, default)!r}")
+    return min(seconds, LONGEST_S)
+
+
+def _tls_context(authority: str) -> ssl.SSLContext:
+    """Return a context that trusts `authority`: a ca.crt, its directory, or the word `system`."""
+    from comitia.node.tls.certificates import authority_in
+
+    if authority == "system":
+        return _load_context(None, 0)
+    path = authority_in(Path(authority))
+    try:
+        return _load_context(path, path.stat().st_mtime_ns)
+    except OSError as error:
+        raise ValueError(f"ca: {path}: {error.strerror or error}") from error
+
+
+@functools.lru_cache(16)
+def _load_context(path: Path | None, modified_ns: int) -> ssl.SSLContext:
+    """Load an authority once per version of its file: Django connects for every web request."""
+    import ssl
+
+    from comitia.node.tls.certificates import CertificateError, client_context
+
+    try:
+        return ssl.create_default_context() if path is None else client_context(path)
+    except CertificateError as error:
+        raise ValueError(f"ca: {error}") from error
