@@ -44,6 +44,10 @@ EXECUTED: Final = "executed"
 """Only for embedded members: see `comitia.embedded.applied_index`."""
 SOCKET: Final = "door"
 """Only for embedded members: the Unix socket through which other processes reach the member."""
+USERS: Final = "users"
+"""Only for embedded SQL: locked by the program's processes; see `comitia.sqlite.embedded`."""
+LOG: Final = "log"
+"""Only for embedded SQL and `comitia up`: the member's log messages."""
 
 WRITTEN_IN_PLACE: Final = (LOCK, WAL, SNAPSHOTS, f"{WAL}/[0-9a-f]*{SEGMENT_SUFFIX}")
 """Glob patterns of the files and subdirectories for which a node needs write permission."""

@@ -1,0 +1,103 @@
+"""The process of an embedded member, which serves SQL on the Unix socket in its data directory.
+
+`embedded.py` starts it, and explains when it stops.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import logging
+import os
+import sys
+import threading
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from comitia.embedded.ipc.server import open_listener
+from comitia.embedded.member import SINGLE_MEMBER_TIMEOUTS
+from comitia.errors import Error
+from comitia.frontends.registry import server_factory
+from comitia.node.listen_addresses import listening
+from comitia.node.storage import datadir
+from comitia.node.storage.durable_state import DirectoryLocked
+from comitia.protocols.raft import PROTOCOL
+from comitia.service.member import ClusterMember
+from comitia.service.member_process import stop_signal_event
+from comitia.sqlite.embedded import LOCKED, SETTINGS_VARIABLE, MemberSettings
+from comitia.system.event_loop import run
+from comitia.system.logging import Logger
+
+
+class RestartNeeded(Error):
+    """The member must start again, for example because it was given a new ID."""
+
+
+async def serve(settings: MemberSettings) -> None:
+    """Run the member until the program has exited, a signal stops it, or it fails."""
+    config, directory = settings.config, Path(settings.config.data)
+    config.options.update({} if config.members else SINGLE_MEMBER_TIMEOUTS)
+    protocol, make_server = server_factory(PROTOCOL, config.reads, config.timeout_ms)
+    server = make_server()
+    server.application.settings = config
+    member = ClusterMember(config, protocol, server.application, operated=settings.operated)
+    host, stopped = member.host, stop_signal_event()
+    host.restarts = True
+    peers = listening("peer", config.peer) if config.members else None
+    if settings.operated:
+        member.serve_operators(listening("http", config.http))
+    sockets = {"sql": open_listener(directory)}  # last, so that the program learns of errors above
+    _watch_users(directory, stopped)
+
+    async def start() -> None:
+        await server.wait(sockets)
+        await member.start(peers)
+        await server.open(host, sockets)
+        await asyncio.shield(host.failure)
+
+    assert host.links.gate is not None
+    running = asyncio.create_task(start())
+    events = stopped, host.links.gate.renumbered, host.restart_needed
+    waits: list[asyncio.Task[Any]] = [asyncio.create_task(event.wait()) for event in events]
+    await asyncio.wait([running, *waits], return_when=asyncio.FIRST_COMPLETED)
+    if running.done():
+        running.result()
+    running.cancel()
+    await asyncio.wait([running])
+    await member.close(server.close)
+    if not stopped.is_set():
+        raise RestartNeeded("the member starts again")
+
+
+def _watch_users(directory: Path, stopped: asyncio.Event) -> None:
+    """Set `stopped` when the last process of the program has exited."""
+    loop = asyncio.get_running_loop()
+    # The descriptor is never closed: a program that starts now must wait until this one has exited.
+    users = os.open(directory / datadir.USERS, os.O_RDONLY)
+
+    def wait() -> None:
+        fcntl.flock(users, fcntl.LOCK_EX)
+        with contextlib.suppress(RuntimeError):  # the member has stopped for another reason
+            loop.call_soon_threadsafe(stopped.set)
+
+    threading.Thread(target=wait, name="waits for the program", daemon=True).start()
+
+
+def main() -> None:
+    """Run the member that the environment describes; the last line of its log says why it fails."""
+    settings = msgspec.json.decode(os.environ.pop(SETTINGS_VARIABLE), type=MemberSettings)
+    Logger.to_logging = True
+    logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.INFO)
+    try:
+        run(serve(settings))
+    except DirectoryLocked:
+        sys.exit(LOCKED)
+    except (Error, OSError, ValueError) as error:
+        sys.exit(str(error))
+
+
+if __name__ == "__main__":
+    main()

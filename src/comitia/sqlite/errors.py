@@ -1,0 +1,44 @@
+"""Turns the errors of the SQL service into the exceptions of `sqlite3`."""
+
+from __future__ import annotations
+
+import sqlite3
+
+from comitia.embedded import errors as embedded
+from comitia.wire import hrana
+
+
+class OutcomeUnknown(sqlite3.OperationalError, embedded.OutcomeUnknown):
+    """A write or COMMIT may or may not have taken effect: look before you repeat it.
+
+    It takes effect at most once, and as a whole.  Every other error means that the statement has
+    had no effect, as far as it would have had none in SQLite.
+    """
+
+
+_CLASSES: dict[int, type[sqlite3.Error]] = {
+    sqlite3.SQLITE_INTERNAL: sqlite3.InternalError,
+    sqlite3.SQLITE_NOTFOUND: sqlite3.InternalError,
+    sqlite3.SQLITE_TOOBIG: sqlite3.DataError,
+    sqlite3.SQLITE_CONSTRAINT: sqlite3.IntegrityError,
+    sqlite3.SQLITE_MISMATCH: sqlite3.IntegrityError,
+    sqlite3.SQLITE_MISUSE: sqlite3.ProgrammingError,
+    sqlite3.SQLITE_RANGE: sqlite3.ProgrammingError,
+    sqlite3.SQLITE_CORRUPT: sqlite3.DatabaseError,
+    sqlite3.SQLITE_NOTADB: sqlite3.DatabaseError,
+    sqlite3.SQLITE_AUTH: sqlite3.DatabaseError,
+}
+"""The exception for each primary result code; all other codes raise OperationalError."""
+_SERVICE_CLASSES: dict[str, type[sqlite3.Error]] = {
+    hrana.OUTCOME_UNKNOWN: OutcomeUnknown,
+    hrana.UNAUTHORIZED: sqlite3.OperationalError,
+    hrana.PROTOCOL_ERROR: sqlite3.InterfaceError,
+}
+
+
+def exception_for(error: hrana.Error) -> sqlite3.Error:
+    """Return the exception that `sqlite3` would raise for `error`."""
+    kind = _SERVICE_CLASSES.get(error.code) or _CLASSES.get(error.errno & 0xFF)
+    exception = (kind or sqlite3.OperationalError)(error.message)
+    exception.sqlite_errorcode, exception.sqlite_errorname = error.errno, error.code
+    return exception

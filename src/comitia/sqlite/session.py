@@ -1,0 +1,129 @@
+"""The state that a connection shares with its cursors: the client, its lock, implicit BEGINs."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import threading
+from collections.abc import Callable
+from types import TracebackType
+from typing import Any, Final, Self
+
+from comitia.clients.sql.client import SqlClient
+from comitia.sqlite.errors import exception_for
+from comitia.sqlite.functions import FunctionTable, report_exception
+from comitia.sqlite.result import BufferedResult
+from comitia.wire.hrana import Function, HranaError, Value
+
+LEGACY_TRANSACTION_CONTROL: Final = -1
+"""The value of `autocommit` with which `isolation_level` decides when transactions begin."""
+
+
+class Session:
+    """Executes statements with the transaction control of `sqlite3`.
+
+    Use it in a `with` block.  The block excludes other threads, and turns the errors of the service
+    into `sqlite3`'s exceptions.
+    """
+
+    def __init__(self, client: SqlClient, check_same_thread: bool) -> None:
+        self.client = client
+        self.isolation_level: str | None = ""
+        self.autocommit: int = LEGACY_TRANSACTION_CONTROL
+        self.trace: Callable[[str], object] | None = None
+        self.closed = False
+        self._functions = FunctionTable()
+        self._thread = threading.get_ident() if check_same_thread else None
+        self._locks: dict[int, threading.RLock] = {}
+        self._running = False
+
+    def check(self) -> None:
+        """Raise ProgrammingError if the connection is closed, or belongs to another thread."""
+        if self._thread is not None and self._thread != threading.get_ident():
+            raise sqlite3.ProgrammingError(
+                "SQLite objects created in a thread can only be used in that same thread. The "
+                f"object was created in thread id {self._thread} and this is thread id "
+                f"{threading.get_ident()}."
+            )
+        if self.closed:
+            raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
+
+    def __enter__(self) -> Self:
+        # Each process has its own lock: a thread that held it during a fork would never release it.
+        process = os.getpid()
+        if (lock := self._locks.get(process)) is None:
+            lock, self._running = self._locks.setdefault(process, threading.RLock()), False
+        lock.acquire()
+        try:
+            self.check()
+            if self._running:
+                raise sqlite3.ProgrammingError(
+                    "a user-defined function cannot use the connection whose statement calls it"
+                )
+        except BaseException:
+            lock.release()
+            raise
+        self._running = True
+        return self
+
+    def __exit__(
+        self, kind: object, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self._functions.forget_aggregates()
+        self._running = False
+        self._locks[os.getpid()].release()
+        if isinstance(error, HranaError):
+            raise exception_for(error.error) from None
+
+    def register(self, function: Function, code: Callable[..., Any] | None) -> None:
+        """Offer `function` to the connection's statements; withdraw it if `code` is None."""
+        self._functions.register(function, code)
+        self.client.set_functions(self._functions.declarations, self._functions.answer)
+
+    def execute(self, sql: str, values: list[Value], changes_rows: bool = False) -> BufferedResult:
+        """Execute `sql`; if it `changes_rows`, begin a transaction first where `sqlite3` would."""
+        if changes_rows:
+            self.begin_implicitly()
+        self._trace(sql)
+        return self.client.execute(sql, values, BufferedResult)
+
+    def execute_many(self, sql: str, rows: list[list[Value]]) -> int:
+        """Execute `sql` with each of `rows`, and return the number of changed rows."""
+        atomic = not self.client.in_transaction
+        self._trace(sql)
+        try:
+            return self.client.execute_many(sql, [*rows]).affected_row_count
+        except HranaError as failure:
+            if not atomic or failure.error.errno & 0xFF != sqlite3.SQLITE_CONSTRAINT:
+                raise
+        # The member has undone all rows, but sqlite3 keeps those before the one that fails.
+        return sum(self.client.execute(sql, row, BufferedResult).changes for row in rows)
+
+    def begin_implicitly(self) -> None:
+        """Begin the transaction that `isolation_level` asks for before a write."""
+        legacy = self.autocommit == LEGACY_TRANSACTION_CONTROL
+        if legacy and self.isolation_level is not None and not self.client.in_transaction:
+            self.execute(f"BEGIN {self.isolation_level}", [])
+
+    def commit_implicitly(self) -> None:
+        """Commit an open transaction, unless `autocommit` was set."""
+        if self.autocommit == LEGACY_TRANSACTION_CONTROL:
+            self.end_transaction("COMMIT")
+
+    def end_transaction(self, statement: str) -> None:
+        """Execute COMMIT or ROLLBACK as `Connection.commit` and `Connection.rollback` do."""
+        if self.autocommit is True:
+            return
+        try:
+            if self.client.in_transaction:
+                self.execute(statement, [])
+        finally:  # also after a failure, or the next statements would commit one by one
+            if self.autocommit is False and not self.client.in_transaction:
+                self.execute("BEGIN", [])
+
+    def _trace(self, sql: str) -> None:
+        if self.trace is not None:
+            try:
+                self.trace(sql)
+            except Exception:  # noqa: BLE001 - as in sqlite3, tracing cannot fail a statement
+                report_exception()

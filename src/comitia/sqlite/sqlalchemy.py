@@ -1,0 +1,76 @@
+"""The SQLAlchemy dialect `sqlite+comitia`: SQLAlchemy's own one for SQLite, with our driver.
+
+    sqlite+comitia://[USER:PASSWORD@]HOST:PORT[/DATABASE][?host=HOST:PORT&OPTION=VALUE]
+    sqlite+comitia:///DIRECTORY[?members=...&node=...]
+
+Alembic chooses its implementation by the dialect's name, which remains `sqlite`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote, urlencode
+
+from sqlalchemy import pool, util
+from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
+
+import comitia.sqlite
+from comitia import __version__
+from comitia.clients.sql.url import DEFAULT_PORT, SCHEME
+from comitia.system.addresses import Address
+from comitia.wire.hrana import INTERNAL_PREFIX
+
+if TYPE_CHECKING:
+    from sqlalchemy.engine import URL, Connection
+
+_ARGUMENTS: dict[str, type] = {
+    "timeout": float,
+    "isolation_level": str,
+    "detect_types": int,
+    "check_same_thread": bool,
+    "cached_statements": int,
+}
+"""The options of the URL that are arguments of `connect`, as with `sqlite3`."""
+
+
+class ComitiaDialect(SQLiteDialect_pysqlite):
+    """Connects SQLAlchemy to a replicated SQLite database."""
+
+    driver = "comitia"
+    supports_statement_cache = True
+
+    @classmethod
+    def import_dbapi(cls) -> Any:
+        return comitia.sqlite
+
+    @classmethod
+    def get_pool_class(cls, url: URL) -> type[pool.Pool]:
+        # The base class takes a URL without a path for a database in memory.
+        return pool.QueuePool
+
+    def retrieve_dbapi_version(self, dbapi: Any) -> Any:
+        return util.VersionInfo(tuple(map(int, __version__.split(".")[:3])))
+
+    def create_connect_args(self, url: URL) -> tuple[list[str], dict[str, Any]]:
+        query = dict(url.normalized_query)
+        hosts = list(query.pop("host", ()))
+        options: dict[str, Any] = {name: values[-1] for name, values in query.items()}
+        arguments: dict[str, Any] = {"check_same_thread": False}  # the pool moves connections
+        for name, kind in _ARGUMENTS.items():
+            util.coerce_kw_type(options, name, kind, dest=arguments)
+            options.pop(name, None)
+        if url.host:
+            hosts.insert(0, str(Address(url.host, url.port or DEFAULT_PORT)))
+        if url.database and not hosts:
+            util.coerce_kw_type(options, "unprotected", bool)
+            return [url.database], arguments | options
+        login = ":".join(quote(str(each or ""), safe="") for each in (url.username, url.password))
+        location = f"{SCHEME}{login}@{','.join(hosts)}/{url.database or ''}?{urlencode(options)}"
+        return [location], arguments
+
+    def get_table_names(
+        self, connection: Connection, schema: str | None = None, *args: Any, **options: Any
+    ) -> list[str]:
+        """Return the user's tables.  Alembic would offer to drop the service's own ones."""
+        names = super().get_table_names(connection, schema, *args, **options)  # type: ignore[no-untyped-call]
+        return [name for name in names if not name.startswith(INTERNAL_PREFIX)]
