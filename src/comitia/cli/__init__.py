@@ -42,6 +42,7 @@ TASKS = {
         "log",
         "profile",
     ),
+    "Query": ("sql",),
     "Lock": ("lock", "elect"),
     "Test": ("bench", "torture", "history", "sim", "check", "translate", "trace"),
     "Study": ("explore", "quorums"),

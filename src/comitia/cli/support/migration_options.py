@@ -39,7 +39,7 @@ def source_options(command: F) -> F:
         multiple=True,
         type=address,
         metavar="HOST:PORT",
-        help="The cluster's Redis, ZooKeeper or etcd address, matching SOURCE.  Repeat it to "
+        help="The cluster's address for the service that matches SOURCE.  Repeat it to "
         "fail over to other nodes.  [default: those of `comitia up`]",
     )
     log_dir = click.option(

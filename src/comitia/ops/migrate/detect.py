@@ -8,6 +8,7 @@ from pathlib import Path
 from comitia.ops.migrate.etcd.source import EtcdSource, is_etcd_snapshot
 from comitia.ops.migrate.interface import MigrationSource
 from comitia.ops.migrate.report import InvalidLocation
+from comitia.ops.migrate.sqlite import is_sqlite_file
 from comitia.ops.migrate.zookeeper.data_directory import is_zookeeper_data
 from comitia.ops.migrate.zookeeper.source import ZooKeeperEnsembleSource, ZooKeeperFileSource
 from comitia.ops.migrate.zookeeper.urls import SCHEME, parse_url, subtree_root
@@ -38,6 +39,10 @@ def detect_source(
         return ZooKeeperFileSource(path, log_dir, subtree_root(subtree or ""), digests)
     if subtree or log_dir:
         raise InvalidLocation(f"--subtree and --log-dir: {path} holds no data of ZooKeeper")
+    if is_sqlite_file(path):
+        raise InvalidLocation(
+            f"{path} is a SQLite file: to compare it, use `comitia export` and SQLite's sqldiff"
+        )
     if is_etcd_snapshot(path):
         return EtcdSource(path)
     from comitia.ops.migrate.redis.source import RedisSource  # slow: it loads all Redis commands

@@ -1,4 +1,4 @@
-"""`comitia export`: copies a cluster's data back to ZooKeeper or etcd."""
+"""`comitia export`: copies a cluster's data back to ZooKeeper, etcd or SQLite."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from comitia.cli.support.migration_options import (
     showing,
 )
 from comitia.cli.support.node_options import address, credential_options, output_option
+from comitia.cli.support.sql_options import export_database, url_option
 from comitia.ops.migrate.report import MigrationReport
 from comitia.ops.migrate.zookeeper.urls import SCHEME
 
@@ -25,9 +26,10 @@ from comitia.ops.migrate.zookeeper.urls import SCHEME
     multiple=True,
     type=address,
     metavar="HOST:PORT",
-    help="The cluster's ZooKeeper or etcd address; may be repeated.  [default: those of `comitia "
-    "up`]",
+    help="The cluster's ZooKeeper, etcd or SQL address; may be repeated.  [default: those of "
+    "`comitia up`]",
 )
+@url_option
 @click.option("--replace", is_flag=True, help="Overwrite existing nodes, or an existing file.")
 @digest_option
 @click.option(
@@ -42,20 +44,24 @@ from comitia.ops.migrate.zookeeper.urls import SCHEME
 def command(
     destination: str,
     sources: tuple[str, ...],
+    url: str | None,
     replace: bool,
     digest_file: Path | None,
     catch_up: int,
     output: str,
 ) -> None:
-    """Copy a cluster's data back to ZooKeeper or etcd.
+    """Copy a cluster's data back to ZooKeeper, etcd or SQLite.
 
-    If DESTINATION is zookeeper://HOST:PORT[/PATH], that running ZooKeeper receives the tree.  If it
-    is a file, it receives the etcd keys with their revisions and leases, for `etcdctl snapshot
-    restore`.
+    If DESTINATION is zookeeper://HOST:PORT[/PATH], that running ZooKeeper receives the tree.  A
+    file named *.sqlite or *.sqlite3, or any file with --url, receives the SQL database.  Any other
+    file receives the etcd keys with their revisions and leases, for `etcdctl snapshot restore`.
 
     The exit code is 1 if something was not copied, or if a repeated export finds nodes that only
     the destination has.
     """
+    if url is not None or Path(destination).suffix.lower() in (".sqlite", ".sqlite3"):
+        export_database(Path(destination), url, sources, replace, output)
+        return
     from comitia.ops.migrate.export import export_snapshot, export_tree
 
     cluster = cluster_endpoints(sources)

@@ -1,30 +1,34 @@
-"""`comitia import`: copies the data of Redis, Valkey, ZooKeeper or etcd into a cluster."""
+"""`comitia import`: copies the data of Redis, Valkey, ZooKeeper, etcd or SQLite into a cluster."""
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import click
 
 from comitia.cli.support.migration_options import migrate, source_options
 from comitia.cli.support.node_options import credential_options, output_option
+from comitia.cli.support.sql_options import import_database, url_option
+from comitia.ops.migrate.sqlite import is_sqlite_file
 
 
 @click.command(epilog="Example: comitia import /var/lib/redis/dump.rdb")
 @click.argument("source")
 @source_options
+@url_option
 @click.option(
     "--replace",
     is_flag=True,
-    help="Overwrite Redis keys and ZooKeeper nodes that the cluster has already.",
+    help="Overwrite Redis keys, ZooKeeper nodes or the SQL database that the cluster has already.",
 )
 @click.option(  # ignored, but still accepted because released versions needed it
     "--catch-up", default=1_000_000, type=click.IntRange(0), hidden=True, expose_value=False
 )
 @credential_options
 @output_option
-def command(**options: Any) -> None:
-    """Copy the data of Redis, ZooKeeper or etcd into a cluster.
+def command(url: str | None, **options: Any) -> None:
+    """Copy Redis, ZooKeeper, etcd or SQLite data into a cluster.
 
     \b
     SOURCE is one of:
@@ -32,10 +36,17 @@ def command(**options: Any) -> None:
       the data directory of ZooKeeper, or a snapshot file
       zookeeper://HOST:PORT[/PATH], a running ZooKeeper
       a file that `etcdctl snapshot save` has written
+      a SQLite file, which becomes the database as a whole or not at all
 
     After an interruption run the same command again: it adds only what is missing.
 
     The exit code is 1 if the cluster does not have all data of SOURCE in the end, or if a repeated
     import finds entries that SOURCE lacks.
     """
-    migrate(copying=True, **options)
+    source = Path(options["source"])
+    if is_sqlite_file(source):
+        import_database(source, url, options["targets"], options["replace"], options["output"])
+    elif url is not None:
+        raise click.UsageError(f"--url is for SQL, and {source} is no SQLite file")
+    else:
+        migrate(copying=True, **options)

@@ -1,0 +1,1 @@
+"""Subcommands that read and write a cluster's data."""

@@ -1,0 +1,102 @@
+"""How `comitia sql`, `import` and `export` find a SQL database, and how the last two copy it."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+import os
+import sys
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from comitia.cli.support.progress import progress_bar
+from comitia.clients.admin import credentials
+from comitia.clients.sql.url import LONGEST_S, SCHEME, SqlTarget
+from comitia.node.admin.service_summary import size
+from comitia.ops.migrate.sqlite import OnBytes, export_file, import_file
+from comitia.system.signals import stopping_like_ctrl_c
+from comitia.wire.hrana import Options
+
+if TYPE_CHECKING:
+    from comitia.clients.sql.client import SqlClient
+
+URL_HELP = (
+    f"The SQL database: {SCHEME}HOST:PORT/NAME, or the directory of an embedded one.  [default: "
+    "that of `comitia up`]"
+)
+_COPYING = Options(timeout=60.0, idle_timeout=60.0, time_limit=LONGEST_S)
+_BAR_STEPS = 1000
+
+url_option = click.option("--url", metavar="URL", help=URL_HELP)
+
+
+def sql_target(url: str | None, defaults: Options) -> SqlTarget:
+    """Return the target for the option `--url`, with the credentials of the other options."""
+    import sqlite3
+
+    from comitia.sqlite.location import locate
+
+    url = url or SCHEME
+    if "://" not in url and not os.path.isdir(url):  # a typing error must not create a database
+        if os.path.exists(url) or not url.rpartition(":")[2].partition("/")[0].isdecimal():
+            raise click.UsageError(f"--url: want {SCHEME}HOST:PORT, or an existing directory")
+        url = SCHEME + url
+    try:
+        target = locate(url, defaults, {})
+    except sqlite3.OperationalError as error:
+        raise click.UsageError(str(error)) from error
+    if credentials.password and not target.password:
+        user = target.user or credentials.user
+        target = dataclasses.replace(target, user=user, password=credentials.password)
+    return dataclasses.replace(target, tls=target.tls or credentials.tls)
+
+
+def import_database(
+    file: Path, url: str | None, addresses: Sequence[str], replace: bool, output: str
+) -> None:
+    """Run `comitia import` for a SQLite file."""
+    with _copying(url, addresses, "the members check and install it") as (client, on_progress):
+        copied = import_file(client, file, on_progress, replace=replace)
+    database = client.target.options.database
+    _report(f"imported {file} ({size(copied)}) as the database {database}", copied, output)
+
+
+def export_database(
+    file: Path, url: str | None, addresses: Sequence[str], replace: bool, output: str
+) -> None:
+    """Run `comitia export` for the SQL database."""
+    with _copying(url, addresses, "writing it to disk") as (client, on_progress):
+        copied = export_file(client, file, on_progress, replace=replace)
+    database = client.target.options.database
+    _report(f"exported the database {database} to {file} ({size(copied)})", copied, output)
+
+
+@contextlib.contextmanager
+def _copying(
+    url: str | None, addresses: Sequence[str], last_stage: str
+) -> Iterator[tuple[SqlClient, OnBytes]]:
+    """Yield a client of the database, and a callback that draws the progress bar."""
+    from comitia.clients.sql.client import PIECE_BYTES, SqlClient
+
+    if url is not None and addresses:
+        raise click.UsageError("give either --url or the cluster's addresses")
+    client = SqlClient(sql_target(url or SCHEME + ",".join(addresses), _COPYING))
+
+    def on_progress(done: int, total: int) -> None:
+        stage = f"; {last_stage}" if total - done <= PIECE_BYTES else ""
+        bar.update(f"{size(done)} of {size(total)}{stage}", _BAR_STEPS * done // max(total, 1))
+
+    try:
+        with stopping_like_ctrl_c(), progress_bar(_BAR_STEPS) as bar, contextlib.closing(client):
+            yield client, on_progress
+    except KeyboardInterrupt:
+        click.echo("stopped; the copy is either complete or absent", err=True)
+        sys.exit(130)
+
+
+def _report(text: str, copied: int, output: str) -> None:
+    click.echo(json.dumps({"bytes": copied}) if output == "json" else text)
