@@ -8,11 +8,11 @@ import os
 import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 from node_cluster import eventually
 from notes_machine import InProcessNotes, Notes
+from notes_server import NotesListener
 
 from comitia import protocols
 from comitia.engine import machine as engine_machine
@@ -31,21 +31,11 @@ from comitia.ops.restore import (
     verify_restorable,
 )
 from comitia.service.engine_backend import ENGINE_BEHIND, EngineBackend
-from comitia.service.listener import Listener
-from comitia.service.machine_backend import MachineBackend
 from comitia.service.member_process import ServerMember
 from comitia.service.outcome import NotExecuted
 from comitia.system.ports import free_ports
 
 pytestmark = pytest.mark.slow
-
-
-class NotesListener(Listener[Any]):
-    """A front end without a port: the tests call its backend."""
-
-    def __init__(self, backend: MachineBackend, machine: Notes) -> None:
-        super().__init__(backend.intake)
-        self.engine = EngineBackend(backend, machine)
 
 
 def offer(monkeypatch: pytest.MonkeyPatch, kind: type[Notes]) -> None:
