@@ -55,7 +55,7 @@ class CatchUpScenario:
         sim.injector.do_mend(sim.injector.cuts)
         before = sim.installs[self.away]
         if (
-            self.write(CATCH_UP_SLOTS, last_step)
+            self.write(CATCH_UP_SLOTS, last_step, unless=self.has_caught_up)
             and sim.installs[self.away] - before > MAX_SNAPSHOTS
         ):
             raise Violation(
@@ -65,11 +65,23 @@ class CatchUpScenario:
                 f"it was sent the whole state {sim.installs[self.away] - before} times",
             )
 
-    def write(self, slots: int, last_step: int) -> bool:
-        """Run until `slots` more slots are applied; return False if the cluster stalls first."""
+    def has_caught_up(self) -> bool:
+        """Return whether the member has applied more than any other's snapshot covers.
+
+        Snapshots after that do not count: a simulated log may keep no entries, so that even a
+        member which lacks only those in flight needs one.
+        """
+        hosts = self.sim.hosts
+        others = (hosts[id].newest for id in self.members if id != self.away)
+        return hosts[self.away].applied > max(others)
+
+    def write(self, slots: int, last_step: int, unless: Callable[[], bool] = lambda: False) -> bool:
+        """Run until `slots` more slots are applied, or `unless()` is true; return False if the
+        cluster stalls first.
+        """
         hosts = self.sim.hosts
         until = max(hosts[id].applied for id in self.members) + slots
-        while max(hosts[id].applied for id in self.members) < until:
+        while max(hosts[id].applied for id in self.members) < until and not unless():
             if self.sim.steps > last_step or not self.sim.heap:
                 return False
             self.sim.run(10)
