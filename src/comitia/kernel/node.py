@@ -14,6 +14,17 @@ explorer:
    there is no `persist()` call that a protocol could forget.
 
 `comitia.kernel.node_contract` checks both laws.
+
+**Early outputs** are the one exception to the second law, and a protocol must ask for each:
+`send_early`, `deliver_early` and `answer_early` need not wait for the node's disk.  The rule is:
+
+    An output may be early only if it stays true when the node crashes right after it, and loses
+    every write that is not durable yet.
+
+So an early output states a fact about other disks, or about writes that the node knows to be
+durable.  A node learns that of its own writes only from a message that has waited for them, such as
+one to itself.  Acknowledgements and votes are never early.  docs/adr/0009 argues the rule for each
+protocol.
 """
 
 from __future__ import annotations
@@ -76,9 +87,9 @@ class Out:
     def send_early(self, to: NodeId, message: Message) -> None:
         """Send `message` without waiting for this node's disk.
 
-        This is safe only if the receiver does not rely on anything that this node has stored;
-        explain why in a comment at every call.  The default is `send`, which is always a legal
-        implementation.
+        The message must obey the rule for early outputs, at the top of this module; explain why it
+        does in a comment at every call.  It may overtake earlier messages.  The default is `send`,
+        which is always a legal implementation.
         """
         self.send(to, message)
 
@@ -138,6 +149,19 @@ class Out:
         """
         raise NotImplementedError
 
+    def deliver_early(self, slot: Slot, value: bytes) -> None:
+        """Deliver `value` as `deliver` does, but without waiting for this node's disk.
+
+        The rule for early outputs demands that a quorum has the value *on disk*, where this node
+        counts only once its own write is durable.  After a crash, this node's log may then lack
+        values that its state machine has applied; the other members supply them again.
+
+        Deliveries, answers, refusals and snapshots reach the application in the node's order, so an
+        early one still waits behind one that is not early.  The default is `deliver`, which is
+        always a legal implementation.
+        """
+        self.deliver(slot, value)
+
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
         """Let the host execute `value` speculatively, before it is decided.
 
@@ -160,6 +184,14 @@ class Out:
         The result must be linearizable at the time of this call.
         """
         raise NotImplementedError
+
+    def answer_early(self, request: Request, result: object) -> None:
+        """Answer `request` as `answer` does, but without waiting for this node's disk.
+
+        The result must obey the rule for early outputs, as a read index does.  See `deliver_early`
+        for the order.  The default is `answer`, which is always a legal implementation.
+        """
+        self.answer(request, result)
 
     def refuse(self, request: Request, reason: str) -> None:
         """Reject `request` with `reason`; this guarantees that it has had no effect and

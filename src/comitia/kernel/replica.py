@@ -60,6 +60,9 @@ class Replica(Sections):
 
     forgotten: bool
 
+    asks_early: bool = False
+    """Whether this node's requests for a read index may leave before its disk is synced."""
+
     def __init__(self, id: NodeId) -> None:
         super().__init__(id)
         self.questions: tuple[tuple[int, Read], ...] = ()
@@ -125,6 +128,27 @@ class Replica(Sections):
         taken = tuple(read for number, read in self.questions if until is None or number <= until)
         self.questions = self.questions[len(taken) :]
         return taken
+
+    def ask_for_read_index(self, leader: NodeId, question: Message, out: Out) -> None:
+        """Send `question`, a request for a read index, to `leader`.
+
+        The question must carry a stable counter of this node's starts, which the answer repeats.
+        It may be early only once that counter is durable: after a crash, the next run would
+        otherwise get the same number, and take an old answer for that to its own question.
+        """
+        if self.asks_early:
+            out.send_early(leader, question)
+        else:
+            out.send(leader, question)
+
+    def learn_read_index(self, until: int, slot: Slot, out: Out) -> None:
+        """Handle the leader's answer to an `ask_for_read_index` of this run: as `answer_questions`,
+        but without waiting for the disk.
+        """
+        # The first question of this run has waited for the disk, so the counter is durable.
+        self.asks_early = True
+        for read in self.take_questions(until):
+            out.answer_early(read, slot)  # the index is the leader's, and not of this disk
 
     def answer_questions(self, until: int, slot: Slot, out: Out) -> None:
         """Give the read index `slot` to all queued reads with sequence numbers up to `until`.

@@ -3,8 +3,8 @@
 `Simulation` draws their times from a seed; `Replay` reads them from a recording.  A node handles
 one input in a *step*, and a *turn* is a batch of steps that share one write to disk.  This module
 implements the two durability rules of the node contract: the messages and answers of a turn wait
-until its state is on disk (`finish`, `sync`), and a crash (`crash`) keeps a prefix of the writes in
-flight.
+until its state is on disk (`finish`, `sync`) unless they are early, and a crash (`crash`) keeps a
+prefix of the writes in flight.
 """
 
 from __future__ import annotations
@@ -33,7 +33,9 @@ from comitia.kernel.node_contract import ImmutabilityCheck, LawBroken, check_mes
 from comitia.kernel.stable_state import Values
 from comitia.sim.host import (
     ANSWER,
+    ANSWER_EARLY,
     DELIVER,
+    DELIVER_EARLY,
     EXECUTE_TENTATIVELY,
     INSTALL,
     KEEP,
@@ -45,6 +47,7 @@ from comitia.sim.host import (
     Host,
     Outputs,
     Received,
+    take_early,
 )
 from comitia.sim.invariants import InvariantMonitor
 from comitia.sim.log_invariants import LogChecker, Violation
@@ -361,6 +364,8 @@ class Cluster:
                 host.pending[-1][1].extend(outputs)
             else:
                 self._release(host, outputs)
+        if host.has_early:
+            self._release_early(host)
 
     def _write(self, host: Host, node: Node, values: Values) -> None:
         outputs, host.outputs = host.outputs, []
@@ -385,6 +390,15 @@ class Cluster:
         host.mark += count
         for _, outputs in done:
             self._release(host, outputs)
+        if host.has_early:
+            self._release_early(host)
+
+    def _release_early(self, host: Host) -> None:
+        """Release the early deliveries and answers of the turns whose writes are still pending."""
+        early: Outputs = []
+        all_taken = all(take_early(outputs, early) for _, outputs in host.pending)
+        host.has_early = not all_taken or bool(host.outputs)  # an open turn may have more
+        self._release(host, early)
 
     def _release(self, host: Host, outputs: Outputs) -> None:
         for what, subject, object in outputs:
@@ -392,9 +406,9 @@ class Cluster:
                 if type(object) not in self.codec_checked or subject not in self.hosts:
                     self.check_sendable(object, subject)
                 self.post(host.id, subject, object)
-            elif what == DELIVER:
+            elif what in (DELIVER, DELIVER_EARLY):
                 self.deliver(host, subject, object)
-            elif what == ANSWER:
+            elif what in (ANSWER, ANSWER_EARLY):
                 self.answered(host, subject, object)
             elif what == REFUSE:
                 self.refused(host, subject, object)

@@ -32,13 +32,32 @@ if TYPE_CHECKING:
     EXECUTE_TENTATIVELY,
     ROLL_BACK,
     STEP,
-) = range(10)
+    DELIVER_EARLY,
+    ANSWER_EARLY,
+) = range(12)
 """The kinds of a node's outputs, which a host buffers as tuples (kind, subject, object).
 
 STEP carries a copy of the node, for invariants that observe a step only once it is durable.
 """
 
 Outputs = list[tuple[int, Any, Any]]
+
+
+def take_early(outputs: Outputs, early: Outputs) -> bool:
+    """Move the early deliveries and answers in `outputs` to `early`, up to the first output for the
+    application that must wait for the disk.  Return whether there is no such output.
+    """
+    rest: Outputs = []
+    for at, output in enumerate(outputs):
+        if output[0] in (DELIVER_EARLY, ANSWER_EARLY):
+            early.append(output)
+        elif output[0] in (SEND, SEND_SNAPSHOT, STEP):
+            rest.append(output)
+        else:
+            outputs[:at] = rest
+            return False
+    outputs[:] = rest
+    return True
 
 
 class Received(Message):
@@ -62,6 +81,7 @@ class Host(Out):
         "behind",
         "cluster",
         "durable",
+        "has_early",
         "id",
         "incarnation",
         "installs",
@@ -96,6 +116,7 @@ class Host(Out):
         """None while the process is down."""
         self.incarnation = 0
         self.outputs: Outputs = []
+        self.has_early = False  # early deliveries or answers may be among the pending outputs
         self.timers: dict[Timer, Any] = {}
 
         # The disk: its durable state, and the writes handed to it in order, each with the outputs
@@ -212,6 +233,10 @@ class Host(Out):
     def deliver(self, slot: Slot, value: bytes) -> None:
         self.outputs.append((DELIVER, slot, value))
 
+    def deliver_early(self, slot: Slot, value: bytes) -> None:
+        self.outputs.append((DELIVER_EARLY, slot, value))
+        self.has_early = True
+
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
         self.outputs.append((EXECUTE_TENTATIVELY, slot, (value, vote, needed)))
 
@@ -220,6 +245,10 @@ class Host(Out):
 
     def answer(self, request: Request, result: object) -> None:
         self.outputs.append((ANSWER, request, result))
+
+    def answer_early(self, request: Request, result: object) -> None:
+        self.outputs.append((ANSWER_EARLY, request, result))
+        self.has_early = True
 
     def refuse(self, request: Request, reason: str) -> None:
         self.outputs.append((REFUSE, request, reason))

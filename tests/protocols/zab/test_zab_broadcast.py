@@ -10,6 +10,7 @@ from comitia.protocols.zab.messages import (
     Diff,
     Ping,
     Proposal,
+    Synced,
     counter_of,
     epoch_of,
     zxid_of,
@@ -51,7 +52,7 @@ def test_proposals_overtake_the_leaders_disk_and_nothing_that_promises_does() ->
     world = led()
     world.propose(3, "x")
     world.read(1, 1)
-    assert {type(message) for message in world.early} <= {Proposal, Diff, Commit, Ping}
+    assert {type(message) for message in world.early} <= {Proposal, Diff, Commit, Ping, Synced}
 
 
 def test_a_leader_that_restarts_never_leads_its_epoch_again() -> None:

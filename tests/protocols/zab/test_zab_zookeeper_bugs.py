@@ -216,7 +216,7 @@ FOUND_BY_SIMULATION = [
         "crash,blackout,sync,delay,clog,pause",
         "has more of this epoch than its leader",
     ),
-    (bugs.Zookeeper4785, "crash,blackout,sync,loss,clog", "TotalOrder"),
+    (bugs.Zookeeper4785, "crash,blackout,sync,slow_disk,loss,clog", "PrimaryIntegrity"),
     (bugs.Zookeeper4925, "crash,sync,slow_disk,loss,partition,flap", "TotalOrder"),
 ]
 """Each with the faults that it needs, and the violated invariant or the error's text."""

@@ -157,8 +157,11 @@ class InvariantTable:
         nodes = self._nodes(value_ids) if woken else {}
         invariants = [invariant.clone() for invariant in self.invariants(record)]
         invariant: Invariant | None = None
+        # The early outputs of an interrupted step lie between its request and the restart.
+        restart = next((at for at, event in enumerate(heard) if event[0] == "restart"), 0)
+        lost, heard = heard[:restart], heard[restart:]
         try:
-            for hook, *what in (event for event in heard if event[0] in _BEFORE):
+            for hook, *what in (*lost, *(event for event in heard if event[0] in _BEFORE)):
                 for which in self._listen[f"on_{hook}"]:
                     invariant = invariants[which]
                     getattr(invariant, f"on_{hook}")(*what)

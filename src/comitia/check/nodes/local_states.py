@@ -94,6 +94,8 @@ class StepResult(NamedTuple):
     choices: tuple[Choice, ...] = ()
     real: int | None = None
     """The next local state before dead attributes are reset; None if stopped or illegal."""
+    early_ends: int = 0
+    """How many of the first `ends` do not wait for the disk; for a crash, how many precede it."""
 
     def is_silent(self, before: int) -> bool:
         """Return whether this step is a no-op: it has no output, and the node stays in the local
@@ -306,13 +308,16 @@ class NodeSpace:
 
         A node may persist its attributes in several separate writes (`Node.apart`), and a crash can
         fall between them.  A point is given as the number of writes that complete before the crash.
+        The point 0 is included if early outputs have left by then.
         """
         return self._halfway(local, self.step(local, event))
 
     def _halfway(self, local: int, step: StepResult) -> list[int]:
         before, after = self._node(local), self._after(step)
         changed = {n for n in before.stable if getattr(before, n) != getattr(after, n)}
-        found, written = [], set[str]()
+        # If the step writes nothing, a crash after it covers its early deliveries and answers.
+        found = [0] if step.early or (step.early_ends and changed) else []
+        written = set[str]()
         for count, group in enumerate(before.apart, 1):
             fresh = changed.intersection(group) - written
             written |= fresh
@@ -325,9 +330,13 @@ class NodeSpace:
         start = NodeEvent("start", chosen=event.chosen)
         step = self._run(node, OutputRecorder(self.id, frozenset(), snapshot, snapshot), start)
         if event.what is None:
-            return step
-        # The interrupted step loses its messages and answers, except messages sent before the sync.
-        return step._replace(sent=self.outcome(local, event.what).early + step.sent)
+            return step._replace(early_ends=0)
+        cut = self.outcome(local, event.what)  # it loses all its outputs but the early ones
+        return step._replace(
+            sent=cut.early + step.sent,
+            ends=cut.ends[: cut.early_ends] + step.ends,
+            early_ends=cut.early_ends,
+        )
 
     def _run(self, node: Node, out: OutputRecorder, event: NodeEvent) -> StepResult:
         error, out.chosen = "", event.chosen
@@ -357,6 +366,7 @@ class NodeSpace:
             error,
             tuple(out.choices),
             self.locals.number(real),
+            out.early_ends,
         )
 
     def _must_be_values(self, node: Node, out: OutputRecorder) -> None:

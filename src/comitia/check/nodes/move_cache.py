@@ -305,8 +305,7 @@ class NodeTable:
         stop = self._move(index, seat, NodeEvent("stop"), (), 0)
         moments = [(NodeEvent("crash"), now.box, now.waiting)]
         for event, box, waiting in space.events(seat, self.inbox):
-            early = space.step(now.local, event).early
-            for written in [0] * bool(early) + space.halfway(now.local, event):
+            for written in space.halfway(now.local, event):
                 moments.append((NodeEvent("crash", event, written), box, waiting))
         crashes = [
             self._move(index, seat, variant, self._left(index, box), waiting)
@@ -378,7 +377,7 @@ class NodeTable:
         if event.kind == "request":
             heard.insert(0, ("request", space.id, space.request(event)))
         elif event.kind == "crash":
-            heard.insert(0, ("restart", space.restored(local, event)))
+            heard.insert(step.early_ends, ("restart", space.restored(local, event)))
             if event.what is not None and event.what.kind == "request":
                 heard.insert(0, ("request", space.id, space.request(event.what)))
             before = None

@@ -63,6 +63,7 @@ class OutputRecorder(Out):
         "chosen",
         "delivered",
         "early",
+        "early_ends",
         "ends",
         "me",
         "read_clock",
@@ -70,6 +71,7 @@ class OutputRecorder(Out):
         "sent",
         "snapshot",
         "timers",
+        "waits",
     )
 
     def __init__(self, me: NodeId, timers: frozenset[Timer], applied: Slot, snapshot: Slot) -> None:
@@ -87,6 +89,9 @@ class OutputRecorder(Out):
         """The outputs to clients: ("deliver", node, slot, value), ("answer", node, request,
         result).
         """
+        self.early_ends = 0
+        """How many of the first `ends` reach clients before the step is durable."""
+        self.waits = False  # an output for the application waits for the disk, and so do later ones
         self.refused: list[Request] = []
         self.chosen: tuple[int, ...] = ()
         """The index of the option to return for each random choice; later choices get option 0."""
@@ -117,6 +122,7 @@ class OutputRecorder(Out):
         if not 0 < slot <= self.arrived:
             raise HostContractError(f"installs slot {slot}, but the snapshot covers {self.arrived}")
         self.applied = self.snapshot = slot
+        self.waits = True
 
     def set_timer(self, timer: Timer, after: tuple[int, int]) -> None:
         check_timer_range(after)
@@ -135,13 +141,24 @@ class OutputRecorder(Out):
         return options[taken]
 
     def deliver(self, slot: Slot, value: bytes) -> None:
+        self.waits = True
+        self.deliver_early(slot, value)
+
+    def deliver_early(self, slot: Slot, value: bytes) -> None:
         if slot != self.applied + 1:
             raise HostContractError(f"delivers slot {slot} after slot {self.applied}")
         self.applied = slot
         self.ends.append(("deliver", self.me, slot, value))
+        self.early_ends += not self.waits
 
     def answer(self, request: Request, result: object) -> None:
+        self.waits = True
+        self.answer_early(request, result)
+
+    def answer_early(self, request: Request, result: object) -> None:
         self.ends.append(("answer", self.me, request, result))
+        self.early_ends += not self.waits
 
     def refuse(self, request: Request, reason: str) -> None:
+        self.waits = True
         self.refused.append(request)

@@ -104,10 +104,11 @@ class Reads(Section):
             self.confirming += (Confirming(self.round + 1, asker, question),)
 
     def serve(self, asker: NodeId, question: Read | ReadRequest, out: Out) -> None:
+        # Early: the slot is decided, and the lease or round rests on no write in flight.
         if isinstance(question, Read):
-            out.answer(question, self.performed)
+            out.answer_early(question, self.performed)
         else:
-            out.send(asker, ReadReply(question.lifetime, question.sequence, self.performed))
+            out.send_early(asker, ReadReply(question.lifetime, question.sequence, self.performed))
 
     def begin_wanted_round(self, out: Out) -> None:
         """At the end of an event-loop turn, start a round of heartbeats if reads are waiting for a
@@ -152,7 +153,7 @@ class Reads(Section):
             return
         if self.sequence > self.sequence_sent or leader != self.asked_of:
             self.sequence_sent, self.asked_of = self.sequence, leader
-            out.send(leader, ReadRequest(self.lifetime, self.sequence))
+            self.ask_for_read_index(leader, ReadRequest(self.lifetime, self.sequence), out)
             out.set_timer("reads", after=(2 * self.options.heartbeat_ms,) * 2)
 
     @fired("reads")
@@ -170,4 +171,4 @@ class Reads(Section):
     def on_read_reply(self, src: NodeId, message: ReadReply, out: Out) -> None:
         if message.lifetime != self.lifetime:
             return  # it answers a request from before this member's restart
-        self.answer_questions(message.sequence, message.slot, out)
+        self.learn_read_index(message.sequence, message.slot, out)

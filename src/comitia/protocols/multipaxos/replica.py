@@ -52,7 +52,8 @@ class Performer(Section):
         """
         slot = self.slot_out
         self.slot_out += 1
-        out.deliver(slot, command.value)
+        # Early: every P2b that a leader counts, its own too, has waited for its acceptor's disk.
+        out.deliver_early(slot, command.value)
         configuration = command.configuration
         if configuration is not None and configuration.since > self.configurations[-1].since:
             self.configurations = (*self.configurations, configuration)

@@ -103,11 +103,12 @@ class Reads(Section):
                 self.serve(served.question, served.read_index, out)
 
     def serve(self, question: Read | Asked, read_index: int, out: Out) -> None:
+        # Early: the index is committed, and the lease or round rests on no write in flight.
         if isinstance(question, Read):
-            out.answer(question, read_index)
+            out.answer_early(question, read_index)
         else:
             answer = ReadIndexResponse(question.incarnation, question.sequence, read_index)
-            out.send(question.src, answer)
+            out.send_early(question.src, answer)
 
     def drop_confirming(self, reason: str, out: Out) -> None:
         """Drop the reads that wait for a quorum to confirm this leader.  Local reads are refused
@@ -150,7 +151,7 @@ class Reads(Section):
         if self.sequence > self.sequence_sent and self.leader_id is not None:
             self.sequence_sent = self.sequence
             question = ReadIndex(self.current_term, self.incarnation, self.sequence)
-            out.send(self.leader_id, question)
+            self.ask_for_read_index(self.leader_id, question, out)
             out.set_timer("ask", after=(2 * self.options.heartbeat_ms,) * 2)
 
     @fired("ask")
@@ -172,4 +173,4 @@ class Reads(Section):
     def on_read_index_response(self, src: NodeId, message: ReadIndexResponse, out: Out) -> None:
         if message.incarnation != self.incarnation:
             return
-        self.answer_questions(message.sequence, message.read_index, out)
+        self.learn_read_index(message.sequence, message.read_index, out)

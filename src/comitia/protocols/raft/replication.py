@@ -229,7 +229,8 @@ class Replication(Section):
         log = self.log
         assert self.commit_index < index <= log.last
         for slot in range(self.commit_index + 1, index + 1):
-            out.deliver(slot, log[slot].value)
+            # Early: every copy that a leader counts, its own too, was acknowledged from a disk.
+            out.deliver_early(slot, log[slot].value)
         self.commit_index = index
         self.on_commit(out)
 

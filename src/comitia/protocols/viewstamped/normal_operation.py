@@ -114,8 +114,11 @@ class NormalOperation(Section):
         """
         self.told_commit = self.commit_number
         commit = Commit(self.view, self.commit_number, self.next_round(out))
+        # Early, as a PREPARE: it shows that the view has started, and otherwise only what a quorum
+        # has on disk.
+        send = out.send_early if self.view_is_durable else out.send
         for replica in (*self.others, *self.joining):
-            out.send(replica, commit)
+            send(replica, commit)
         out.send(self.id, CommitOk(self.view, self.op_number, commit.round))
 
     @received(PrepareOk)
@@ -237,7 +240,8 @@ class NormalOperation(Section):
         while self.executed < self.commit_number:
             op = self.log[self.executed + 1]
             self.executed += 1
-            out.deliver(self.executed, op.value)
+            # Early: every PREPAREOK that a primary counts, its own too, has waited for a disk.
+            out.deliver_early(self.executed, op.value)
             if op.members and self.executed > self.group.since:  # but not again after a restart
                 self.enter_epoch(op.members, out)
             elif op.members:

@@ -89,10 +89,11 @@ class Reads(Section):
     def reply_read(
         self, who: NodeId, question: Read | ReadRequest, op_number: int, out: Out
     ) -> None:
+        # Early: a quorum has answered a COMMIT of this view, which left once the view was durable.
         if isinstance(question, Read):
-            out.answer(question, op_number)
+            out.answer_early(question, op_number)
         else:
-            out.send(who, ReadReply(question.lifetime, question.sequence, op_number))
+            out.send_early(who, ReadReply(question.lifetime, question.sequence, op_number))
 
     @received(ReadRequest)
     def on_read_request(self, src: NodeId, message: ReadRequest, out: Out) -> None:
@@ -103,7 +104,7 @@ class Reads(Section):
     def on_read_reply(self, src: NodeId, message: ReadReply, out: Out) -> None:
         if message.lifetime != self.lifetime:
             return
-        self.answer_questions(message.sequence, message.op_number, out)
+        self.learn_read_index(message.sequence, message.op_number, out)
 
     @fired("question")
     def send_question(self, out: Out) -> None:
@@ -115,7 +116,8 @@ class Reads(Section):
         """
         self.question_due = False
         if self.questions and self.leader is not None:
-            out.send(self.leader, ReadRequest(self.view, self.lifetime, self.sequence))
+            question = ReadRequest(self.view, self.lifetime, self.sequence)
+            self.ask_for_read_index(self.leader, question, out)
             out.set_timer("question", after=(self.options.commit_ms, 2 * self.options.commit_ms))
 
     def drop_reads(self, reason: str, out: Out) -> None:

@@ -141,7 +141,8 @@ class Broadcast(Section):
         history = self.history
         assert self.committed < slot <= history.last, (self.committed, slot, history.last)
         for position in range(self.committed + 1, slot + 1):
-            out.deliver(position, history[position].value)
+            # Early: every ACK that a leader counts, its own too, has waited for a disk.
+            out.deliver_early(position, history[position].value)
         self.committed = slot
         if self.role == LEADING:
             self.on_committed(out)

@@ -109,10 +109,11 @@ class Reads(Section):
             self.begin_round(out)
 
     def serve(self, who: NodeId, question: Read | Sync, slot: int, out: Out) -> None:
+        # Early: the slot is committed, and the lease or round rests on no write in flight.
         if isinstance(question, Read):
-            out.answer(question, slot)
+            out.answer_early(question, slot)
         else:
-            out.send(who, Synced(question.incarnation, question.sequence, slot))
+            out.send_early(who, Synced(question.incarnation, question.sequence, slot))
 
     @received(Sync)
     def on_sync(self, src: NodeId, message: Sync, out: Out) -> None:
@@ -124,13 +125,13 @@ class Reads(Section):
     def on_synced(self, src: NodeId, message: Synced, out: Out) -> None:
         if message.incarnation != self.incarnation:
             return
-        self.answer_questions(message.sequence, message.slot, out)
+        self.learn_read_index(message.sequence, message.slot, out)
 
     def ask(self, leader: NodeId, out: Out) -> None:
         """Ask the leader for a read index, with a single `Sync` message that covers all reads
         waiting at this server.
         """
-        out.send(leader, Sync(self.incarnation, self.sequence))
+        self.ask_for_read_index(leader, Sync(self.incarnation, self.sequence), out)
         out.set_timer("ask", after=(2 * self.options.ping_ms,) * 2)
 
     @fired("ask")
