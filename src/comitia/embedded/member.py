@@ -83,6 +83,8 @@ class ObjectService(ReplicatedService):
     It also records the last applied log slot in a file, so that a restart can replay up to it.
     """
 
+    applies_early = False  # that replay needs every applied entry in this member's own log
+
     def __init__(self, machine: ObjectMachine) -> None:
         # Calls arrive in rounds, so the rules that collect the commands of clients are off.
         self._coalescing = Coalescing(enabled=False)

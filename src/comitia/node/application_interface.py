@@ -36,6 +36,12 @@ class Application:
     """The services that operators see, by name, while clients are served."""
     files = ApplicationFiles()
     """The files in which the application keeps a part of its state, if any."""
+    applies_early = False
+    """Whether `apply` may get a decided value before this node's own log has it on disk.
+
+    That saves waiting for a slow disk.  But after a crash the log may end before the last applied
+    slot, which an application must expect if it keeps anything in files of its own.
+    """
 
     def __init__(self, intake: FlowControl | None = None) -> None:
         self.intake = intake or FlowControl()

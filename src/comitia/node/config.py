@@ -64,6 +64,10 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The address on which this node serves ZooKeeper clients; without it, the node serves none."""
     zookeeper_max_request_bytes: int = 1 << 20
     """The largest request of a ZooKeeper client, like `jute.maxbuffer`; at most 32 MiB."""
+    zookeeper_reads: Literal["linearizable", "local"] = "linearizable"
+    """With `local`, this node answers ZooKeeper's reads from its own copy, as ZooKeeper does: a
+    client sees its own writes, and those of others after `sync`.
+    """
     zookeeper_min_session_timeout_ms: int = 1000
     """The shortest session timeout that a ZooKeeper client gets, like `minSessionTimeout`."""
     zookeeper_max_session_timeout_ms: int = 600_000

@@ -1,4 +1,4 @@
-"""Queues a node's outputs, such as decided values and answers, once their state is on disk.
+"""Queues a node's outputs, such as decided values and answers, once they are released.
 
 They are passed to the application in short time slices, so that the event loop never stalls.
 """
@@ -20,7 +20,7 @@ Effect = tuple[Callable[..., None], tuple[Any, ...]]
 class EffectQueue(deque[Effect]):
     """A FIFO queue of callbacks that carry out a node's outputs, such as applying a decided value.
 
-    A callback is queued only once the state on which it depends is on disk.  The callbacks run in
+    A callback is queued only once the state on which it depends is durable.  The callbacks run in
     short time slices, because a node that is catching up may deliver ten thousand values at once.
     """
 

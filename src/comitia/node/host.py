@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -117,6 +118,7 @@ class Host(Delivery):
         self._resting = False  # no turn is useful until the disk has finished its write
         self._closing = False
         self.backlog = EffectQueue()
+        self._holding: deque[Turn] = deque()  # unreleased turns with outputs for the application
         self.restart_needed = asyncio.Event()
         self.restarts = False
         self.listens = False
@@ -554,7 +556,22 @@ class Host(Delivery):
     def _commit(self, turn: Turn) -> None:
         if self.recorder is not None:
             self.recorder.taken()
+        if turn.holds:
+            self._holding.append(turn)
         self.storage.commit(self._codec.values(self.node), lambda: self._release(turn))
+        if self._holding:  # the sync is slow, and has not ended yet
+            self._release_early()
+            if self.backlog:
+                self.wake()
+
+    def _release_early(self) -> None:
+        """Release the deliveries and answers that need not wait for the disk, in their order."""
+        holding = self._holding
+        while holding and not (self.failure.done() or self.restart_needed.is_set()):
+            holding[0].release_early()
+            if holding[0].holds:
+                return
+            holding.popleft()
 
     def _release(self, turn: Turn) -> None:
         if self.failure.done() or self.restart_needed.is_set():
@@ -563,6 +580,9 @@ class Host(Delivery):
             if self.recorder is not None:
                 self.recorder.released()
             turn.release()
+            if self._holding and self._holding[0] is turn:
+                self._holding.popleft()
+                self._release_early()
         except Exception as error:
             self.fail(error)
             raise

@@ -16,8 +16,12 @@ A turn plays the part of `Ready` in etcd-io/raft.  The host steps the node throu
 4. **Then, in the node's order**: decided and tentative values, snapshots to install or to take,
    answers and refusals reach the application, through the `EffectQueue`.
 
+Early deliveries and answers skip the wait for step 2 (`release_early`), unless another output for
+the application is ahead of them.  So on a slow disk, neither a read nor a decided write waits for
+the sync of later writes.
+
 Turns are released in order.  A crash before step 2 ends thus looks like a crash before the turn,
-except for the early messages.
+except for the early outputs; `comitia.kernel.node` has the rule that makes those safe.
 """
 
 from __future__ import annotations
@@ -41,12 +45,13 @@ class Turn(Out):
     It holds them back until the node's state changes from that batch are on disk.
     """
 
-    __slots__ = ("_held", "_host", "_messages", "_now", "offered")
+    __slots__ = ("_early", "_held", "_host", "_messages", "_now", "offered")
 
     def __init__(self, host: Delivery) -> None:
         self._host = host
         self._messages: list[Effect] = []
         self._held: list[Effect] = []
+        self._early = 0  # how many of the first in `_held` need not wait for the disk
         self._now: Micros = 0
         self.offered: tuple[NodeId, Slot] | None = None
         """The sender and the slot of the snapshot that came with the present message."""
@@ -97,6 +102,11 @@ class Turn(Out):
     def deliver(self, slot: Slot, value: bytes) -> None:
         self._held.append((self._host.apply, (slot, value)))
 
+    def deliver_early(self, slot: Slot, value: bytes) -> None:
+        if self._early == len(self._held) and self._host.application.applies_early:
+            self._early += 1
+        self._held.append((self._host.apply, (slot, value)))
+
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
         self._held.append((self._host.execute_tentatively, (slot, value, vote)))
 
@@ -106,8 +116,27 @@ class Turn(Out):
     def answer(self, request: Request, result: object) -> None:
         self._held.append((self._host.answered, (request, result)))
 
+    def answer_early(self, request: Request, result: object) -> None:
+        if self._early == len(self._held):
+            self._early += 1
+        self._held.append((self._host.answered, (request, result)))
+
     def refuse(self, request: Request, reason: str) -> None:
         self._held.append((self._host.refused, (request, reason)))
+
+    @property
+    def holds(self) -> bool:
+        """Whether this turn has outputs for the application that were not released early."""
+        return bool(self._held)
+
+    def release_early(self) -> None:
+        """Queue the early deliveries and answers for the application.  Call this only if no earlier
+        turn that is still unreleased `holds` any outputs.
+        """
+        if self._early:
+            early, self._held = self._held[: self._early], self._held[self._early :]
+            self._early = 0
+            self._host.backlog.add(early)
 
     def release(self) -> None:
         """Release the node's outputs that were waiting for the disk; call this once their state is

@@ -2,7 +2,9 @@
 
 A connection handles all input that has arrived as one unit, or a slice of it if the member is busy,
 and takes no more until that is answered.  This single rule keeps commands and replies in order, and
-limits the commands that a client can have in flight.
+limits the commands that a client can have in flight.  The one exception is a write behind writes:
+a front end may pass it on at once (`take_while_busy`), so that callers which share a connection do
+not wait for each other's rounds.
 
 A front end subclasses `ClientConnection` and implements `take`, which receives the bytes.  It sets
 `busy` while a reply is outstanding, and calls `proceed` once it has written that reply.  If it has
@@ -29,6 +31,8 @@ UNREAD = 32 << 20
 """A client is disconnected if this many bytes are unread when an event is pushed to it."""
 BUDGETED_BYTES = 16 << 10
 """A connection registers with the member's budget once it buffers more input than this."""
+MAX_PIPELINED = 1000
+"""A client's further writes wait for replies once this many of its commands are in flight."""
 LINGER_S = 1.0
 """How long a closing connection waits for its client to read the last replies and disconnect."""
 
@@ -102,6 +106,12 @@ class ClientConnection(asyncio.Protocol):
     def take(self, data: bytes) -> None:
         """Handle input of the client, which may be part of a command or many commands."""
         raise NotImplementedError
+
+    def take_while_busy(self, data: bytes) -> bool:
+        """Handle input that directly follows the requests in flight, if it need not wait for their
+        replies; return whether it was handled.  Otherwise `take` gets it after those replies.
+        """
+        return False
 
     def resume(self) -> bool:
         """Process any input that an earlier call of `take` received but postponed; return whether
@@ -179,7 +189,9 @@ class ClientConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self.last_s = time.monotonic()
         if self.busy or self._choked or self.closing:
-            self._keep(data)
+            waits = self._choked or self.closing or self._kept or self.intake.full
+            if waits or len(data) > BULK or not self.take_while_busy(data):
+                self._keep(data)
         elif self._kept or self.intake.full or len(data) > BULK:
             self._backlog.append(data)
             self._kept += len(data)

@@ -8,6 +8,10 @@ A batch without an answer is sent again (`comitia.service.proposals`).  A comman
 answered within `deadline_ms` times out, with an error that distinguishes two cases: certainly not
 executed, or outcome unknown.
 
+A client may add writes behind its own unanswered ones (`write_behind`).  Batches take effect in the
+order of their numbers, unless this member gives one up.  So a batch with such writes fails together
+with any batch before it.
+
 Renewals of sessions and leases overtake writes that wait under backpressure, and continue while the
 disk is too full for other writes.
 """
@@ -16,6 +20,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import Literal, Protocol
 
@@ -42,6 +47,10 @@ from comitia.system import seams
 
 MAX_EMPTY_BATCHES = 8
 """The most empty batches in flight; they only advance cluster time, to expire keys."""
+PIPELINING_SHARE = 0.1
+"""A client may add writes behind its unanswered ones only while no write has waited for this share
+of the timeout.  A batch that fails together with an older one thus loses at most that much time.
+"""
 
 NO_LEADER = NotExecuted(Reason.NO_LEADER, "this member knows of no leader; try again")
 NO_ANSWER = NotExecuted(Reason.NO_ANSWER, "the leader did not answer in time; try again")
@@ -73,6 +82,7 @@ class ReplicatedService(BaseService):
 
     member = 0
     """This member's ID; 0 until `attach`."""
+    applies_early = True
 
     def __init__(
         self,
@@ -151,6 +161,23 @@ class ReplicatedService(BaseService):
             self._raise_level(writes[-1])
         writes[-1].add(commands, size, done)
         self.intake.came(len(commands), size)
+
+    def write_behind(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> bool:
+        """Queue `commands` like `write`, for a client that still waits for earlier writes; return
+        False, and do nothing, if the client must wait for those first.
+
+        The commands are executed only after the earlier ones were, and are answered after them.
+        """
+        batches = self._proposals.batches
+        oldest = batches[0].pending if batches else self._writes[0] if self._writes else None
+        recent_ms = self.host.now_ms() - PIPELINING_SHARE * self.intake.deadline_ms
+        if oldest is None or oldest.since_ms < recent_ms or self.no_writes is not None:
+            return False
+        if self._renews is not None and self._renews(commands[0]):
+            return False  # under backpressure, it would overtake the earlier writes
+        self.write(commands, size, done)
+        self._writes[-1].pipelined = True
+        return True
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Queue the read-only `commands`, whose replies go to `done`.  They are executed on this
@@ -348,8 +375,19 @@ class ReplicatedService(BaseService):
             if renewals.awaited:
                 self._writes = deque(each for each in self._writes if each.awaited)
                 self._proposals.send(renewals)
-        while self._writes and self.no_writes is not None:
+        while self._writes and self.no_writes is not None and not self._waits_for_outcome():
             self._fail(self._writes.popleft(), self.no_writes)
+
+    def _is_pipelined(self) -> bool:
+        """Return whether any unanswered batch has writes from `write_behind`."""
+        sent = (each.pending for each in self._proposals.batches)
+        return any(pending.pipelined for pending in chain(sent, self._writes))
+
+    def _waits_for_outcome(self) -> bool:
+        """Return whether the queued writes must not fail yet, because a client would then get their
+        errors before the replies to its earlier writes.
+        """
+        return bool(self._proposals.batches) and any(each.pipelined for each in self._writes)
 
     def may_use_reserve(self, value: bytes) -> bool:
         """Return whether the encoded batch `value` may use the reserved space of a full disk.
@@ -474,8 +512,10 @@ class ReplicatedService(BaseService):
         """
         self.idle()
         if self._writes and self.no_writes is not None:  # a full disk may stop `requests`
+            queued = len(self._writes)
             self._hold_back()
-            self.host.wake()
+            if len(self._writes) < queued or not self._waits_for_outcome():
+                self.host.wake()
         if self._confirmed:
             answered, self._confirmed = self._confirmed, []
             for slot, reads in answered:
@@ -549,21 +589,41 @@ class ReplicatedService(BaseService):
         """Return a 32-byte digest that is the same for identical replicas."""
         return self.sessions.digest()
 
+    def _time_out_writes(self, sent_too_old: int, too_old: int, refusal: NotExecuted) -> None:
+        """Fail the batches that began before `too_old` with `refusal`, if they were certainly not
+        executed.  Those that may be in the log fail as unknown, if they began before
+        `sent_too_old`.
+
+        One failure takes all batches up to the last `pipelined` one with it.  Otherwise the next
+        batch would tell the members to skip the failed one, and they would execute the rest.
+        """
+        batches, chained, skipped = self._proposals.batches, False, False
+        while batches:
+            first = batches[0]
+            if not chained and first.pending.since_ms >= (
+                sent_too_old if first.copies else too_old
+            ):
+                break
+            # Behind a batch that is never executed, no copy that was sent so far can be the next.
+            skipped = skipped or not first.copies
+            self._proposals.pop()
+            self.disturbances += not skipped
+            self._fail(first.pending, (self.no_writes or refusal) if skipped else UNKNOWN)
+            chained = self._is_pipelined()
+        while self._writes and not self._waits_for_outcome():
+            if not chained and self._writes[0].since_ms >= too_old:
+                break
+            self._fail(self._writes.popleft(), refusal)
+            chained = self._is_pipelined()
+
     def tick(self, now_ms: int) -> None:
         """Resend unanswered batches and reads, and time out commands that have waited too long."""
         too_old = now_ms - self.intake.deadline_ms
         refusal = NO_LEADER if self._node.leader is None else NO_ANSWER
-        batches = self._proposals.batches
-        while batches and batches[0].pending.since_ms < too_old and batches[0].copies:
-            self._fail(self._proposals.pop().pending, UNKNOWN)
-            self.disturbances += 1
-        self._outside = self._is_outside()
+        sent_too_old, self._outside = too_old, self._is_outside()
         if self._outside:
             too_old, refusal = now_ms + 1, NO_MEMBER  # waiting would not help
-        while batches and batches[0].pending.since_ms < too_old and not batches[0].copies:
-            self._fail(self._proposals.pop().pending, self.no_writes or refusal)
-        while self._writes and self._writes[0].since_ms < too_old:
-            self._fail(self._writes.popleft(), refusal)
+        self._time_out_writes(sent_too_old, too_old, refusal)
         if self._reads.awaited and self._reads.since_ms < too_old:
             # While the disk hangs, no turn submits these reads.
             reads, self._reads = self._reads, PendingBatch()

@@ -212,9 +212,10 @@ def test_what_a_client_sent_behind_a_refused_command_is_refused_as_well(
 
 
 @pytest.mark.slow
-def test_behind_a_command_of_unknown_outcome_nothing_is_executed(
-    stage: Stage, connect: Callable[[], Peer]
+def test_behind_a_late_command_of_unknown_outcome_nothing_is_executed(
+    stage: Stage, connect: Callable[[], Peer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("comitia.service.replicated.PIPELINING_SHARE", -1)  # late at once
     client = connect()
     stage.hurry()
     stage.set(lambda cluster: setattr(cluster, "losing", True))

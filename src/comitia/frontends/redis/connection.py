@@ -4,7 +4,8 @@ All input that has arrived when the client's turn comes forms one batch.  Its co
 backend together, and their replies leave in one write.  The next batch waits until this one is
 answered, so a client that pipelines deeply only makes its batches larger.  This single rule keeps
 commands and replies in order, limits the commands that a client has in flight, and needs no task,
-future or object for each command.
+future or object for each command.  Only plain writes need not wait for earlier plain writes
+(`take_while_busy`), because the backend keeps their order, also when one fails.
 
 Most data commands are *plain*: they need no check but that of their name and number of arguments.
 A batch of such commands goes straight to the backend (`_submit_plain`); `comitia.extension` does
@@ -34,6 +35,7 @@ from comitia.machines.reply import OK, Failure, Reply
 from comitia.service import connection
 from comitia.service.backend import RefusingBackend
 from comitia.service.outcome import FailedOutcomes, NotExecuted
+from comitia.service.replicated import ReplicatedService
 from comitia.system import time
 from comitia.wire.redis.encoder import ENCODERS, EncodedReply, join
 from comitia.wire.redis.parser import LARGE_PAYLOAD_COMMANDS, RequestParser
@@ -64,6 +66,7 @@ class RedisConnection(ClientState):
         "_refused_s",
         "_replies",
         "_requests",
+        "_writes",
     )  # fmt: skip
 
     def __init__(self, server: ServerState) -> None:
@@ -73,6 +76,7 @@ class RedisConnection(ClientState):
         # The C parser took the last batch, so the client's modes are unchanged.
         self._packed = False
         self._due = 0  # replies outstanding for the batch of plain commands
+        self._writes = False  # those commands went to the backend as writes
         self._begun = 0  # bytes of an incomplete command
         self._commands: deque[list[bytes]] = deque()  # parsed, but not yet handled
         self._replies: deque[Reply] = deque()  # not yet written: the client reads slowly
@@ -141,12 +145,38 @@ class RedisConnection(ClientState):
                 self._packed = self.busy = True
                 self.last_command, self._due = packed.last, len(packed)
                 backend = self._refusing or server.backend
-                if packed.writes:
+                self._writes = writes = packed.writes
+                if writes:
                     backend.write(packed, len(data), self._replied)
                 else:
                     backend.read(packed, len(data), self._replied)
                 return
-        self._packed, requests = False, self._requests
+        self._take_unpacked(data, ordinary)
+
+    def take_while_busy(self, data: bytes) -> bool:
+        backend = self.server.backend
+        if (
+            not (self._writes and 0 < self._due < connection.MAX_PIPELINED)
+            or type(backend) is not ReplicatedService
+            or self._commands
+            or self._requests.error is not None
+            or self._refusing is not None
+            or self.server.pause.on
+        ):
+            return False
+        packed = native.parse(data, self.plain) if self._packs and not self.database else None
+        if packed is None:
+            self._take_unpacked(data, ordinary=True)  # plain commands change no mode
+        elif packed.writes and backend.write_behind(packed, len(data), self._replied):
+            self.last_command = packed.last
+            self._due += len(packed)
+        else:
+            return False
+        return True
+
+    def _take_unpacked(self, data: bytes, ordinary: bool) -> None:
+        """Parse `data` in Python, and submit its commands or queue them for the next batch."""
+        server, requests, self._packed = self.server, self._requests, False
         commands = requests.feed(data)
         size = self._begun + len(data)
         self._begun = 0 if commands or not requests.pending else size
@@ -194,8 +224,14 @@ class RedisConnection(ClientState):
             if not self.server.level:
                 return False
             commands = [with_database(self.database, args) for args in commands]
-        self.busy, self._due = True, len(commands)
         backend = self._refusing or self.server.backend
+        if self._due:  # behind plain writes: see `take_while_busy`
+            assert type(backend) is ReplicatedService
+            if not (writes and backend.write_behind(commands, size, self._replied)):
+                return False
+            self._due += len(commands)
+            return True
+        self.busy, self._due, self._writes = True, len(commands), writes
         (backend.write if writes else backend.read)(commands, size, self._replied)
         return True
 

@@ -2,11 +2,14 @@
 
 Requests are answered in order of arrival, and each sees the tree as of its place in that order:
 
-- A read waits until the cluster has confirmed that this member's tree is up to date.
+- A read waits until the cluster has confirmed that this member's tree is up to date.  With the
+  setting `zookeeper_reads = "local"`, only `sync` does.
 - Pipelined writes go to the log together.  They are *prompt*: the state machine delivers each reply
   before it executes the next write, and the reads between the two are answered right then, without
   another confirmation.  A single write of a client without watches need not be prompt, because no
   read or event can get out of order with it.
+- A write that arrives behind nothing but writes goes to the log at once.  Each write has a serial
+  number, so the state machine executes none after one that was lost.
 - A long read runs in slices.  Later requests wait for it, and so do the events of later changes.
 
 Replies and events share one buffer, which an event enters when its change is applied.  So a reply
@@ -53,7 +56,7 @@ from comitia.machines.zookeeper.wire_records import (
 )
 from comitia.machines.zookeeper.writes import WORDS
 from comitia.service.backend import ignore_replies
-from comitia.service.connection import BUDGETED_BYTES, UNREAD
+from comitia.service.connection import BUDGETED_BYTES, MAX_PIPELINED, UNREAD
 from comitia.service.outcome import FailedOutcomes
 from comitia.system import random, time
 from comitia.system.logging import Logger
@@ -86,6 +89,7 @@ _WATCHING: Final = {
 }
 _UNAUTHENTICATED: Final = frozenset((PING, AUTH, SASL, CLOSE))
 """The operations that a client may send before it has logged in."""
+_LOCAL_READS: Final = _UNAUTHENTICATED.union(READS) - {wire_records.SYNC}
 _FATAL_ERRORS: Final = frozenset((wire_records.AUTH_FAILED, wire_records.AUTH_REQUIRED))
 """The connection closes after a reply with one of these errors."""
 
@@ -116,6 +120,7 @@ class ZooKeeperConnection(ClientSession):
         "_size",
         "_task",
         "_timer",
+        "_unconfirmed",
         "server",
     )  # fmt: skip
 
@@ -126,6 +131,8 @@ class ZooKeeperConnection(ClientSession):
         self._frames = jute.FrameParser(server.backend.settings.zookeeper_max_request_bytes)
         self._requests: deque[jute.Request] = deque()  # not yet answered
         self._confirmed = False  # the tree is recent enough for all of `_requests`
+        local = server.backend.settings.zookeeper_reads == "local"
+        self._unconfirmed = _LOCAL_READS if local else _UNAUTHENTICATED  # need no recent tree
         self._awaited = 0  # calls to the backend in flight
         self._asked_s = 0.0  # when the reads that wait for confirmation arrived
         self._out: list[bytes] = []
@@ -334,11 +341,31 @@ class ZooKeeperConnection(ClientSession):
         elif (word := WORDS.get(requests[0][1])) is not None:  # a shortcut for what `_advance` does
             self.busy = True
             self._write(word, requests[0][2], self in self.server.watches.held)
-        elif requests[0][1] in READS:
+        elif requests[0][1] in READS and requests[0][1] not in self._unconfirmed:
             self.busy, self._awaited, self._asked_s = True, 1, self.last_s
             self.server.backend.sync(self._synced)
         else:
             self._advance()
+
+    def take_while_busy(self, data: bytes) -> bool:
+        requests = self._requests
+        only_writes = 0 < self._awaited == len(requests) < MAX_PIPELINED and requests[0][1] in WORDS
+        if not only_writes or self._task or self._leaving or self._frames.pending:
+            return False
+        # A read must not join: the reply to an older write does not show that the tree is recent.
+        frames = jute.FrameParser(self.server.backend.settings.zookeeper_max_request_bytes)
+        writes = frames.cut(data)
+        if frames.pending or frames.fault or self._frames.fault:
+            return False
+        if not all(operation in WORDS for _, operation, _ in writes):
+            return False
+        if self.last_s > self._renew_s:
+            self.server.renewals.request(self, urgent=False)
+        requests += writes
+        prompt = self in self.server.watches.held
+        for _, operation, request in writes:
+            self._write(WORDS[operation], request, prompt)
+        return True
 
     def _keep(self, data: bytes) -> None:
         if self.session and self.admitted and self.last_s > self._renew_s:
@@ -378,7 +405,7 @@ class ZooKeeperConnection(ClientSession):
             elif operation in _LOGGED:
                 self._submit()
                 break
-            elif self._confirmed or operation in _UNAUTHENTICATED:
+            elif self._confirmed or operation in self._unconfirmed:
                 if not (frame := self._answer()):
                     break
                 self._reply(frame)
@@ -509,6 +536,8 @@ class ZooKeeperConnection(ClientSession):
         if operation == CLOSE:
             self._end_with(self.session, frame)
         elif self._awaited:
+            if not self._out:  # the later writes may be in a later batch
+                self.server.flush_soon(self)
             self._reply(frame)
             while self._requests[0][1] not in _LOGGED:
                 self._reply(self._answer())

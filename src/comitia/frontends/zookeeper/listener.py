@@ -221,7 +221,7 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
                         watcher.notify(event)
 
     def flush_soon(self, client: ZooKeeperConnection) -> None:
-        """Send the buffered watch events of `client` on the next event-loop iteration."""
+        """Send the buffered replies and events of `client` in the next event-loop iteration."""
         if not self._unflushed:
             asyncio.get_running_loop().call_soon(self._flush)
         self._unflushed.append(client)

@@ -44,8 +44,10 @@ from comitia.system.latency_histogram import Durations
 from comitia.system.logging import Logger
 from comitia.system.periodic import aligned_delay
 
-WINDOW = 16
-"""The most turns in flight while a thread syncs."""
+WINDOW = 1024
+"""The most turns in flight while a thread syncs.  Reads wait once it is reached, so it covers all
+turns of a busy member during two slow syncs.
+"""
 SLOW_SYNC_S, FAST_SYNC_S = 0.0015, 0.0012
 """Thresholds for the 90th percentile of sync times: above the first the loop stops blocking for
 syncs, and below the second it blocks again.

@@ -32,6 +32,7 @@ class PendingBatch:
         "bytes_ahead",
         "commands",
         "level",
+        "pipelined",
         "sifted",
         "since_ms",
         "size",
@@ -60,6 +61,8 @@ class PendingBatch:
         """The bytes that were in flight at that moment."""
         self.level = 0
         """The feature level to which a command of this batch raises the cluster; 0 if none does."""
+        self.pipelined = False
+        """Whether a client has commands here that must not succeed if its earlier ones fail."""
         self.asked_ms = 0
         """For reads: when their read index was last requested."""
 
