@@ -164,6 +164,11 @@ class Keyspace(ABC):
         A mutable `value`, such as a list, is not copied, so the caller must not share it.
         """
 
+    def put_expiring(self, key: bytes, value: Value, deadline_ms: int) -> None:
+        """Set `key` to `value`, with the expiry time `deadline_ms`."""
+        self.put(key, value)
+        self.expire(key, deadline_ms)
+
     def put_all(self, entries: Iterable[Sequence[bytes]]) -> None:
         """Execute a batch of `SET key value` commands."""
         for _, key, value in entries:

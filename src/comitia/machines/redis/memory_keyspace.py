@@ -8,17 +8,15 @@ copied only when it is itself first written.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from itertools import chain, islice
 from typing import TYPE_CHECKING
 from zlib import crc32
 
-from sortedcontainers import SortedList
-
 from comitia.machines.redis import lazy_free, snapshot_chunks
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
+from comitia.machines.redis.deadline_queue import DeadlineQueue
 from comitia.machines.redis.keyspace import GROUPS, C, Keyspace, memory_of
 from comitia.machines.redis.snapshot_chunks import Deadlines, KeyChunk, Values
 from comitia.machines.redis.types.value_base import Container, Value
@@ -39,7 +37,7 @@ _NOTHING: Values = {}
 class MemoryKeyspace(Keyspace):
     """A `Keyspace` whose keys are all in dictionaries.  That class documents the methods."""
 
-    _CONTENTS = ("_shards", "_deadlines", "_queue", "_frozen")
+    _CONTENTS = ("_shards", "_deadlines", "_by_deadline", "_frozen")
 
     def __init__(self, databases: Databases, number: int) -> None:
         self._frozen: dict[int, Values] = {}
@@ -51,7 +49,7 @@ class MemoryKeyspace(Keyspace):
         # bytes; scanning every key would block the service.
         self._shards: list[Values] = [{} for _ in range(SHARDS)]
         self._deadlines: dict[int, Deadlines] = {}  # only for shards that have any
-        self._queue = SortedList()
+        self._by_deadline = DeadlineQueue()
 
     def _discard(self) -> None:
         lazy_free.free_later(self._shards)
@@ -92,7 +90,7 @@ class MemoryKeyspace(Keyspace):
 
     @property
     def volatile_count(self) -> int:
-        return len(self._queue)
+        return len(self._by_deadline)
 
     def _visible(self, index: int) -> list[bytes]:
         """Return the unexpired keys of shard `index`, in the order they were added."""
@@ -122,7 +120,7 @@ class MemoryKeyspace(Keyspace):
         return [*islice(chain.from_iterable(shards), count)]
 
     def soonest(self, count: int) -> list[bytes]:
-        return [key for _, key in self._queue[:count]]
+        return list(islice(self._by_deadline.keys(), count))
 
     def weigh(self, group: int) -> tuple[int, int]:
         shards = self._shards[group * SHARDS // GROUPS : (group + 1) * SHARDS // GROUPS]
@@ -141,6 +139,20 @@ class MemoryKeyspace(Keyspace):
             self._clear_deadline(key)
         if self._listeners:
             self._touch(key)
+
+    def put_expiring(self, key: bytes, value: Value, deadline_ms: int) -> None:
+        if self._listeners or self._frozen:
+            super().put_expiring(key, value, deadline_ms)
+            return
+        index = crc32(key) & _MASK
+        self._shards[index][key] = value
+        deadlines = self._deadlines.get(index)
+        if deadlines is None:
+            deadlines = self._deadlines[index] = {}
+        elif key in deadlines:  # removed first: snapshots and digests show the order of deadlines
+            self._by_deadline.remove(deadlines.pop(key), key)
+        deadlines[key] = deadline_ms
+        self._by_deadline.add(deadline_ms, key)
 
     def put_all(self, entries: Iterable[Sequence[bytes]]) -> None:
         if self._listeners:
@@ -219,14 +231,23 @@ class MemoryKeyspace(Keyspace):
             self._touch(key)
         return had
 
+    def advance(self, time_ms: int, most: int) -> int:
+        self.time_ms = self.now_ms = time_ms
+        if self._by_deadline.earliest() > time_ms:
+            return 0
+        due = list(islice(self._by_deadline.keys(time_ms), most))
+        for key in due:
+            self.remove(key)
+        return len(due)
+
     def next_deadline(self) -> float:
-        return self._queue[0][0] if self._queue else math.inf
+        return self._by_deadline.earliest()
 
     # The following methods change a shard that is already writable.
 
     def _set_deadline(self, key: bytes, deadline_ms: int) -> None:
         self._deadlines.setdefault(crc32(key) & _MASK, {})[key] = deadline_ms
-        self._queue.add((deadline_ms, key))
+        self._by_deadline.add(deadline_ms, key)
 
     def _clear_deadline(self, key: bytes) -> bool:
         """Remove the deadline of `key`; return whether it had one."""
@@ -234,7 +255,7 @@ class MemoryKeyspace(Keyspace):
         deadlines = self._deadlines.get(index, _NONE)
         if key not in deadlines:
             return False
-        self._queue.remove((deadlines.pop(key), key))
+        self._by_deadline.remove(deadlines.pop(key), key)
         if not deadlines:
             del self._deadlines[index]
         return True
@@ -278,7 +299,7 @@ class MemoryKeyspace(Keyspace):
             for value in shard.values():
                 if isinstance(value, Container):
                     value.settle()
-        self._queue = SortedList(
+        self._by_deadline = DeadlineQueue(
             (at, key) for shard in self._deadlines.values() for key, at in shard.items()
         )
 

@@ -61,6 +61,18 @@ class SetOptions:
 
 _SET_FLAGS = frozenset({b"NX", b"XX", b"GET", b"KEEPTTL"})
 _GETEX_FLAGS = frozenset({b"PERSIST"})
+_UNITS = {spelling: unit for unit in MS_PER_UNIT for spelling in (unit, unit.lower())}
+
+
+def _life_of_lock(args: Args) -> tuple[bytes, bytes] | None:
+    """Return (unit, amount) if the three options of a SET are NX and an expiry time, with which
+    clients acquire locks; otherwise None.
+    """
+    if args[3] in (b"NX", b"nx") and (unit := _UNITS.get(args[4])):
+        return unit, args[5]
+    if args[5] in (b"NX", b"nx") and (unit := _UNITS.get(args[3])):
+        return unit, args[4]
+    return None
 
 
 @commands.command(
@@ -73,6 +85,15 @@ def set_(db: Keyspace, args: Args) -> Reply:
         db.put(args[1], args[2])
         return OK
     key = args[1]
+    if len(args) == 5 and (unit := _UNITS.get(args[3])):  # as caches send it
+        db.put_expiring(key, args[2], deadline(db.time_ms, unit, args[4], "set"))
+        return OK
+    if len(args) == 6 and (life := _life_of_lock(args)):
+        until_ms = deadline(db.time_ms, *life, "set")
+        if db.value(key) is not None:
+            return None
+        db.put_expiring(key, args[2], until_ms)
+        return OK
     options = SetOptions(args[3:], _SET_FLAGS)
     deadline_ms = options.deadline_ms(db, "set")
     there = db.value(key) is not None
@@ -135,9 +156,7 @@ def setnx(db: Keyspace, args: Args) -> Reply:
 
 
 def _set_for(db: Keyspace, args: Args, unit: bytes, name: str) -> Reply:
-    deadline_ms = deadline(db.time_ms, unit, args[2], name)
-    db.put(args[1], args[3])
-    db.expire(args[1], deadline_ms)
+    db.put_expiring(args[1], args[3], deadline(db.time_ms, unit, args[2], name))
     return OK
 
 

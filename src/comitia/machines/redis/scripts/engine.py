@@ -36,6 +36,7 @@ from comitia.machines.redis.scripts.conversion import (
 )
 from comitia.machines.redis.scripts.flags import FLAGS, flags_of
 from comitia.machines.redis.scripts.libraries import BAD_NAME, Library, LibraryFunction
+from comitia.machines.redis.scripts.lock_release import release_calls
 from comitia.machines.redis.scripts.script_cache import name_of
 from comitia.machines.redis.scripts.struct_library import (
     BITS,
@@ -93,6 +94,8 @@ class CompiledScript(NamedTuple):
     """Whether its shebang line has the flag `no-writes`; None if there is no such line."""
     allow_oom: bool
     """Whether its shebang line has the flag `allow-oom`."""
+    release: tuple[bytes, bytes] | None = None
+    """How it spells GET and DEL, if it only releases a lock: see `lock_release.py`."""
 
 
 class LuaEngine:
@@ -230,6 +233,7 @@ class LuaEngine:
                 function,
                 None if flags is None else "no-writes" in flags,
                 flags is not None and "allow-oom" in flags,
+                release_calls(text) if flags is None else None,
             )
         return script
 
@@ -241,6 +245,10 @@ class LuaEngine:
         The first `keys` items of `args` become KEYS, and the rest ARGV.  If `reads` is set, the
         script is read-only: it may not call commands that write.
         """
+        if script.release is not None and not reads and keys == 1 and len(args) == 2:
+            released = _release_lock(db, script.release, args[0], args[1])
+            if released is not None:
+                return released
         self._begin(db, reads, script.allow_oom)
         if len(args) <= FEW:
             returned = self._run_quick(script.function, script.name, keys, *args)
@@ -528,6 +536,23 @@ _FRONTEND_CATEGORIES = {
     ("admin", "dangerous", "slow"): _NOT_FOR_SCRIPTS,
 }
 """The ACL categories of the front end's commands; the last entry is the default."""
+
+
+def _release_lock(db: Keyspace, names: tuple[bytes, bytes], key: bytes, token: bytes) -> int | None:
+    """Delete `key` if it holds `token`, as a script would that calls GET and DEL by these `names`;
+    return that script's result.  Return None, and do nothing, if the case is not a simple one.
+    """
+    databases = db.databases
+    if databases.caller is not None or databases.notifier is not None:
+        return None
+    value, calls = db.value(key), databases.calls
+    if value is not None and (type(value) is not bytes or len(value) >= SMALL):
+        return None
+    if calls is not None:
+        calls.note(db.number, (names[0], key))
+        if value == token:
+            calls.note(db.number, (names[1], key))
+    return int(value == token and db.remove(key))
 
 
 def _deny(subject: object, name: object, setting: bool) -> object:

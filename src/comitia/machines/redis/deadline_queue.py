@@ -1,0 +1,64 @@
+"""Orders the keys of a database by their deadlines, and equal deadlines by key.
+
+Every member removes expired keys in this order.  The keys of one batch usually share a deadline, so
+only the distinct deadlines are kept sorted, which is several times as fast as sorting all pairs.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator
+
+from sortedcontainers import SortedList
+
+FEW = 128
+"""Up to this many keys with one deadline are kept in a plain list, and sorted when read."""
+
+
+class DeadlineQueue:
+    """A sorted collection of (deadline, key); a key must not be added twice."""
+
+    __slots__ = ("_count", "_deadlines", "_keys")
+
+    def __init__(self, pairs: Iterable[tuple[int, bytes]] = ()) -> None:
+        self._keys: dict[int, list[bytes] | SortedList[bytes]] = {}
+        self._deadlines: SortedList[int] = SortedList()
+        self._count = 0
+        for deadline_ms, key in pairs:
+            self.add(deadline_ms, key)
+
+    def __len__(self) -> int:
+        return self._count
+
+    def add(self, deadline_ms: int, key: bytes) -> None:
+        self._count += 1
+        keys = self._keys.get(deadline_ms)
+        if keys is None:
+            self._keys[deadline_ms] = [key]
+            self._deadlines.add(deadline_ms)
+        elif not isinstance(keys, list):
+            keys.add(key)
+        elif len(keys) < FEW:
+            keys.append(key)
+        else:
+            self._keys[deadline_ms] = SortedList((*keys, key))
+
+    def remove(self, deadline_ms: int, key: bytes) -> None:
+        keys = self._keys[deadline_ms]
+        keys.remove(key)
+        self._count -= 1
+        if not keys:
+            del self._keys[deadline_ms]
+            self._deadlines.remove(deadline_ms)
+
+    def earliest(self) -> float:
+        """Return the earliest deadline; infinity if there is none."""
+        return self._deadlines[0] if self._count else math.inf
+
+    def keys(self, until_ms: float = math.inf) -> Iterator[bytes]:
+        """Yield the keys with deadlines up to `until_ms`, in order.  Change nothing meanwhile."""
+        for deadline_ms in self._deadlines:
+            if deadline_ms > until_ms:
+                return
+            keys = self._keys[deadline_ms]
+            yield from sorted(keys) if isinstance(keys, list) else keys
