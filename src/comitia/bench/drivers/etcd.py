@@ -27,15 +27,30 @@ from comitia.wire.http2.connection import (
 _frame_header: Final = struct.Struct(">xHBBI").pack
 """Encodes the length, type, flags and stream of an HTTP/2 frame."""
 _LARGEST_WINDOW: Final = struct.pack(">I", (1 << 31) - 1 - 65535)
+OPENING: Final = PREFACE + frame(SETTINGS, 0, 0) + frame(WINDOW_UPDATE, 0, 0, _LARGEST_WINDOW)
+"""The first bytes that a client sends on a connection."""
 _POST_HTTP: Final = b"\x83\x86"
 """`:method: POST` and `:scheme: http`, from HPACK's static table."""
-_LATER_HEADERS: Final = _POST_HTTP + b"\xc1\xc0\xbf\xbe"
+LATER_HEADERS: Final = _POST_HTTP + b"\xc1\xc0\xbf\xbe"
 """Refers to the four headers that the first request has put into HPACK's dynamic table."""
 _VARINT: Final = rb"[\x80-\xff]*[\0-\x7f]"
 _match_succeeded: Final = re.compile(
     rb".{5}\n.(?:[^\x18]%b)*\x18(%b)(?:\x20%b)?\x10\x01" % ((_VARINT,) * 3), re.DOTALL
 ).match
 """Matches a TxnResponse whose comparison held; group 1 is the revision in its header."""
+
+
+def first_headers(method: str) -> bytes:
+    """Return the encoded headers of a connection's first call, to `method` of the KV service."""
+    headers = {
+        b":path": b"/etcdserverpb.KV/" + method.encode(),
+        b":authority": b"localhost",
+        b"content-type": b"application/grpc",
+        b"te": b"trailers",
+    }
+    return _POST_HTTP + b"".join(
+        b"\x40%c%b%c%b" % (len(name), name, len(value), value) for name, value in headers.items()
+    )
 
 
 def grpc_message(message: bytes) -> bytes:
@@ -67,25 +82,14 @@ class EtcdDriver(Driver):
         (see `grpc_message`).
         """
         super().__init__(socket.create_connection((at.host, at.port), TIMEOUT_S))
-        self.socket.sendall(
-            PREFACE + frame(SETTINGS, 0, 0) + frame(WINDOW_UPDATE, 0, 0, _LARGEST_WINDOW)
-        )
-        headers = {
-            b":path": b"/etcdserverpb.KV/" + method.encode(),
-            b":authority": b"localhost",
-            b"content-type": b"application/grpc",
-            b"te": b"trailers",
-        }
-        self._headers = _POST_HTTP + b"".join(
-            b"\x40%c%b%c%b" % (len(name), name, len(value), value)
-            for name, value in headers.items()
-        )
+        self.socket.sendall(OPENING)
+        self._headers = first_headers(method)
         self._requests, self._stream = requests, -1
         self._response = self._partial = b""
 
     def send(self) -> None:
         stream = self._stream = self._stream + 2
-        headers, body, self._headers = self._headers, next(self._requests), _LATER_HEADERS
+        headers, body, self._headers = self._headers, next(self._requests), LATER_HEADERS
         self._response = b""
         self._write(
             _frame_header(len(headers), HEADERS, END_HEADERS, stream)

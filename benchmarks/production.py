@@ -1,0 +1,125 @@
+"""Compares Comitia with etcd, ZooKeeper and redis-server across a network and on slow disks.
+
+    python benchmarks/production.py [--rounds 3] [--seconds 1] [--only etcd] [--delays 2/5 ...]
+
+All connections use TLS, and clients log in with a password, or for etcd with a certificate.  Three
+members reach each other over links with a delay, and every sync is delayed, too: `--delays 2/5`
+adds 2 ms to a round trip and 5 ms to a sync.  redis-server runs alone, and syncs before each reply.
+
+There are two loads.  In the first, one connection to each member writes 100 bytes at random
+moments, 1,000 times a second in all, and does not wait for replies.  Meanwhile two more connections
+read, at the leader and at a follower.  ZooKeeper's reads may be stale; all others are linearizable.
+In the second, 64 connections each write as soon as they have a reply.
+
+The script prints the medians of the rounds, in which the systems take turns.  It needs Linux, a C
+compiler, and Debian's packages etcd-server, zookeeper and redis-server.
+"""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Sequence
+from contextlib import ExitStack
+from statistics import median
+
+import open_loop
+from harness import CLIENTS, argument_parser
+from testbed import Cluster, Comitia, Etcd, Redis, Testbed, ZooKeeper
+
+WRITES_PER_S, READS_PER_S = 1000, 100
+WARM_UP_S, JAVA_WARM_UP_S = 0.2, 8.0
+ORIGINALS = {"zookeeper": ZooKeeper, "etcd": Etcd, "redis": Redis}
+COLUMNS = "write p50|p99|read at the leader p50|p99|at a follower p50|p99|64 writers, per s|p50"
+
+
+class Target:
+    """The open connections of both loads to one system, in one client protocol."""
+
+    def __init__(self, servers: Cluster | Redis, protocol: str, stack: ExitStack) -> None:
+        self.name, self._servers, self._protocol = servers.name, servers, protocol
+        self._leader = servers.leader()
+        self.writers = [self._connect(stack, number, reads=False) for number in range(CLIENTS)]
+        self.readers = [self._connect(stack, number, reads=True) for number in (0, 1)]
+
+    def _connect(self, stack: ExitStack, number: int, reads: bool) -> open_loop.Client:
+        testbed, port = self._servers.testbed, self._port(number)
+        testbed.tls.set_alpn_protocols(["h2"] if self._protocol == "etcd" else [])
+        client = open_loop.CLIENTS[self._protocol](port, testbed.tls, b"key-%d" % number, reads)
+        testbed.tls.set_alpn_protocols([])
+        stack.callback(client.close)
+        client.log_in(testbed.password.encode())
+        return client
+
+    def _port(self, number: int) -> int:
+        return self._servers.port(self._protocol, (self._leader + number) % 3)
+
+    def at_fixed_rate(self, seconds: float) -> list[float]:
+        """Return p50 and p99 of the writes, and of the reads at the leader and at a follower."""
+        writers = self.writers[:3]
+        for client in (*writers, *self.readers):
+            client.rate = READS_PER_S if client.reads else WRITES_PER_S / len(writers)
+        open_loop.generate([*writers, *self.readers], seconds, WARM_UP_S)
+        groups = (writers, self.readers[:1], self.readers[1:])
+        return [percentile_ms(group, percent) for group in groups for percent in (50, 99)]
+
+    def at_full_speed(self, seconds: float) -> list[float]:
+        """Return the writes per second, and their p50."""
+        for client in self.writers:
+            client.rate = 0
+        open_loop.generate(self.writers, seconds, WARM_UP_S)
+        count = sum(len(client.latencies_s) for client in self.writers)
+        return [count / seconds, percentile_ms(self.writers, 50)]
+
+
+def percentile_ms(clients: Sequence[open_loop.Client], percent: int) -> float:
+    ordered = sorted(each for client in clients for each in client.latencies_s)
+    return 1000 * ordered[len(ordered) * percent // 100]
+
+
+def compare(testbed: Testbed, ours: Comitia, protocol: str, arguments: argparse.Namespace) -> None:
+    """Start the original of `protocol`, and print a row for it and for Comitia at each delay."""
+    testbed.set_delays(0, 0)
+    with ExitStack() as stack:
+        theirs = stack.enter_context(ORIGINALS[protocol](testbed))
+        original = Target(theirs, protocol, stack)
+        if protocol == "zookeeper":  # until Java has compiled the code of both loads
+            original.at_full_speed(JAVA_WARM_UP_S * 3 / 4)
+            original.at_fixed_rate(JAVA_WARM_UP_S / 4)
+        targets = [Target(ours, protocol, stack), original]
+        for round_trip_ms, sync_ms in arguments.delays:
+            testbed.set_delays(round_trip_ms, sync_ms)
+            found: dict[Target, list[list[float]]] = {target: [] for target in targets}
+            for _ in range(arguments.rounds):
+                for target in targets:
+                    full = target.at_full_speed(arguments.seconds)
+                    found[target].append(target.at_fixed_rate(arguments.seconds) + full)
+            for target, rounds in found.items():
+                figures = [median(each) for each in zip(*rounds, strict=True)]
+                cells = [f"{each:,.0f}" if each >= 100 else f"{each:.1f}" for each in figures]
+                row = (f"{round_trip_ms:g}/{sync_ms:g}", protocol, target.name, *cells)
+                print("|", " | ".join(row), "|", flush=True)
+
+
+def delays(text: str) -> tuple[float, float]:
+    round_trip_ms, sync_ms = map(float, text.split("/"))
+    return round_trip_ms, sync_ms
+
+
+def main() -> None:
+    parser = argument_parser(__doc__)
+    parser.add_argument("--only", choices=list(ORIGINALS), help="only this client protocol")
+    parser.add_argument("--rounds", type=int, default=3, help="how often each load is run")
+    parser.add_argument("--seconds", type=float, default=1.0, help="how long each load lasts")
+    parser.add_argument(
+        "--delays", type=delays, nargs="+", default=[(0.5, 10), (10, 0), (2, 2)], metavar="MS/MS",
+        help="what is added to a round trip between members, and to a sync",
+    )  # fmt: skip
+    arguments = parser.parse_args()
+    print(f"| delays | clients of | server | {COLUMNS.replace('|', ' | ')} |", flush=True)
+    with Testbed() as testbed, Comitia(testbed) as ours:
+        for protocol in [arguments.only] if arguments.only else ORIGINALS:
+            compare(testbed, ours, protocol, arguments)
+
+
+if __name__ == "__main__":
+    main()
