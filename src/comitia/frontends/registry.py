@@ -64,6 +64,12 @@ FRONTENDS: dict[str, FrontendSpec] = {
         needs=2,
         port_offset=400,
     ),
+    "sql": FrontendSpec(
+        _imported("engine.sql.machine:Sql"),
+        _imported("frontends.sql.listener:SqlListener"),
+        needs=3,
+        port_offset=500,
+    ),
 }
 """All front ends, by the name that they have in the configuration and in the log."""
 PRIMARY = "redis"

@@ -89,6 +89,10 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The most memory for etcd's keys, history and leases; 0 chooses it by the members' memory."""
     zookeeper_quota_bytes: int = 0
     """The most memory for ZooKeeper's nodes and sessions; 0 chooses it by the members' memory."""
+    sql_functions: str = ""
+    """A function, as MODULE:NAME, that adds SQL functions with the methods of `sqlite3.Connection`;
+    this node then runs them itself, and does not call its client for each row.
+    """
     doors: dict[str, str] = {}
     """The addresses of front ends, by name; an entry takes the place of the setting `redis`,
     `zookeeper` or `etcd`.

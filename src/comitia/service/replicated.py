@@ -124,6 +124,8 @@ class ReplicatedService(BaseService):
         """The channel on which front ends query other members, for example about subscribers."""
         self.lease_queries = PeerQueries(b"L", b"T")
         """The channel of `comitia.service.lease_recovery`."""
+        self.version_queries = PeerQueries(b"V", b"W")
+        """The channel on which members compare their versions of a library, such as SQLite."""
         self.leases: LeaseTimer | None = None
         """Times the leases of the state machine, if it has any."""
         self.on_change: Callable[[], None] = lambda: None
@@ -143,6 +145,7 @@ class ReplicatedService(BaseService):
         self._proposals.attach(host)
         self.peer_queries.attach(host)
         self.lease_queries.attach(host)
+        self.version_queries.attach(host)
 
     def detach(self) -> None:
         self._key_expiry.stop()
@@ -447,6 +450,8 @@ class ReplicatedService(BaseService):
             self.peer_queries.on_message(src, payload)
         elif self.lease_queries.handles(payload):
             self.lease_queries.on_message(src, payload)
+        elif self.version_queries.handles(payload):
+            self.version_queries.on_message(src, payload)
         else:
             self._proposals.on_message(src, payload)
 

@@ -1,0 +1,50 @@
+"""The errors that the SQL service raises itself, under SQLite's result codes where one fits."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from comitia.wire.hrana import Error, HranaError
+
+_NUMBERS: Final = {
+    "SQLITE_BUSY": 5,
+    "SQLITE_READONLY": 8,
+    "SQLITE_INTERRUPT": 9,
+    "SQLITE_FULL": 13,
+    "SQLITE_CANTOPEN": 14,
+    "SQLITE_TOOBIG": 18,
+    "SQLITE_MISMATCH": 20,
+    "SQLITE_MISUSE": 21,
+    "PROTOCOL_ERROR": 21,
+    "SQLITE_AUTH": 23,
+    "UNAUTHORIZED": 23,
+    "SQLITE_RANGE": 25,
+    "SQLITE_NOTADB": 26,
+    "SQLITE_BUSY_SNAPSHOT": 517,
+    "SQLITE_CONSTRAINT_FOREIGNKEY": 787,
+}
+
+
+def failure(code: str, message: str) -> HranaError:
+    """Return the exception for an error whose result code has the name `code`."""
+    return HranaError(Error(message, code, _NUMBERS.get(code, 1)))
+
+
+def foreign_key_violation() -> HranaError:
+    """Return the error of a COMMIT that would leave a deferred foreign key violated."""
+    return failure("SQLITE_CONSTRAINT_FOREIGNKEY", "FOREIGN KEY constraint failed")
+
+
+def lock_lost() -> HranaError:
+    """Return the error of a transaction whose lock has passed to another."""
+    return failure(
+        "SQLITE_BUSY", "database is locked: the transaction has lost the lock, and was rolled back"
+    )
+
+
+def time_is_up(what: str, seconds: float) -> HranaError:
+    """Return the error of a statement, result or transaction that has exceeded its time limit."""
+    return failure(
+        "SQLITE_INTERRUPT",
+        f"interrupted: the {what} took more than {seconds:g} s; raise time_limit in the URL",
+    )

@@ -1,0 +1,211 @@
+"""Executes the SQL commands of the log, with the same effect on every member.
+
+Members receive the commands in different groups, so the effect of one must not depend on its
+neighbours.  A commit per command would ensure that, but costs four times as much as the INSERT.
+So simple writes share a SQLite transaction, and only the others get their own: see `_is_simple`.
+No savepoint separates them.  If one must be undone, all are, and the earlier ones run again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import apsw
+
+from comitia.engine.database import Database
+from comitia.engine.messages import EngineCommand
+from comitia.engine.sql import copies, messages
+from comitia.engine.sql.authorizer import Mode
+from comitia.engine.sql.connection import (
+    STATEMENT_ERRORS,
+    Connection,
+    ConnectionPool,
+    is_conflict,
+    outcome_digest,
+)
+from comitia.engine.sql.errors import failure, foreign_key_violation
+from comitia.engine.sql.functions import replaying
+from comitia.engine.sql.messages import Outcome, Statement, Write
+from comitia.machines.file_owner import FileError
+from comitia.wire.hrana import Error, HranaError, StmtResult
+
+VERSION = apsw.sqlite_lib_version()
+
+
+class LogWriter:
+    """Executes the commands of one database, in its writer thread."""
+
+    def __init__(self, database: Database, pool: ConnectionPool) -> None:
+        self._database, self._pool = database, pool
+        self._connection: Connection | None = None  # it is in a transaction
+        self._group: list[tuple[EngineCommand, Write, list[Statement]]] = []  # not committed yet
+
+    def execute(self, commands: Sequence[EngineCommand]) -> list[Outcome]:
+        """Execute and commit `commands`.  Any exception means that this member must stop."""
+        outcomes = [self._execute(command) for command in commands]
+        self._commit_group()
+        return outcomes
+
+    def _execute(self, command: EngineCommand) -> Outcome:
+        payload = messages.decode_payload(command.payload)
+        if isinstance(payload, Write):
+            return self._write(command, payload)
+        self._commit_group()
+        if isinstance(payload, messages.Vacuum):
+            return self._vacuum(command, payload.profile)
+        if isinstance(payload, messages.ImportPieces):
+            return self._import(command)
+        db = self._begin(b"").db
+        if isinstance(payload, messages.WritePieces):
+            write = messages.decode_payload(b"".join(copies.stored_pieces(db)))
+            assert isinstance(write, Write)
+            return self._write(command, write, in_pieces=True)
+        if isinstance(payload, messages.Piece):
+            copies.store_piece(db, payload)
+        else:
+            copies.discard_pieces(db)
+        self._commit(command)
+        return Outcome()
+
+    # -- SQLite's transactions --
+
+    def _begin(self, profile: bytes) -> Connection:
+        """Return a connection with `profile` that is in a transaction."""
+        if self._connection is not None and self._connection.profile != profile:
+            self._commit_group()
+            self._release()
+        if self._connection is None:
+            self._connection = self._pool.take(profile)
+            self._connection.begin()
+        return self._connection
+
+    def _commit(self, last: EngineCommand) -> None:
+        assert self._connection is not None
+        self._database.commit(last, self._connection.db)
+        self._group.clear()
+        self._release()
+
+    def _commit_group(self) -> None:
+        if self._group:
+            self._commit(self._group[-1][0])
+
+    def _release(self) -> None:
+        if (connection := self._connection) is not None:
+            self._connection = None
+            connection.rollback()
+            self._pool.give_back(connection)
+
+    # -- writes --
+
+    def _write(self, command: EngineCommand, write: Write, in_pieces: bool = False) -> Outcome:
+        if write.version != VERSION and not write.portable:
+            raise _other_version(write, "might execute the cluster's statements differently")
+        statements = list(map(messages.decode_statement, write.statements))
+        connection = self._begin(write.profile)
+        simple = not in_pieces and _is_simple(connection, write, statements)
+        if self._group and not simple:
+            self._commit_group()
+            connection = self._begin(write.profile)
+        outcome, stays = _run(connection, write, statements, command.time_ms)
+        if not stays:
+            connection.rollback()
+            connection.begin()
+            for earlier, its_write, its_statements in self._group:
+                _run(connection, its_write, its_statements, earlier.time_ms)
+        if in_pieces:
+            copies.discard_pieces(connection.db)
+        if simple and stays:
+            self._group.append((command, write, statements))
+        else:  # committing after a failure ensures that no write runs more than twice
+            self._commit(command)
+        return outcome
+
+    def _vacuum(self, command: EngineCommand, profile: bytes) -> Outcome:
+        """VACUUM commits by itself.  After a crash it may run again, which changes no row."""
+        connection, outcome = self._pool.take(profile), Outcome([StmtResult()])
+        connection.caller = replaying(())
+        try:
+            connection.db.execute("VACUUM")
+        except STATEMENT_ERRORS as error:
+            if connection.is_member_failure(error):
+                raise
+            outcome = Outcome(error=connection.explain(error))
+        self._pool.give_back(connection)
+        self._begin(b"")
+        self._commit(command)
+        return outcome
+
+    def _import(self, command: EngineCommand) -> Outcome:
+        connection = self._pool.take(b"")
+        try:
+            copies.import_pieces(self._database, connection.db, command)
+        except HranaError as refusal:
+            copies.discard_pieces(self._begin(b"").db)
+            self._commit(command)
+            return Outcome(error=refusal.error)
+        finally:
+            self._pool.give_back(connection)
+        return Outcome()
+
+
+def _is_simple(connection: Connection, write: Write, statements: list[Statement]) -> bool:
+    """Return whether the write leaves nothing in the transaction that later writes could notice.
+
+    SQLite counts the violations of deferred foreign keys per transaction, and virtual tables such
+    as FTS5 arrange their inner tables by transaction.
+    """
+    if write.tried or len(statements) != 1 or connection.has_virtual_tables:
+        return False
+    settings = statements[0].settings
+    defers = settings & messages.DEFER_FOREIGN_KEYS or connection.has_deferred_keys
+    return statements[0].dml and not (defers and settings & messages.FOREIGN_KEYS)
+
+
+def _run(
+    connection: Connection, write: Write, statements: list[Statement], time_ms: int
+) -> tuple[Outcome, bool]:
+    """Execute a write.  Return its outcome, and whether the transaction may keep its changes."""
+    outcome, mode = Outcome(), Mode.TRIED_WRITE if write.tried else Mode.UNTRIED_WRITE
+    for statement in statements:
+        if write.profile:
+            connection.caller = replaying(statement.returns)
+        result: StmtResult | Error
+        try:
+            result = connection.execute(statement, mode, time_ms)
+        except STATEMENT_ERRORS as error:
+            if connection.is_member_failure(error):
+                raise
+            result = connection.explain(error)
+        if write.tried:
+            if statement.expected is None and isinstance(result, StmtResult):
+                continue
+            if statement.expected != outcome_digest(statement, result):
+                return _mismatch(write, result), False
+        elif isinstance(result, StmtResult):
+            outcome.results.append(result)
+        else:
+            outcome.error = result
+            if write.atomic or not is_conflict(result):
+                return outcome, False
+    if not connection.db.in_transaction:  # OR ROLLBACK, or RAISE(ROLLBACK)
+        return outcome, False
+    if connection.violates_foreign_keys:
+        outcome.error = outcome.error or foreign_key_violation().error
+        return outcome, False
+    return outcome, True
+
+
+def _mismatch(write: Write, result: StmtResult | Error) -> Outcome:
+    """Return the outcome of a transaction that does not do what its client has seen it do."""
+    cause = result.message if isinstance(result, Error) else "a statement had another result"
+    if write.version != VERSION:  # the members with the sender's version may have committed it
+        raise _other_version(write, f"cannot repeat a transaction ({cause})")
+    text = f"the members could not repeat the transaction, so it was rolled back: {cause}"
+    return Outcome(error=failure("SQLITE_ERROR", text).error)
+
+
+def _other_version(write: Write, trouble: str) -> FileError:
+    return FileError(
+        f"this member has SQLite {VERSION} and {trouble}, which come from SQLite {write.version}: "
+        f"install the apsw that the other members have, or see docs/sql-operation.md for upgrades"
+    )

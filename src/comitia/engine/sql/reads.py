@@ -1,0 +1,108 @@
+"""Results in pages, and the reads of a transaction, which are repeated before its first write.
+
+SQLite refuses a transaction's first write if anybody has committed since its first read.  Here the
+reads run again under the write lock.  If they return the same rows, the client cannot tell that
+they did not run there in the first place, and the transaction goes on.
+"""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from itertools import islice
+from typing import Final
+
+from comitia.engine.sql.connection import STATEMENT_ERRORS, Connection, Rows, too_large
+from comitia.engine.sql.functions import replaying
+from comitia.engine.sql.messages import MAX_RESULT, PAGE, Statement, encode
+from comitia.wire.hrana import Return, StmtResult, Value
+
+MAX_NOTED_BYTES: Final = 4 << 20
+"""A transaction whose reads need more memory than this is held to SQLite's rule."""
+_BYTES_PER_READ: Final = 800
+
+
+class NotedRead:
+    """A read, and a digest of what its client has seen of it."""
+
+    def __init__(self, statement: Statement) -> None:
+        self.statement = statement
+        self.digest = blake2b(digest_size=16)
+        self.count = 0
+        self.complete = False
+        """Whether the client knows that no further row exists."""
+        self.failed = False
+
+    def holds(self, connection: Connection) -> bool:
+        """Execute the read again, and return whether the client would have seen the same."""
+        connection.caller = replaying(self.statement.returns)
+        digest, rows = blake2b(digest_size=16), None
+        try:
+            rows = connection.query(self.statement)
+            digest.update(encode(rows.cols))
+            for row in islice(rows, self.count + (self.complete or self.failed)):
+                digest.update(encode(row))
+        except STATEMENT_ERRORS as error:
+            if connection.is_member_failure(error):
+                raise
+            digest.update(connection.explain(error).message.encode())
+        finally:
+            connection.caller = None
+            if rows is not None:
+                rows.close()
+        return digest.digest() == self.digest.digest()
+
+
+class ReadSet:
+    """The reads of a transaction that has not written yet."""
+
+    def __init__(self, connection: Connection) -> None:
+        """Begin the transaction, and with it the snapshot."""
+        connection.db.execute("BEGIN")
+        self._data_version = connection.db.execute("PRAGMA data_version").get
+        self._reads: list[NotedRead] = []
+        self._size = 0
+
+    def note(self, statement: Statement) -> NotedRead | None:
+        """Add a read; return None if there are too many."""
+        if not self._grow(_BYTES_PER_READ + len(encode(statement))):
+            return None
+        self._reads.append(NotedRead(statement))
+        return self._reads[-1]
+
+    def note_return(self, answer: Return) -> None:
+        """Add the result of a function that the last read has called."""
+        if self._grow(100 + len(encode(answer))) and self._reads:
+            self._reads[-1].statement.returns.append(answer)
+
+    def _grow(self, size: int) -> bool:
+        self._size += size
+        if self._size > MAX_NOTED_BYTES:
+            self._reads.clear()
+        return self._size <= MAX_NOTED_BYTES
+
+    def holds(self, connection: Connection) -> bool:
+        """Return whether all reads have the same results in the connection's new transaction."""
+        if connection.db.execute("PRAGMA data_version").get == self._data_version:
+            return True
+        return self._size <= MAX_NOTED_BYTES and all(read.holds(connection) for read in self._reads)
+
+
+def fetch(rows: Rows, noted: NotedRead | None, paged: bool, wanted: bool = True) -> StmtResult:
+    """Return the next page of `rows`, or all of them."""
+    page: list[tuple[Value, ...]] = []
+    size = 0
+    for row in rows:
+        encoded = encode(row)
+        if noted is not None:
+            noted.digest.update(encoded)
+            noted.count += 1
+        if wanted:
+            page.append(row)
+            size += len(encoded)
+            if size > MAX_RESULT:
+                raise too_large()
+            if paged and size > PAGE:
+                return StmtResult(rows.cols, page, more=True)
+    if noted is not None:
+        noted.complete = True
+    return StmtResult(rows.cols, page)

@@ -1,0 +1,164 @@
+"""The SQL listener.  It imports the rest of the front end only when the first client comes."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from comitia.engine.sql.machine import ANY_VERSION, Sql
+from comitia.service.auth import AccessLevel
+from comitia.service.listener import Listener
+from comitia.service.machine_backend import MachineBackend
+from comitia.system.login_throttle import TooManyAttempts
+from comitia.system.operator_statistics import Summary
+
+if TYPE_CHECKING:
+    from comitia.frontends.sql.connection import SqlConnection
+    from comitia.frontends.sql.databases import Databases
+    from comitia.frontends.sql.engine_session import Callback
+    from comitia.frontends.sql.stream import Stream
+    from comitia.wire.hrana import ClusterResult, Options
+
+SERVICE: Final = "sql"
+MAX_STREAMS: Final = 10_000
+
+
+class SqlListener(Listener["SqlConnection"]):
+    """Accepts the SQL clients of one member, and opens their streams."""
+
+    def __init__(self, backend: MachineBackend, machine: Sql) -> None:
+        super().__init__(backend.intake)
+        self.backend, self.machine = backend, machine
+        self.http_state: Any = None
+        """What the HTTP handlers share between connections; it has a method `close`."""
+        self._streams: dict[Stream, None] = {}
+        backend.guard.follow_users(self._review_users)
+        backend.service.version_queries.answer = _answer_version
+
+    @cached_property
+    def databases(self) -> Databases:
+        """What all streams share."""
+        from comitia.frontends.sql.databases import Databases
+
+        return Databases(self.backend, self.machine)
+
+    @property
+    def _used(self) -> bool:
+        return "databases" in self.__dict__
+
+    def connection(self) -> SqlConnection:
+        from comitia.frontends.sql.connection import SqlConnection
+
+        return SqlConnection(self)
+
+    def welcome(self, connection: SqlConnection, transport: asyncio.Transport) -> None:
+        super().welcome(connection, transport)
+        self.note_stranger(connection.id, self.backend.guard.protected)
+
+    # -- users --
+
+    def authenticate(self, user: str, password: str, source: str) -> None:
+        """Raise HranaError unless the credentials allow SQL.  `source` is the client's host."""
+        from comitia.engine.sql.errors import failure
+
+        guard, user = self.backend.guard, user or "default"
+        if user == "default" and not guard.protected:
+            return
+        if not password:
+            raise failure("UNAUTHORIZED", "this cluster needs a password")
+        try:
+            if self._may_use(user) and guard.verifies(user, password, source):
+                return
+        except TooManyAttempts as error:
+            raise failure("UNAUTHORIZED", str(error)) from None
+        raise failure("UNAUTHORIZED", "wrong user or password, or the user may not use SQL")
+
+    def log_in(self, connection: SqlConnection, user: str, password: str) -> None:
+        """Authenticate a whole connection, which ends if its user loses the access to SQL."""
+        self.authenticate(user, password, connection.address.rpartition(":")[0])
+        connection.user = user or "default"
+        self.note_stranger(connection.id, False)
+
+    def _may_use(self, user: str) -> bool:
+        return self.backend.guard.right(SERVICE, user) > AccessLevel.NONE
+
+    def _review_users(self) -> None:
+        for connection in self.connections.values():
+            if connection.user is not None and not self._may_use(connection.user):
+                connection.close()
+
+    # -- streams --
+
+    def open_stream(
+        self, options: Options | None = None, callback: Callback | None = None
+    ) -> Stream:
+        """Return a new stream, which calls `callback` for its functions.  Raises HranaError."""
+        from comitia.engine.sql.errors import failure
+        from comitia.frontends.sql.engine_session import EngineSession
+        from comitia.frontends.sql.settings import MAX_SECONDS
+        from comitia.frontends.sql.stream import Stream
+        from comitia.wire.hrana import UNAVAILABLE, Options
+
+        options = options or Options()
+        options = msgspec.structs.replace(options, database=options.database.lower())
+        limits = options.idle_timeout, options.time_limit
+        if not (options.timeout >= 0 and all(0 < each <= MAX_SECONDS for each in limits)):
+            text = f"timeout, idle_timeout and time_limit must be between 0 and {MAX_SECONDS} s"
+            raise failure("SQLITE_MISUSE", text)
+        options = msgspec.structs.replace(options, timeout=min(options.timeout, MAX_SECONDS))
+        if len(self._streams) >= MAX_STREAMS:
+            raise failure(UNAVAILABLE, f"this member has {MAX_STREAMS:,} open streams already")
+        self.databases.check_name(options.database)
+        session = EngineSession(self.databases, options, callback)
+        stream = Stream(session, self.describe_cluster, self._streams.pop)
+        self._streams[stream] = None
+        return stream
+
+    def describe_cluster(self) -> ClusterResult:
+        """Return the members that serve SQL, as far as this one knows."""
+        from comitia.frontends.sql.databases import sqlite_version
+        from comitia.wire.hrana import ClusterResult, Member
+
+        cluster = self.cluster
+        leader, addresses = cluster.view.leader, cluster.client_addresses(SERVICE)
+        members = [Member(id, at.host, at.port, id == leader) for id, at in addresses.items() if at]
+        return ClusterResult(cluster.id, members, sqlite_version(), sorted(self.machine.databases))
+
+    # -- operators --
+
+    def summary(self) -> Summary:
+        summary, machine = super().summary(), self.machine
+        counted = {"requests": 0, "errors": 0, "transactions": 0, "lock_timeouts": 0}
+        if self._used:
+            counted = self.databases.totals | {"lock_timeouts": self.databases.locks.timeouts}
+        summary.totals |= counted
+        summary.local["streams"] = len(self._streams)
+        self.backend.report(summary, bool(self.port))
+        summary.stored |= {
+            "size_bytes": machine.file_bytes,
+            "databases": len(machine.databases),
+            "lock_claims": len(machine.locks),
+        }
+        if machine.disk_low:
+            summary.alarms["NOSPACE"] = "writes are refused: make room on the disk of this member"
+        if machine.version == ANY_VERSION:
+            summary.stored["changesets"] = 1
+        return summary
+
+    async def close(self) -> None:
+        await super().close()
+        if self.http_state is not None:
+            self.http_state.close()
+        for stream in list(self._streams):
+            stream.close()
+        if self._used:
+            self.databases.locks.close()
+
+
+def _answer_version(question: bytes) -> bytes:
+    from comitia.frontends.sql.databases import sqlite_version
+
+    return sqlite_version().encode() if question == b"sqlite" else b""

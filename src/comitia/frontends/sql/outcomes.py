@@ -1,0 +1,32 @@
+"""The table that maps the failures of commands to the errors that SQL clients get."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from comitia.engine.machine import MAX_DATABASES
+from comitia.engine.sql import machine
+from comitia.engine.sql.errors import failure, lock_lost
+from comitia.service.outcome import NotExecuted, Reason, Unknown
+from comitia.wire.hrana import OUTCOME_UNKNOWN, UNAVAILABLE, HranaError
+
+
+def error_for(outcome: Any) -> HranaError:
+    """Return the error for what the service or the state machine has answered to a command."""
+    if isinstance(outcome, Unknown):
+        return failure(OUTCOME_UNKNOWN, outcome.text)
+    if isinstance(outcome, NotExecuted):
+        if outcome.reason is Reason.DISK_FULL:
+            return failure("SQLITE_FULL", f"database or disk is full: {outcome.text}")
+        if outcome.reason is Reason.OUTDATED:
+            return failure("SQLITE_CANTOPEN", outcome.text)
+        return failure(UNAVAILABLE, outcome.text)
+    if outcome == machine.EXPIRED:
+        return lock_lost()
+    if outcome == machine.WRONG_VERSION:
+        return failure(
+            "SQLITE_BUSY", "database is locked: PRAGMA comitia_replication has changed; try again"
+        )
+    if outcome == machine.TOO_MANY_DATABASES:
+        return failure("SQLITE_CANTOPEN", f"a cluster has at most {MAX_DATABASES} databases")
+    raise AssertionError(f"the state machine has answered {outcome!r}")

@@ -1,0 +1,180 @@
+"""The state of a stream that its statements carry along: PRAGMAs, functions and counters."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from comitia.engine.sql import messages
+from comitia.engine.sql.errors import failure
+from comitia.engine.sql.messages import PRAGMA_SETTINGS, Counters, Profile, Statement
+from comitia.frontends.sql.classification import Classification
+from comitia.frontends.sql.engine_session import VALUE_TYPES, EngineSession
+from comitia.system import random
+from comitia.wire.hrana import Col, Function, Stmt, StmtResult, Value
+
+MAX_FUNCTIONS: Final = 1000
+MAX_SECONDS: Final = 86_400
+_FIXED: Final[dict[str, Value]] = {
+    "journal_mode": "wal",
+    "locking_mode": "normal",
+    "journal_size_limit": -1,
+    "mmap_size": 0,
+    "secure_delete": 0,
+    "wal_autocheckpoint": 1000,
+    "analysis_limit": 0,
+    "soft_heap_limit": 0,
+    "hard_heap_limit": 0,
+    "threads": 0,
+}
+"""PRAGMAs about a member's resources, which answer a new value with the one that stays."""
+_REMEMBERED: Final[dict[str, Value]] = {
+    "synchronous": 2,
+    "cache_size": -2000,
+    "cache_spill": 1,
+    "temp_store": 0,
+    "read_uncommitted": 0,
+    "fullfsync": 0,
+    "checkpoint_fullfsync": 0,
+    "cell_size_check": 0,
+    "automatic_index": 1,
+    "trusted_schema": 1,
+    "query_only": 0,
+}
+"""PRAGMAs that a stream may set and read back.  Only `query_only` has an effect."""
+_IGNORED: Final = frozenset({"optimize", "incremental_vacuum", "shrink_memory"})
+_FILE_FORMAT: Final = frozenset({"auto_vacuum", "encoding", "page_size"})
+"""SQLite also ignores new values for these, once the file exists."""
+_WORDS: Final = {
+    "on": 1, "yes": 1, "true": 1, "normal": 1, "file": 1, "full": 2, "memory": 2, "extra": 3,
+}  # fmt: skip
+
+
+class StreamSettings:
+    """What SQLite keeps per connection."""
+
+    def __init__(self, session: EngineSession) -> None:
+        self._session = session
+        self.flags = 0
+        """The value of `Statement.settings`."""
+        self.function_names: frozenset[str] = frozenset()
+        self._counters: Counters = (0, 0, 0)
+        self._profile = Profile()
+        self._own_functions: list[Function] = []
+        self._remembered: dict[str, Value] = {}
+
+    @property
+    def readonly(self) -> bool:
+        """Whether the stream must not write."""
+        return self._session.options.readonly or bool(self._remembered.get("query_only"))
+
+    @property
+    def case_sensitive_like(self) -> bool:
+        """Whether LIKE tells upper case from lower."""
+        return self._profile.case_sensitive_like
+
+    def statement(self, text: Classification, args: Any, many: bool = False) -> Statement:
+        """Return a statement with the stream's context, and without a time."""
+        for row in args if many else (args,):
+            _check_values(row)
+        seed = random.token_bytes(16)
+        return Statement(text.sql, args, many, text.dml, self.flags, seed, self._counters)
+
+    def count(self, text: Classification, result: StmtResult) -> None:
+        """Update the counters after a write."""
+        rowid, changes, total = self._counters
+        self._counters = (
+            rowid if result.last_insert_rowid is None else result.last_insert_rowid,
+            result.affected_row_count if text.dml else changes,
+            total + result.total_changes,
+        )
+
+    def set_functions(self, functions: list[Function] | None = None) -> None:
+        """Replace the client's functions, if given, and add those that the member has loaded."""
+        if functions is not None:
+            if len(functions) > MAX_FUNCTIONS or not all(map(_is_valid, functions)):
+                raise failure(
+                    "SQLITE_MISUSE", "a function has an invalid name or arity, or too many"
+                )
+            self._own_functions = functions
+        loaded = self._session.databases.loaded_functions or []
+        self._profile.functions = self._own_functions + loaded
+        self.function_names = frozenset(each.name.lower() for each in self._profile.functions)
+        self._publish_profile()
+
+    def _publish_profile(self) -> None:
+        plain = self._profile == Profile()
+        self._session.profile = b"" if plain else messages.encode(self._profile)
+
+    def pragma(self, name: str, value: str | None, in_transaction: bool) -> StmtResult | None:
+        """Execute a PRAGMA; return None if it is about the database, not about the stream."""
+        number = None if value is None else _number(value)
+        if name in PRAGMA_SETTINGS:
+            bit = PRAGMA_SETTINGS[name]
+            if number is None:
+                return single_value(name, int(bool(self.flags & bit)))
+            if not (in_transaction and bit == messages.FOREIGN_KEYS):  # as in SQLite
+                self.flags = self.flags | bit if number else self.flags & ~bit
+        elif name in _REMEMBERED:
+            if number is None:
+                return single_value(name, self._remembered.get(name, _REMEMBERED[name]))
+            self._remembered[name] = number
+        elif name in _FIXED:
+            return single_value(name, _FIXED[name])
+        elif name == "busy_timeout":
+            session = self._session
+            if number is not None:
+                timeout = min(max(number / 1000, 0), MAX_SECONDS)
+                session.options = msgspec.structs.replace(session.options, timeout=timeout)
+            return single_value("timeout", round(1000 * session.options.timeout))
+        elif name == "wal_checkpoint":
+            return StmtResult([Col("busy"), Col("log"), Col("checkpointed")], [(0, 0, 0)])
+        elif name == "case_sensitive_like" and number is not None:
+            self._profile.case_sensitive_like = bool(number)
+            self._publish_profile()
+        elif not (name in _IGNORED or (name in _FILE_FORMAT and number is not None)):
+            return None
+        return StmtResult()
+
+
+def arguments(stmt: Stmt) -> list[Value] | dict[str, Value]:
+    """Return the arguments of `stmt` in the form that the engine binds."""
+    if not stmt.named_args:
+        return stmt.args
+    if stmt.args:
+        raise failure(
+            "SQLITE_RANGE", "a statement takes arguments by position or by name, not both"
+        )
+    return without_prefixes(stmt.named_args)
+
+
+def without_prefixes(named: dict[str, Value]) -> dict[str, Value]:
+    """Return the arguments `named` by their bare names."""
+    return {name[name.startswith((":", "@", "$", "?")) :]: each for name, each in named.items()}
+
+
+def single_value(name: str, value: Value) -> StmtResult:
+    """Return a result of one row and one column."""
+    return StmtResult([Col(name)], [(value,)])
+
+
+def _check_values(args: list[Value] | dict[str, Value]) -> None:
+    for value in args.values() if isinstance(args, dict) else args:
+        if type(value) is int:
+            if not -(2**63) <= value < 2**63:
+                raise failure("SQLITE_MISMATCH", "an integer argument has more than 64 bits")
+        elif type(value) not in VALUE_TYPES:
+            raise failure("SQLITE_MISMATCH", f"type {type(value).__name__!r} is not supported")
+
+
+def _is_valid(function: Function) -> bool:
+    name = function.name
+    return 0 < len(name.encode()) <= 255 and "\0" not in name and -1 <= function.narg <= 127
+
+
+def _number(value: str) -> int:
+    try:
+        return int(value[:18])
+    except ValueError:
+        return _WORDS.get(value, 0)

@@ -1,0 +1,320 @@
+"""Single statements: they have the same effect on every member, and none can reach too far."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+import time
+from pathlib import Path
+
+import pytest
+from sql_cluster import Client, SqlCluster, shared_cluster
+
+from comitia.wire import hrana
+from comitia.wire.hrana import BatchStep, CondNot, CondOk, Execute, HranaError, Stmt
+
+pytestmark = pytest.mark.anyio
+anyio_backend, members, cluster = shared_cluster(3, in_process=True)
+
+FAMILY = """
+    CREATE TABLE parent (id INTEGER PRIMARY KEY);
+    CREATE TABLE child (parent REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
+    PRAGMA foreign_keys = ON
+"""
+
+
+async def in_one_batch(*work: tuple[Client, str]) -> list[str]:
+    """Send writes in one turn of the loop; return the code of each one's error, or "ok"."""
+    outcomes = await asyncio.gather(*(c.execute(sql) for c, sql in work), return_exceptions=True)
+    return [each.error.code if isinstance(each, Exception) else "ok" for each in outcomes]
+
+
+async def test_a_write_at_one_member_is_read_at_every_other(cluster: SqlCluster) -> None:
+    one = cluster.client(1)
+    await one.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, x TEXT)")
+    values = [None, -(2**63), 1.5, "it's; --\0 ü", b"\xff"]
+    for id, value in enumerate(values, 1):
+        result = await one.execute("INSERT INTO t (x) VALUES (typeof(?)) RETURNING id, ?1", value)
+        assert (result.rows, result.last_insert_rowid) == ([(id, value)], id)
+        assert await cluster.client(id % 3 + 1).value("SELECT count(*) FROM t") == id
+    await one.execute("ALTER TABLE t ADD COLUMN y")
+    empty = await one.execute("SELECT * FROM t WHERE id = 0")
+    assert [(col.name, col.decltype) for col in empty.cols[1:]] == [("x", "TEXT"), ("y", None)]
+    assert (await one.execute("UPDATE t SET y = 1")).affected_row_count == 5
+
+
+async def test_time_and_random_numbers_are_equal_on_all_members(cluster: SqlCluster) -> None:
+    db = cluster.client()
+    await db.script("""
+        CREATE TABLE t (at DEFAULT (unixepoch('subsec')), n DEFAULT (random()), token);
+        CREATE TRIGGER g AFTER INSERT ON t BEGIN UPDATE t SET token = randomblob(16); END;
+        INSERT INTO t DEFAULT VALUES; BEGIN; INSERT INTO t DEFAULT VALUES
+    """)
+    seen = await db.rows("SELECT * FROM t")
+    await db.execute("COMMIT")
+    assert await cluster.client(2).rows("SELECT * FROM t") == seen
+    assert len({n for _, n, _ in seen}) == len({token for *_, token in seen}) == 2
+    assert all(abs(at - time.time()) < 300 for at, *_ in seen)
+    await cluster.assert_equal_rows()
+
+
+async def test_another_clients_write_does_not_hide_a_violated_foreign_key(
+    cluster: SqlCluster,
+) -> None:
+    one, two = cluster.client(), cluster.client()
+    await one.script(FAMILY)
+    codes = await in_one_batch(
+        (one, "INSERT INTO child VALUES (7)"), (two, "INSERT INTO parent VALUES (7)")
+    )
+    assert codes == ["SQLITE_CONSTRAINT_FOREIGNKEY", "ok"]
+    assert await two.rows("SELECT * FROM child") == []
+
+
+@pytest.mark.parametrize(
+    ("write", "kept"),
+    [
+        ("INSERT OR ROLLBACK INTO t VALUES (5), (1)", []),
+        ("INSERT INTO t VALUES (5), (13)", []),
+        ("INSERT OR FAIL INTO t VALUES (5), (1)", [5]),
+        ("INSERT INTO t VALUES (5), ('not a rowid')", []),
+    ],
+)
+async def test_a_failing_write_spares_the_others_of_its_batch(
+    cluster: SqlCluster, write: str, kept: list[int]
+) -> None:
+    db = cluster.client()
+    await db.script("""
+        CREATE TABLE t (id INTEGER PRIMARY KEY);
+        CREATE TRIGGER g AFTER INSERT ON t WHEN new.id = 13 BEGIN SELECT RAISE(ROLLBACK, 'no'); END
+    """)
+    writes = ["INSERT INTO t VALUES (1)", write, "INSERT INTO t VALUES (2)"]
+    first, failed, last = await in_one_batch(*((cluster.client(), each) for each in writes))
+    assert first == last == "ok" != failed
+    assert [id for (id,) in await db.rows("SELECT id FROM t")] == [1, 2, *kept]
+
+
+async def test_each_write_of_a_batch_has_its_own_settings_and_counters(cluster: SqlCluster) -> None:
+    strict, lax, deferring = cluster.client(), cluster.client(), cluster.client()
+    await strict.script("""
+        CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE c (p REFERENCES p);
+        CREATE TABLE t (x); PRAGMA foreign_keys = ON; INSERT INTO p VALUES (40), (41)
+    """)
+    await deferring.script("PRAGMA foreign_keys = ON; PRAGMA defer_foreign_keys = ON")
+    orphan = "INSERT INTO c VALUES (7)"
+    codes = await in_one_batch((deferring, orphan), (lax, orphan), (strict, orphan))
+    assert codes == ["SQLITE_CONSTRAINT_FOREIGNKEY", "ok", "SQLITE_CONSTRAINT_FOREIGNKEY"]
+    assert await deferring.value("PRAGMA defer_foreign_keys") == 0
+    counters = "INSERT INTO t VALUES (last_insert_rowid() || ' ' || changes())"
+    await in_one_batch((lax, counters), (strict, counters))
+    await lax.script("PRAGMA case_sensitive_like = ON; INSERT INTO t VALUES ('a' LIKE 'A')")
+    await strict.execute("INSERT INTO t VALUES ('a' LIKE 'A')")
+    assert await cluster.client(2).rows("SELECT x FROM t") == [("1 1",), ("41 2",), (0,), (1,)]
+
+
+async def test_statements_are_told_apart_by_what_they_do(cluster: SqlCluster) -> None:
+    db, other = cluster.client(), cluster.client(2)
+    await db.script("""
+        /* first */ CREATE TABLE t (x); -- ; no statement
+        WITH v(x) AS (VALUES (1)) INSERT INTO t SELECT x FROM v; PRAGMA main.user_version = 7
+    """)
+    number = cluster.listener().machine.number
+    assert await db.value('WITH v AS (SELECT replace(x, 1, 2) AS "insert" FROM t) SELECT * FROM v')
+    assert await db.rows("EXPLAIN DELETE FROM t")
+    assert (await db.fails("EXPLAIN PRAGMA foreign_keys = ON")).code == "SQLITE_AUTH"
+    assert (await db.fails("SELECT 1; DELETE FROM t")).code == "SQLITE_MISUSE"
+    assert "syntax error" in (await db.fails("BEGIN NOW")).message
+    assert (await db.fails("INSERT INTO t VALUES (?)", [1])).code == "SQLITE_MISMATCH"
+    assert cluster.listener().machine.number == number
+    assert (await db.fails("INSERT INTO t VALUES (?)")).code == "SQLITE_RANGE"
+    assert await other.value("PRAGMA user_version") == 7
+    assert await other.rows("SELECT * FROM t") == [(1,)]
+
+
+async def test_a_write_runs_to_its_end_although_nobody_wants_its_rows(cluster: SqlCluster) -> None:
+    db = cluster.client()
+    await db.script(f"{FAMILY}; SELECT 1; INSERT INTO parent VALUES (1), (2), (3) RETURNING id")
+    assert await db.value("SELECT count(*) FROM parent") == 3
+    assert (await db.fails("INSERT INTO child VALUES (9) RETURNING *")).errno == 787
+    assert (await db.execute("DELETE FROM child RETURNING parent")).cols[0].name == "parent"
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        "INSERT INTO t VALUES (9223372036854775807)",
+        "INSERT OR FAIL INTO t VALUES (9223372036854775807), (1)",
+        "UPDATE t SET id = 9223372036854775807",
+        "UPDATE sqlite_sequence SET seq = 9223372036854775807",
+    ],
+)
+async def test_the_largest_rowid_is_refused(cluster: SqlCluster, write: str) -> None:
+    db = cluster.client()
+    await db.script(
+        "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (1)"
+    )
+    assert "rowid" in (await db.fails(write)).message
+    assert await db.value("INSERT INTO t DEFAULT VALUES RETURNING id") == 2
+
+
+async def test_vacuum_and_analyze_go_through_the_log(cluster: SqlCluster) -> None:
+    db = cluster.client()
+    await db.script("""
+        CREATE TABLE t (x); INSERT INTO t VALUES (1), (2), (3); DELETE FROM t WHERE x < 3;
+        CREATE TABLE u (x UNIQUE); INSERT INTO u VALUES (1); VACUUM; ANALYZE; PRAGMA optimize
+    """)
+    for id in cluster.running:
+        assert await cluster.client(id).rows("SELECT rowid FROM t") == [(1,)]
+        assert await cluster.client(id).rows("SELECT tbl FROM sqlite_stat1 ORDER BY 1") == [
+            ("t",),
+            ("u",),
+        ]
+    await db.execute("BEGIN")
+    assert "within a transaction" in (await db.fails("VACUUM")).message
+
+
+async def test_no_statement_reaches_other_files_or_what_differs_between_members(
+    cluster: SqlCluster, tmp_path: Path
+) -> None:
+    db = cluster.client()
+    await db.script("""
+        CREATE TABLE t (x); CREATE VIEW pages AS SELECT count(*) FROM _comitia;
+        CREATE TABLE u (x); CREATE TRIGGER g AFTER INSERT ON u BEGIN DELETE FROM sqlite_stat1; END;
+        ANALYZE
+    """)
+    for sql in (
+        f"ATTACH '{tmp_path}/other' AS other",
+        f"VACUUM INTO '{tmp_path}/other'",
+        "PRAGMA writable_schema = ON",
+        "PRAGMA max_page_count = 1",
+        "SELECT load_extension('x')",
+        "UPDATE _comitia SET number = 0",
+        "DROP TABLE _comitia",
+        "ALTER TABLE t RENAME TO _comitia_pieces",
+        "CREATE TABLE c (x REFERENCES _comitia (number))",
+        "INSERT INTO t SELECT number FROM _comitia",
+        "INSERT INTO t SELECT * FROM pages",
+        "INSERT INTO t SELECT count(*) FROM dbstat",
+        "INSERT INTO t SELECT * FROM pragma_page_count",
+        "INSERT INTO u VALUES (1)",
+    ):
+        assert (await db.fails(sql)).code == "SQLITE_AUTH", sql
+    assert await db.value("SELECT * FROM pages") > 0
+    assert not list(tmp_path.iterdir())
+
+
+async def test_full_text_indexes_are_equal_however_commands_are_grouped(
+    cluster: SqlCluster,
+) -> None:
+    inserts = [f"INSERT INTO f VALUES ('word{number} common')" for number in range(12)]
+    together, apart = cluster.client(), cluster.client(database="apart")
+    for db in (together, apart):
+        await db.execute("CREATE VIRTUAL TABLE f USING fts5 (x)")
+    await in_one_batch(*((cluster.client(), sql) for sql in inserts))
+    for sql in inserts:
+        await apart.execute(sql)
+    digest = await apart.value("PRAGMA comitia_digest")
+    assert await together.value("PRAGMA comitia_digest") == digest
+    assert await cluster.client(3).value("SELECT count(*) FROM f('common')") == 12
+    await apart.execute("DELETE FROM f WHERE rowid = 1")
+    assert await apart.value("PRAGMA comitia_digest") != digest
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) INSERT INTO t SELECT max(i) FROM n",
+        "INSERT INTO t SELECT count(*) FROM t a, t b, t c, t d, t e, t f, t g, t h, t i, t j, t k",
+        "INSERT INTO hidden VALUES (1)",
+    ],
+)
+async def test_an_endless_write_takes_effect_nowhere(cluster: SqlCluster, write: str) -> None:
+    db = cluster.client()
+    await db.script("""
+        CREATE TABLE t (x); INSERT INTO t VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9);
+        CREATE VIEW endless AS WITH n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT * FROM n;
+        CREATE TABLE hidden (x);
+        CREATE TRIGGER g AFTER INSERT ON hidden BEGIN SELECT max(i) FROM endless; END
+    """)
+    error = await cluster.client(time_limit=0.05).fails(write)
+    assert error.code == "SQLITE_INTERRUPT"
+    assert "time_limit" in error.message
+    await db.execute("INSERT INTO t VALUES (10)")
+    assert await cluster.client(2).value("SELECT count(*) FROM t") == 11
+
+
+async def test_a_large_result_comes_in_pages_and_expires(cluster: SqlCluster) -> None:
+    endless = Stmt(
+        "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT i, zeroblob(9999) FROM n"
+    )
+    db = cluster.client()
+    first, second = await db.handle(Execute(endless, paged=True)), await db.handle(hrana.Fetch())
+    assert first.more
+    assert second.rows[0][0] == len(first.rows) + 1 < 100
+    assert await db.value("SELECT 5") == 5
+    slow = cluster.client(time_limit=0.3)
+    await slow.handle(Execute(endless, paged=True))
+    await asyncio.sleep(0.31)
+    with pytest.raises(HranaError, match="time_limit"):
+        await slow.handle(hrana.Fetch())
+
+
+def atomic(*statements: str) -> hrana.Batch:
+    texts = ["BEGIN", *statements, "COMMIT"]
+    steps = [BatchStep(Stmt(sql), CondOk(at - 1) if at else None) for at, sql in enumerate(texts)]
+    return hrana.Batch([*steps, BatchStep(Stmt("ROLLBACK"), CondNot(CondOk(len(steps) - 1)))])
+
+
+@pytest.mark.parametrize("middle", ["DELETE FROM t WHERE 0", "SELECT 1"])
+async def test_a_batch_is_atomic_in_one_round_and_step_by_step(
+    cluster: SqlCluster, middle: str
+) -> None:
+    db = cluster.client()
+    await db.execute("CREATE TABLE t (x UNIQUE)")
+    insert = "INSERT INTO t VALUES (last_insert_rowid() + 10)"
+    good = await db.handle(atomic(insert, middle, insert))
+    assert [each is not None for each in good.step_results] == [True] * 5 + [False]
+    bad = await db.handle(atomic(insert, middle, "INSERT OR FAIL INTO t VALUES (5), (10)"))
+    assert [each is not None for each in bad.step_results] == [True] * 3 + [False, False, True]
+    assert bad.step_errors[3].code == "SQLITE_CONSTRAINT_UNIQUE"
+    with pytest.raises(HranaError, match="UNIQUE"):
+        await db.handle(hrana.ExecuteMany("INSERT INTO t VALUES (:x)", [{":x": 1}, {"x": 10}]))
+    assert await db.rows("SELECT x FROM t") == [(10,), (11,)]
+
+
+async def send_file(db: Client, data: bytes, replace: bool = False) -> None:
+    for at in range(0, len(data), 5000):
+        await db.handle(hrana.Import(data[at : at + 5000], at, at + 5000 >= len(data), replace))
+
+
+@pytest.mark.parametrize("page_size", [1024, 4096])
+async def test_a_file_moves_in_and_out_with_its_rowids(
+    cluster: SqlCluster, tmp_path: Path, page_size: int
+) -> None:
+    plain = sqlite3.connect(tmp_path / "in.db")
+    plain.executescript(f"""
+        PRAGMA page_size = {page_size}; PRAGMA journal_mode = WAL; PRAGMA user_version = 3;
+        CREATE TABLE t (x); INSERT INTO t (rowid, x) VALUES (77, zeroblob(9000));
+    """)
+    plain.close()
+    db, data = cluster.client(), (tmp_path / "in.db").read_bytes()
+    await send_file(db, data)
+    with pytest.raises(HranaError, match="not empty"):
+        await send_file(db, data)
+    with pytest.raises(HranaError, match="cannot be imported"):
+        await send_file(db, data[: -2 * page_size], replace=True)
+    await db.execute("INSERT INTO t VALUES (1)")
+    await cluster.assert_equal_rows()
+    (tmp_path / "out.db").write_bytes((await cluster.client(2).handle(hrana.Export(0))).data)
+    plain = sqlite3.connect(tmp_path / "out.db")
+    assert plain.execute("SELECT rowid FROM t").fetchall() == [(77,), (78,)]
+    assert plain.execute("SELECT name FROM sqlite_master").fetchall() == [("t",)]
+    assert plain.execute("PRAGMA user_version").fetchone() == (3,)
+    plain.close()
+    assert not list(cluster.data.glob("*/sql/*scratch*"))
+
+
+async def test_names_and_options_are_checked(cluster: SqlCluster) -> None:
+    for options in ({"database": "../main"}, {"database": ""}, {"time_limit": float("nan")}):
+        with pytest.raises(HranaError):
+            cluster.client(**options)
+    assert (await cluster.client(readonly=True).fails("CREATE TABLE t (x)")).errno == 8

@@ -1,0 +1,224 @@
+"""Interactive transactions: the write lock, repeated reads, savepoints and changesets."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import pytest
+from node_cluster import eventually
+from sql_cluster import Client, SqlCluster, shared_cluster
+
+from comitia.wire import hrana
+
+pytestmark = pytest.mark.anyio
+anyio_backend, members, cluster = shared_cluster(3, in_process=True)
+
+
+@pytest.fixture
+async def db(cluster: SqlCluster) -> AsyncIterator[Client]:
+    client = cluster.client()
+    await client.script(
+        "CREATE TABLE t (id INTEGER PRIMARY KEY, n); INSERT INTO t VALUES (1, 0), (2, 0)"
+    )
+    yield client
+    client.stream.close()
+
+
+async def numbers(client: Client) -> list[int]:
+    return [n for (n,) in await client.rows("SELECT n FROM t")]
+
+
+async def test_others_see_a_transaction_only_after_its_commit(
+    cluster: SqlCluster, db: Client
+) -> None:
+    reader = cluster.client()
+    await reader.script("BEGIN; SELECT 1")
+    await db.script("BEGIN; UPDATE t SET n = 5")
+    assert (await numbers(db), await numbers(cluster.client())) == ([5, 5], [0, 0])
+    await db.script("COMMIT; BEGIN; DELETE FROM t; ROLLBACK")
+    assert (await numbers(cluster.client(2)), await numbers(reader)) == ([5, 5], [0, 0])
+    assert "no transaction is active" in (await db.fails("COMMIT")).message
+
+
+async def test_a_transaction_is_refused_only_if_its_reads_have_changed(
+    cluster: SqlCluster, db: Client
+) -> None:
+    other = cluster.client(2)
+    await db.script("BEGIN; SELECT n, random(), julianday() FROM t WHERE id = 1")
+    await db.fails("SELECT * FROM missing")
+    await other.execute("UPDATE t SET n = 7 WHERE id = 2")
+    await db.script("UPDATE t SET n = 1 WHERE id = 1; COMMIT; BEGIN; SELECT * FROM t WHERE id > 2")
+    await other.execute("INSERT INTO t VALUES (3, 3)")
+    assert (await db.fails("UPDATE t SET n = 9")).code == "SQLITE_BUSY_SNAPSHOT"
+    assert (await db.fails("UPDATE t SET n = 9")).code == "SQLITE_BUSY_SNAPSHOT"
+    assert (await db.fails("COMMIT")).code == "SQLITE_BUSY_SNAPSHOT"
+    assert await numbers(db) == [1, 7, 3]
+
+
+async def test_transactions_and_single_writes_of_all_members_take_turns(
+    cluster: SqlCluster, db: Client
+) -> None:
+    async def increment(client: Client, interactive: bool) -> None:
+        for _ in range(4):
+            if interactive:
+                await client.execute("BEGIN IMMEDIATE")
+                n = await client.value("SELECT n FROM t WHERE id = 1")
+                await client.execute("UPDATE t SET n = ? WHERE id = 1", n + 1)
+                await client.execute("COMMIT")
+            else:
+                await client.execute("UPDATE t SET n = n + 1 WHERE id = 1")
+
+    await asyncio.gather(*(increment(cluster.client(n % 3 + 1), n < 6) for n in range(12)))
+    assert await numbers(db) == [48, 0]
+    await eventually(lambda: not cluster.listener().machine.locks.claims(cluster.database))
+
+
+async def test_a_write_waits_for_the_lock_until_its_timeout(
+    cluster: SqlCluster, db: Client
+) -> None:
+    impatient = cluster.client(2, timeout=0)
+    await impatient.script("BEGIN IMMEDIATE; COMMIT")
+    await db.execute("BEGIN IMMEDIATE")
+    for sql in ("DELETE FROM t", "BEGIN IMMEDIATE"):
+        assert (await impatient.fails(sql)).message == "database is locked"
+    waiting = asyncio.create_task(cluster.client(3).execute("UPDATE t SET n = n + 1"))
+    await db.execute("UPDATE t SET n = 10")
+    db.stream.close()  # as when its client dies
+    await waiting
+    assert await numbers(impatient) == [1, 1]
+
+
+async def test_an_idle_transaction_loses_the_lock_and_never_continues_in_autocommit(
+    cluster: SqlCluster, db: Client
+) -> None:
+    idle = cluster.client(2, idle_timeout=0.05)
+    await idle.execute("BEGIN")
+    await idle.execute("UPDATE t SET n = 1")
+    await db.execute("UPDATE t SET n = 2 WHERE id = 2")
+    assert "idle_timeout" in (await idle.fails("UPDATE t SET n = 3")).message
+    assert not idle.stream.autocommit
+    await idle.execute("ROLLBACK")
+    assert await numbers(idle) == [0, 2]
+
+
+async def test_a_commit_with_an_old_token_has_no_effect(
+    cluster: SqlCluster, db: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await db.script("BEGIN; UPDATE t SET n = 1")
+    locks = cluster.listener().machine.locks
+    monkeypatch.setattr(locks, "on_handover", lambda database: None)  # as if it were paused
+    expiry = [b"unlock", cluster.database.encode(), locks.holder(cluster.database)]
+    cluster.listener(2).backend.write([expiry], 0, lambda replies: None)
+    await cluster.client(2).execute("UPDATE t SET n = 2 WHERE id = 2")
+    assert "lost the lock" in (await db.fails("COMMIT")).message
+    assert await numbers(db) == [0, 2]
+
+
+async def test_savepoints_work_before_and_after_the_first_write(
+    cluster: SqlCluster, db: Client
+) -> None:
+    await db.script("""
+        SAVEPOINT "Outer"; SAVEPOINT a; UPDATE t SET n = 1; ROLLBACK TO a;
+        UPDATE t SET n = n + 2; SAVEPOINT a; DELETE FROM t; SAVEPOINT b;
+        ROLLBACK TRANSACTION TO SAVEPOINT a; RELEASE a; UPDATE t SET n = n + 4 WHERE id = 1
+    """)
+    assert (await db.fails("RELEASE b")).message == "no such savepoint: b"
+    await db.execute("RELEASE [outer]")
+    assert await numbers(cluster.client(2)) == [6, 2]
+
+
+async def test_a_failed_statement_leaves_what_sqlite_leaves(
+    cluster: SqlCluster, db: Client
+) -> None:
+    await db.script("""
+        CREATE TABLE c (t REFERENCES t DEFERRABLE INITIALLY DEFERRED); PRAGMA foreign_keys = ON;
+        BEGIN; INSERT INTO c VALUES (3)
+    """)
+    assert (await db.fails("COMMIT")).code == "SQLITE_CONSTRAINT_FOREIGNKEY"
+    await db.fails("INSERT INTO t VALUES (4, 4), (1, 1)")
+    await db.fails("INSERT OR FAIL INTO t VALUES (3, 3), (1, 1)")
+    await db.script("COMMIT; BEGIN; DELETE FROM c")
+    await db.fails("INSERT OR ROLLBACK INTO t VALUES (1, 1)")
+    assert db.stream.autocommit
+    assert await numbers(cluster.client(2)) == [0, 0, 3]
+    assert await db.rows("SELECT * FROM c") == [(3,)]
+
+
+async def test_a_large_transaction_travels_in_pieces(cluster: SqlCluster, db: Client) -> None:
+    rows = [[bytes(1000)] for _ in range(1200)]
+    result = await db.handle(hrana.ExecuteMany("INSERT INTO t (n) VALUES (?)", rows))
+    assert result.affected_row_count == 1200
+    other = cluster.client(2)
+    assert await other.value("SELECT count(*) FROM t") == 1202
+    assert await other.rows("SELECT name FROM sqlite_schema") == [("_comitia",), ("t",)]
+
+
+async def test_a_write_may_read_temporary_tables(cluster: SqlCluster, db: Client) -> None:
+    await db.script("""
+        BEGIN; CREATE TEMP TABLE own (x); INSERT INTO own VALUES (5);
+        INSERT INTO t (n) SELECT x FROM own; COMMIT;
+        BEGIN; DELETE FROM own; ROLLBACK;
+        CREATE TABLE copy AS SELECT x + 1 AS y FROM own
+    """)
+    other = cluster.client(2)
+    assert await db.rows("SELECT * FROM own") == [(5,)]
+    assert (await numbers(other), await other.rows("SELECT y FROM copy")) == ([0, 0, 5], [(6,)])
+    assert "no such table" in (await cluster.client().fails("SELECT * FROM own")).message
+
+
+WORKLOAD = """
+    PRAGMA foreign_keys = ON;
+    CREATE TABLE bare (x, twice AS (2 * x));
+    CREATE TABLE p (name TEXT PRIMARY KEY, n UNIQUE);
+    CREATE TABLE c (p REFERENCES p ON DELETE CASCADE ON UPDATE CASCADE);
+    CREATE TABLE w (a COLLATE NOCASE, b, PRIMARY KEY (b, a)) WITHOUT ROWID;
+    CREATE TABLE audit (id INTEGER PRIMARY KEY AUTOINCREMENT, what);
+    CREATE VIRTUAL TABLE f USING fts5 (x);
+    CREATE TRIGGER g AFTER INSERT ON p BEGIN
+        INSERT INTO audit (what) VALUES (new.n); INSERT INTO f VALUES (new.name);
+        DELETE FROM audit WHERE what = 4;
+    END;
+    INSERT INTO bare VALUES (pow(2, 0.5)), (1), (1);
+    BEGIN;
+    INSERT INTO p VALUES ('a', 1), ('b', 2), (NULL, 3); INSERT INTO c VALUES ('a'), ('b');
+    SAVEPOINT s; DELETE FROM bare; ROLLBACK TO s;
+    UPDATE p SET name = 'z' WHERE n = 1; REPLACE INTO p VALUES ('y', 2);
+    ALTER TABLE bare ADD COLUMN y; UPDATE bare SET y = 5, rowid = rowid + 10;
+    COMMIT;
+    INSERT INTO p VALUES ('x', 4); INSERT INTO w VALUES ('a', 1); UPDATE w SET a = 'A';
+    PRAGMA user_version = 2
+"""
+
+
+async def test_changesets_have_the_effect_of_their_statements(cluster: SqlCluster) -> None:
+    stated, changed = cluster.client(database="stated"), cluster.client()
+    await stated.script(WORKLOAD)
+    assert await changed.value("PRAGMA comitia_replication = changesets") == "changesets"
+    try:
+        await changed.script(WORKLOAD)
+    finally:
+        await changed.execute("PRAGMA comitia_replication = statements")
+    await cluster.assert_equal_rows()
+    for table in ("bare", "p", "c", "audit", "sqlite_sequence", "f", "f('a OR y')"):
+        query = f"SELECT rowid, * FROM {table}"
+        assert await cluster.client(2).rows(query) == await stated.rows(query), table
+    assert await changed.rows("SELECT * FROM w") == [("A", 1)]
+    assert await changed.value("PRAGMA user_version") == 2
+    await changed.execute("INSERT INTO f (f) VALUES ('integrity-check')")
+    assert await changed.value("PRAGMA integrity_check") == "ok"
+
+
+async def test_a_changeset_carries_the_results_of_mathematical_functions(
+    cluster: SqlCluster, db: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machine, payloads = cluster.listener(2).machine, []
+    submit = machine.submit
+    monkeypatch.setattr(machine, "submit", lambda *args: payloads.append(args[1]) or submit(*args))
+    await db.script("""
+        PRAGMA comitia_replication = changesets; UPDATE t SET n = pow(2, 3);
+        PRAGMA comitia_replication = statements
+    """)
+    assert await numbers(cluster.client(2)) == [8, 8]
+    assert payloads
+    assert not any(b"pow" in payload for payload in payloads)
