@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
 import sqlite3
 import tempfile
 from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
 
+from comitia.clients.sql.client import SqlClient
 from comitia.sqlite.cursor import Cursor
 from comitia.sqlite.session import Session
 from comitia.sqlite.values import Parameters
@@ -45,19 +46,20 @@ def dump(connection: Connection, pattern: str | None) -> Iterator[str]:
     yield from import_module("sqlite3.dump")._iterdump(_DumpSource(connection, pattern))
 
 
-@contextlib.contextmanager
+@contextmanager
 def downloaded(session: Session) -> Iterator[Path]:
     """Yield the path of a temporary copy of the database."""
     with tempfile.TemporaryDirectory(prefix="comitia") as directory:
         path = Path(directory, "copy.sqlite")
-        with session, path.open("wb") as file:
-            session.client.download(file, lambda done, size: None)
+        # The connection's own stream may be in a transaction, from which nothing is exported.
+        with session, closing(SqlClient(session.client.target)) as client, path.open("wb") as file:
+            client.download(file, lambda done, size: None)
         yield path
 
 
 def copy_file(path: Path, target: sqlite3.Connection, **options: Any) -> None:
     """Copy the SQLite file at `path` into `target`, with the options of `Connection.backup`."""
-    with contextlib.closing(sqlite3.connect(path)) as source:
+    with closing(sqlite3.connect(path)) as source:
         source.backup(target, **options)
 
 

@@ -9,17 +9,13 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from comitia.wire.hrana import Col, Value
+from comitia.wire.sql_text import parameter_names
 
 Parameters: TypeAlias = Sequence[Any] | Mapping[str, Any]
 Converter: TypeAlias = Callable[[bytes], Any]
 
 _NATIVE = frozenset((type(None), int, float, str, bytes))
-_TOKENS = re.compile(
-    r"""'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|/\*.*?(?:\*/|\Z)|\w[\w$]*"""
-    r"|(\?[0-9]*|[:@$](?:[\w$]|[^\0-\x7f])+)",
-    re.DOTALL,
-)
-"""Matches parameters as its group, and all tokens in which something may only look like one."""
+_parameter_names = functools.lru_cache(128)(parameter_names)
 _adapters, _protocol = sqlite3.adapters, sqlite3.PrepareProtocol
 
 
@@ -78,25 +74,6 @@ def _look_up(parameters: Mapping[str, Any], name: str | None, number: int) -> ob
         raise sqlite3.ProgrammingError(
             f"You did not supply a value for binding parameter :{name[1:]}."
         ) from None
-
-
-@functools.lru_cache(128)
-def _parameter_names(sql: str) -> tuple[str | None, ...]:
-    """Return the name of each parameter of `sql`, as SQLite numbers them; None for a bare `?`."""
-    names: list[str | None] = []
-    seen = set()
-    for token in filter(None, _TOKENS.findall(sql)):
-        if token == "?":
-            names.append(None)
-        elif token[0] == "?":
-            number = min(int(token[1:7]), 1 << 18)  # SQLite refuses larger ones itself
-            names += [None] * (number - len(names))
-            if number and names[number - 1] is None:
-                names[number - 1] = token
-        elif token not in seen:
-            seen.add(token)
-            names.append(token)
-    return tuple(names)
 
 
 def column_name(column: Col, detect_types: int) -> str:

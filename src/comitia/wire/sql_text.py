@@ -23,6 +23,9 @@ _TRIGGER = re.compile(
 )
 _TRIGGER_END = re.compile(rf";{_BLANK}*+end{_BLANK}*+(?=;|\Z)", _FLAGS)
 _TOKEN = re.compile(rf"{_BLANK}*+({_QUOTED}|[\w$]++|.|\Z)", _FLAGS)
+_PARAMETER = re.compile(
+    rf"{_QUOTED}|{_COMMENT}|\w[\w$]*+|(\?[0-9]*|[:@$](?:[\w$]|[^\0-\x7f])++)", _FLAGS
+)
 _TEXT = re.compile(rf"{_QUOTED}|{_COMMENT}", _FLAGS)
 
 
@@ -61,6 +64,24 @@ def _skip(pattern: re.Pattern[str], text: str, start: int) -> int:
 def tokens(sql: str) -> Iterator[str]:
     """Yield the words, quoted texts and single other characters of `sql`, without comments."""
     return (match[1] for match in _TOKEN.finditer(sql) if match[1])
+
+
+def parameter_names(sql: str) -> tuple[str | None, ...]:
+    """Return the name of each parameter of `sql`, as SQLite numbers them; None for a bare `?`."""
+    names: list[str | None] = []
+    seen = set()
+    for token in filter(None, _PARAMETER.findall(sql)):
+        if token == "?":
+            names.append(None)
+        elif token[0] == "?":
+            number = min(int(token[1:7]), 1 << 18)  # SQLite refuses larger ones itself
+            names += [None] * (number - len(names))
+            if number and names[number - 1] is None:
+                names[number - 1] = token
+        elif token not in seen:
+            seen.add(token)
+            names.append(token)
+    return tuple(names)
 
 
 def without_quoted(sql: str) -> str:

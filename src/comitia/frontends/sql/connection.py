@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Protocol
 
 from comitia.frontends.sql.driver_session import DriverSession
@@ -48,8 +47,9 @@ class SqlConnection(ClientConnection):
         self._session.take(data)
 
     def _http_session(self) -> Session:
-        session: Session = resolve_name("comitia.frontends.sql.http:HttpSession")(self)
-        return session
+        from comitia.frontends.sql.http import HttpSession
+
+        return HttpSession(self)
 
     def resume(self) -> bool:
         return self._session is not None and self._session.resume()

@@ -94,6 +94,7 @@ class DriverSession:
             raise failure(PROTOCOL_ERROR, text)
         self._listener.log_in(self._connection, hello.user, hello.password)
         self._stream = self._listener.open_stream(hello.options, self._call_back)
+        self._stream.set_counters(hello.last_insert_rowid, hello.changes, hello.total_changes)
         self._respond(Response(self._listener.describe_cluster()))
 
     def _call_back(self, call: hrana.Call) -> asyncio.Future[hrana.Return]:

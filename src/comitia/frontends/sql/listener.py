@@ -70,7 +70,7 @@ class SqlListener(Listener["SqlConnection"]):
         if not password:
             raise failure("UNAUTHORIZED", "this cluster needs a password")
         try:
-            if self._may_use(user) and guard.verifies(user, password, source):
+            if self.may_use(user) and guard.verifies(user, password, source):
                 return
         except TooManyAttempts as error:
             raise failure("UNAUTHORIZED", str(error)) from None
@@ -82,12 +82,13 @@ class SqlListener(Listener["SqlConnection"]):
         connection.user = user or "default"
         self.note_stranger(connection.id, False)
 
-    def _may_use(self, user: str) -> bool:
+    def may_use(self, user: str) -> bool:
+        """Return whether `user` exists and has access to SQL."""
         return self.backend.guard.right(SERVICE, user) > AccessLevel.NONE
 
     def _review_users(self) -> None:
         for connection in self.connections.values():
-            if connection.user is not None and not self._may_use(connection.user):
+            if connection.user is not None and not self.may_use(connection.user):
                 connection.close()
 
     # -- streams --
@@ -125,7 +126,8 @@ class SqlListener(Listener["SqlConnection"]):
         cluster = self.cluster
         leader, addresses = cluster.view.leader, cluster.client_addresses(SERVICE)
         members = [Member(id, at.host, at.port, id == leader) for id, at in addresses.items() if at]
-        return ClusterResult(cluster.id, members, sqlite_version(), sorted(self.machine.databases))
+        databases = sorted(self.machine.databases)
+        return ClusterResult(cluster.id, members, sqlite_version(), databases, cluster.unique_id)
 
     # -- operators --
 

@@ -81,6 +81,13 @@ class StreamSettings:
         seed = random.token_bytes(16)
         return Statement(text.sql, args, many, text.dml, self.flags, seed, self._counters)
 
+    def set_counters(self, counters: Counters) -> None:
+        """Replace the counters by values from the client.  Raises HranaError."""
+        rowid, *counts = counters
+        if not (-(2**63) <= rowid < 2**63 and all(0 <= each < 2**62 for each in counts)):
+            raise failure("SQLITE_MISMATCH", "a counter of changes is out of range")
+        self._counters = counters
+
     def count(self, text: Classification, result: StmtResult) -> None:
         """Update the counters after a write."""
         rowid, changes, total = self._counters

@@ -44,6 +44,10 @@ class Stream:
         """Whether no transaction is open."""
         return self._runner.transaction is None
 
+    def set_counters(self, last_insert_rowid: int, changes: int, total_changes: int) -> None:
+        """Continue the counters of the client's last stream.  Raises HranaError."""
+        self._runner.settings.set_counters((last_insert_rowid, changes, total_changes))
+
     def interrupt(self) -> None:
         """Make the running request fail, unless it has reached the log."""
         self._session.interrupt()
@@ -148,7 +152,10 @@ class Stream:
 
     async def _describe(self, text: Classification) -> hrana.Result:
         if text.kind in (Kind.READ, Kind.WRITE):
-            return (await self._runner.ask(messages.Prepare(text.sql))).result
+            described = (await self._runner.ask(messages.Prepare(text.sql))).result
+            assert isinstance(described, hrana.DescribeResult)
+            described.params = list(sql_text.parameter_names(text.sql))  # apsw omits the prefixes
+            return described
         if text.kind is Kind.PRAGMA and text.value is None and text.name != "comitia_digest":
             return hrana.DescribeResult([], (await self._runner.execute(text)).cols, False, True)
         return hrana.DescribeResult([], [], False, text.kind is not Kind.VACUUM)

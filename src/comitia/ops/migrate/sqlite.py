@@ -45,7 +45,8 @@ def import_file(client: SqlClient, path: Path, on_progress: OnBytes, *, replace:
     except HranaError as failure:
         if failure.error.code == OUTCOME_UNKNOWN:
             raise MigrationError(f"{failure}; `comitia sql .tables` shows whether") from failure
-        raise MigrationError(f"{path} was not imported: {failure}") from failure
+        advice = "; --replace discards its tables" if "is not empty" in str(failure) else ""
+        raise MigrationError(f"{path} was not imported: {failure}{advice}") from failure
     except OSError as error:
         raise MigrationError(f"{error.filename or path}: {error.strerror}") from error
 

@@ -37,7 +37,8 @@ def command(statements: tuple[str, ...], url: str | None, output: str) -> None:
     target = sql_target(url, DEFAULTS)
     try:
         connection = comitia.sqlite.Connection(target, isolation_level=None)
-        with contextlib.closing(connection):
+        with contextlib.closing(connection), contextlib.ExitStack() as stack:
+            stack.callback(sys.stdout.flush)  # results precede the error that ends a script
             shell = Shell(connection, target.options.database, output)
             if not statements and sys.stdin.isatty():
                 shell.interact()

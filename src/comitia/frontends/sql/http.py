@@ -1,0 +1,97 @@
+"""HTTP on the SQL port: checks who sends a request, and routes it to Hrana or rqlite's API.
+
+A path may begin with the name of a database, as in /shop/v2/pipeline.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from comitia.frontends.sql import rqlite_api
+from comitia.frontends.sql.hrana_api import HranaApi
+from comitia.frontends.sql.http_errors import error_response, refusal
+from comitia.service.http import HttpRequest, HttpResponder, HttpResponse
+from comitia.system.addresses import Address
+from comitia.system.http_authorization import parse_authorization
+from comitia.wire.hrana import HranaError
+
+if TYPE_CHECKING:
+    from comitia.frontends.sql.connection import SqlConnection
+
+MAX_BODY: Final = 16 << 20
+
+_ROUTES: Final = {
+    ("v1", "execute"): ("POST",),
+    ("v1", "batch"): ("POST",),
+    ("v2", "pipeline"): ("POST",),
+    ("v3", "pipeline"): ("POST",),
+    ("v3", "cursor"): ("POST",),
+    ("db", "execute"): ("POST",),
+    ("db", "request"): ("POST",),
+    ("db", "query"): ("GET", "POST"),
+}
+"""The methods of each endpoint."""
+_VERSIONS: Final = ("v1", "v2", "v3")
+_NOT_FOUND: Final = (
+    "this is Comitia's SQL port: it serves Hrana (/v2/pipeline) and rqlite's API (/db/query)"
+)
+
+
+class HttpSession(HttpResponder):
+    """Answers the HTTP requests of one connection."""
+
+    def __init__(self, connection: SqlConnection) -> None:
+        super().__init__(connection, self._route, refusal, MAX_BODY)
+        self._client, self._listener = connection, connection.listener
+        if self._listener.http_state is None:
+            self._listener.http_state = HranaApi(self._listener)
+        self._hrana: HranaApi = self._listener.http_state
+
+    async def _route(self, request: HttpRequest) -> HttpResponse:
+        if (refused := self._refuse_browser(request)) is not None:
+            return refused
+        *prefix, api, endpoint = ["", "", *request.segments]
+        if "upgrade" in request.headers and "sec-websocket-key" in request.headers:
+            return refusal(400, "there are no WebSockets here: use a URL that begins with http")
+        if request.method == "GET" and endpoint in _VERSIONS:  # clients probe for versions
+            return HttpResponse(200, b"{}")
+        if (methods := _ROUTES.get((api, endpoint))) is None or len(prefix) > 3:
+            return refusal(404, _NOT_FOUND)
+        if request.method not in methods:
+            response = refusal(405, f"want {' or '.join(methods)}")
+            response.headers = [("Allow", ", ".join(methods))]
+            return response
+        database = prefix[-1] or "main"
+        try:
+            user = self._authenticate(request)
+            if api == "db":
+                return await rqlite_api.serve(self._listener, request, database, endpoint)
+            return await self._hrana.serve(request, user, database, endpoint)
+        except HranaError as failure:
+            return error_response(failure.error)
+
+    def _refuse_browser(self, request: HttpRequest) -> HttpResponse | None:
+        """Refuse what a page of any site can make its visitor's browser send to this port."""
+        if request.from_web_page:
+            return refusal(403, "web pages may not call this port")
+        local = self._client.local_address
+        # With a password, any name is safe, because a page does not know the password.
+        anonymous = not self._listener.backend.guard.protected
+        loopback = ":" in local and Address.parse(local).here_only
+        if anonymous and loopback and not request.names_loopback:
+            return refusal(403, "without a password, the header Host must name this machine")
+        return None
+
+    def _authenticate(self, request: HttpRequest) -> str:
+        """Return the user of `request`.  Raises HranaError."""
+        header = request.headers.get("authorization", "")
+        user, password = parse_authorization(header)
+        if header.lower().startswith("bearer") and ":" in password:
+            # libSQL's clients have only a token, so it may be USER:PASSWORD.
+            named, _, rest = password.partition(":")
+            if self._listener.may_use(named):
+                user, password = named, rest
+        source = self._client.address.rpartition(":")[0]
+        self._listener.authenticate(user, password, source)
+        self._listener.note_stranger(self._client.id, False)
+        return user

@@ -1,0 +1,175 @@
+"""The driver repeats what is safe, reports what is not, and keeps its state at the next member."""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+import socket
+import sqlite3
+import threading
+from collections.abc import Iterator
+
+import pytest
+from sql_members import PATIENT, SqlMembers, sql_members
+
+import comitia.sqlite
+from comitia.clients.sql import channel
+from comitia.clients.sql.discovery import Discovery
+from comitia.clients.sql.url import parse_url
+from comitia.sqlite import OutcomeUnknown
+from comitia.wire.hrana import Hello, Member
+
+
+class Proxy:
+    """Forwards connections to a member, and can lose the response to one request."""
+
+    def __init__(self, port: int) -> None:
+        self.port, self.trigger = port, b""
+        self._listen = socket.create_server(("127.0.0.1", 0))
+        self.url = f"comitia://127.0.0.1:{self._listen.getsockname()[1]}?{PATIENT}"
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def _accept(self) -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                threading.Thread(target=self._serve, args=self._listen.accept()[:1]).start()
+
+    def _serve(self, client: socket.socket) -> None:
+        with client, socket.create_connection(("127.0.0.1", self.port)) as member:
+            while request := self._frame(client):
+                member.sendall(request)
+                response = self._frame(member)
+                if self.trigger and self.trigger in request:
+                    self.trigger = b""
+                    return
+                client.sendall(response)
+
+    @staticmethod
+    def _frame(source: socket.socket) -> bytes:
+        head = source.recv(4, socket.MSG_WAITALL)
+        return head and head + source.recv(int.from_bytes(head), socket.MSG_WAITALL)
+
+    def close(self) -> None:
+        with contextlib.suppress(OSError):  # wakes `accept` on Linux
+            self._listen.shutdown(socket.SHUT_RDWR)
+        self._listen.close()
+
+
+@pytest.fixture
+def proxy(member: SqlMembers) -> Iterator[Proxy]:
+    with contextlib.closing(Proxy(member.door("sql", 1))) as running:
+        yield running
+
+
+@pytest.fixture
+def far(db, proxy: Proxy) -> Iterator[comitia.sqlite.Connection]:
+    """A connection through the proxy, to a database with the table t."""
+    db.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, parent REFERENCES t)")
+    with contextlib.closing(comitia.sqlite.connect(proxy.url, isolation_level=None)) as connection:
+        yield connection
+
+
+def ids(db) -> list[int]:
+    return [id for (id,) in db.execute("SELECT id FROM t")]
+
+
+@pytest.mark.parametrize(
+    ("script", "lost"),
+    [
+        ("INSERT INTO t DEFAULT VALUES", "INSERT"),
+        ("WITH a AS (SELECT 1) INSERT INTO t SELECT NULL, NULL FROM a", "INSERT"),
+        ("BEGIN; INSERT INTO t DEFAULT VALUES; COMMIT", "COMMIT"),
+        ("SAVEPOINT a; INSERT INTO t DEFAULT VALUES; RELEASE a", "RELEASE"),
+    ],
+)
+def test_a_write_without_a_response_is_unknown_and_not_repeated(far, proxy, script, lost) -> None:
+    proxy.trigger = lost.encode()
+    with pytest.raises(OutcomeUnknown) as raised:
+        far.executescript(script)
+    assert isinstance(raised.value, comitia.OutcomeUnknown)
+    far.rollback()
+    assert ids(far) == [1]
+
+
+@pytest.mark.parametrize("lost", ["VALUES (2", "RELEASE"])
+def test_a_lost_transaction_fails_every_statement_until_it_is_ended(far, proxy, lost) -> None:
+    proxy.trigger = lost.encode()
+    script = "BEGIN; DELETE FROM t; SAVEPOINT a; INSERT INTO t VALUES (2, 1); RELEASE a"
+    far.autocommit = True  # or a script would begin with COMMIT
+    for sql in (script, "INSERT INTO t VALUES (3, 1)", "ROLLBACK TO a", "SELECT 1", "COMMIT"):
+        with pytest.raises(sqlite3.OperationalError, match="rolled back") as raised:
+            far.executescript(sql)
+        assert not isinstance(raised.value, OutcomeUnknown)
+    assert (far.in_transaction, ids(far)) == (False, [])
+
+
+def test_reads_and_the_first_statement_of_a_transaction_are_repeated(far, proxy) -> None:
+    proxy.trigger = b"INSERT"
+    far.executescript("BEGIN; INSERT INTO t DEFAULT VALUES; COMMIT")
+    proxy.trigger = b"SELECT"
+    assert ids(far) == [1]
+    proxy.trigger = b"Fetch"
+    pages = "SELECT value, zeroblob(100000) FROM json_each('[1, 2, 3, 4, 5, 6, 7, 8, 9]')"
+    assert [number for number, _ in far.execute(pages)] == list(range(1, 10))
+    proxy.trigger = b"COMMIT"
+    far.executescript("BEGIN; SELECT * FROM t; COMMIT")
+    assert not (proxy.trigger or far.in_transaction)
+
+
+def test_settings_and_counters_outlast_a_connection(far, proxy) -> None:
+    far.executescript("PRAGMA foreign_keys = ON; BEGIN; PRAGMA foreign_keys = OFF; END")
+    far.execute("INSERT INTO t VALUES (6, 6), (7, 7)")
+    proxy.trigger = b"SELECT"
+    counters = far.execute("SELECT last_insert_rowid(), changes(), total_changes()").fetchone()
+    assert counters == (7, 2, 2)
+    with pytest.raises(sqlite3.IntegrityError):
+        far.execute("INSERT INTO t VALUES (1, 99)")
+
+
+def test_the_loss_of_temporary_tables_is_reported(far, proxy) -> None:
+    far.execute("CREATE TEMP TABLE t (id)")
+    proxy.trigger = b"SELECT"
+    with pytest.raises(sqlite3.OperationalError, match="temporary tables"):
+        ids(far)
+
+
+@pytest.mark.slow
+def test_one_address_is_enough_to_survive_its_member_and_a_frozen_leader(
+    tmp_path, monkeypatch
+) -> None:
+    monkeypatch.setattr(channel, "SILENCE_S", 0.5)
+    monkeypatch.setattr(channel, "PROBE_S", 2.0)
+
+    def insert(db, id: int) -> None:
+        while True:
+            with contextlib.suppress(OutcomeUnknown):
+                db.execute("INSERT OR IGNORE INTO t VALUES (same(?))", (id,))
+                return
+
+    with sql_members(tmp_path, 3) as members:
+        url = members.url("main", first := members.leader())
+        with contextlib.closing(comitia.sqlite.connect(url, isolation_level=None)) as db:
+            db.create_function("same", 1, int)
+            while not db.execute("PRAGMA table_info(t)").fetchall():
+                with contextlib.suppress(OutcomeUnknown):
+                    db.execute("CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY)")
+            members.kill(first)
+            insert(db, 1)
+            with contextlib.closing(comitia.sqlite.connect(url)) as later:
+                assert ids(later) == [1]
+            members.serve(first)
+            frozen = db._session.client.cluster().id
+            members.processes[frozen].send_signal(signal.SIGSTOP)
+            assert ids(db) == [1]
+            insert(db, 2)
+            assert ids(db) == [1, 2]
+
+
+@pytest.mark.slow
+def test_an_advertised_address_that_leads_to_another_cluster_is_not_used(member, tmp_path) -> None:
+    with sql_members(tmp_path) as other:
+        target = parse_url(member.url())
+        discovery = Discovery(target.addresses)
+        with contextlib.closing(discovery.connect(target, Hello())) as own:
+            own.cluster.members = [Member(2, "127.0.0.1", other.door("sql", 1), leader=True)]
+            assert discovery.prefer_leader(own, own.cluster, target, Hello()) is own
