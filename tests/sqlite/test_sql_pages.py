@@ -1,0 +1,70 @@
+"""The examples on the pages about SQL run as printed."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import subprocess
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from sql_members import SqlMembers, drop_everything
+
+import comitia.sqlite
+from comitia.cli import main
+
+DOCS = Path(__file__).parents[2] / "docs"
+
+pytestmark = pytest.mark.usefixtures("url")
+
+
+@pytest.fixture
+def blocks(member: SqlMembers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """A function that returns the examples of a page, with the address of the test's member."""
+    monkeypatch.chdir(tmp_path)
+
+    def find(page: str, kind: str) -> list[str]:
+        text = re.sub(r"127\.0\.0\.1:750\d", member.address(), (DOCS / page).read_text())
+        return re.findall(rf"```{kind}\n(.*?)```", text, re.S)
+
+    return find
+
+
+def run_python(example: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """Run `example`, and compare what it prints with the comments behind its `print` calls."""
+    exec(compile(example, "example", "exec", dont_inherit=True), {"__name__": __name__})
+    assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*  # (.*)", example)
+
+
+def commands(console: str) -> list[tuple[list[str], str]]:
+    found = re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", console, re.M)
+    return [(shlex.split(command), output) for command, output in found]
+
+
+def test_first_steps(blocks, member: SqlMembers, capsys) -> None:
+    run_python(*blocks("sql.md", "python"), capsys)
+    drop_everything(member.url("copy"))
+    for (_, *words), output in commands("".join(blocks("sql.md", "console"))):
+        words = [word.replace("///", f"//{member.address()}/") for word in words]
+        ran = CliRunner().invoke(main, words + ["--url", member.url()] * ("--url" not in words))
+        assert (ran.exit_code, output and ran.output) == (0, output), ran.output
+
+
+def test_sqlalchemy(blocks, capsys) -> None:
+    run_python(*blocks("sql-sqlalchemy.md", "python"), capsys)
+
+
+@pytest.mark.slow
+def test_the_driver(blocks, capsys) -> None:
+    try:
+        for example in blocks("sql-python.md", "python"):
+            run_python(example, capsys)
+    finally:
+        comitia.sqlite.close_embedded("data")
+
+
+@pytest.mark.peer("curl")
+def test_rqlite_s_api(blocks) -> None:
+    for words, output in commands(*blocks("sql-clients.md", "console")):
+        assert subprocess.check_output([*words, "--noproxy", "*"], text=True) == output.strip()
