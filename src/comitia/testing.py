@@ -17,6 +17,15 @@ The fixture `cluster` starts a real cluster, of processes on free ports of this 
 
     def test_a_value_outlives_the_leader(cluster):
         client = redis.Redis(port=cluster.ports[1].redis)
+
+The fixture `simulated` runs whole servers in virtual time, where waiting costs nothing:
+
+    def test_an_outage(simulated):
+        async def scenario(cluster):
+            cluster.kill(1), cluster.kill(2)
+            await asyncio.sleep(60)
+
+        simulated(scenario, seeds=10)
 """
 
 from __future__ import annotations
@@ -25,7 +34,7 @@ import time
 from collections.abc import Generator, Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import pytest
 
@@ -43,6 +52,7 @@ from comitia.sim.run import DEFAULT_STEPS, Failure, Settings
 from comitia.sim.seed_summary import Tally
 
 if TYPE_CHECKING:
+    from comitia.cluster_sim.fixture import SimulateCluster
     from comitia.coordination.testing import Replicas
     from comitia.ops.local_cluster import LocalCluster
 
@@ -150,6 +160,27 @@ def sim(request: pytest.FixtureRequest) -> Simulate:
     if (more := option("--sim-seeds")) is not None:
         seeds = more
     return Simulate(settings, seeds, option("--sim-seed"), request.node.nodeid)
+
+
+@pytest.fixture
+def simulated(request: pytest.FixtureRequest) -> SimulateCluster:
+    """A fixture: `simulated(scenario)` awaits `scenario(cluster)` on whole servers in virtual time.
+
+    Further keyword arguments choose the protocol, the seeds, random faults and the members'
+    settings.  Each seed runs in a forked process, so the scenario must make its assertions itself.
+    """
+    from comitia.cluster_sim.fixture import SimulateCluster
+
+    def fail(explanation: str, seed: int) -> NoReturn:
+        replay = f"replay:  pytest '{request.node.nodeid}' --sim-seed {seed}"
+        pytest.fail(f"{explanation}\n{replay}", pytrace=False)
+
+    option, seeds = request.config.getoption, None
+    if (seed := option("--sim-seed")) is not None:
+        seeds = range(seed, seed + 1)
+    elif (count := option("--sim-seeds")) is not None:
+        seeds = range(count)
+    return SimulateCluster(fail, seeds, option("--sim-twice"))
 
 
 @pytest.fixture

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -31,6 +32,8 @@ POLL_S = 0.05
 RECOVERY_TIMEOUT_S = 60.0
 """A cluster without faults must be healthy within this time."""
 ADMIN_TIMEOUT_S = 20.0
+RESTART_S = 1.0
+"""A member that cannot start on a full disk is started again after this time, as by systemd."""
 
 
 @dataclass(frozen=True)
@@ -103,6 +106,12 @@ class SimulatedCluster:
         """Return the machine of member `id`."""
         return self.members[id].machine
 
+    def disk(self, id: int) -> Disk:
+        """Return the disk of member `id`."""
+        disk = self.machine(id).disk
+        assert disk is not None
+        return disk
+
     def hosts(self) -> dict[int, Host]:
         """Return the `Host` of each present member that runs and has begun to serve."""
         servers = {id: self.members[id].server for id in self.ids}
@@ -163,22 +172,32 @@ class SimulatedCluster:
 
     async def _serve(self, id: int) -> None:
         """Do what `comitia serve` does, in the member's process."""
-        member, config = self.members[id], self._config(id)
+        member = self.members[id]
         process, stop = member.machine.process, member.stop
         assert process is not None
-        protocol, front = server_factory(self.protocol, config.reads, config.timeout_ms)
         try:
+            config = self._config(id)
+            protocol, front = server_factory(self.protocol, config.reads, config.timeout_ms)
             while not stop.is_set():
                 server = ServerMember(config, protocol, front, self.hardware.segment_bytes)
                 server.host.compaction.log_bytes = self.hardware.log_bytes
                 member.server = server
                 await serve_until(server, stop)
-                member.server = None
         except Exception as error:  # noqa: BLE001 - it ends the whole run
-            if process.alive:
+            if not process.alive:
+                return  # it has lost its power, and its files have changed since
+            starting = member.server is None or not member.server.serves
+            if starting and isinstance(error, OSError) and error.errno == errno.ENOSPC:
+                self.world.note(member.machine.name, "cannot start on a full disk")
+                self.world.schedule(process.now + RESTART_S, self._restart, id)
+            else:
                 self.world.fail("member-stops", f"n{id} has stopped: {describe(error)}")
         if process.alive:
             self.kill(id)
+
+    def _restart(self, id: int) -> None:
+        if not self.members[id].holds:
+            self.start(id)
 
     def _config(self, id: int) -> Config:
         given = {
@@ -218,11 +237,9 @@ class SimulatedCluster:
             process.pause(seconds)
 
     @contextlib.contextmanager
-    def partition(self, *ids: int) -> Iterator[None]:
-        """Cut the members `ids` off from the other members; clients still reach all of them."""
-        inside = [self.machine(id) for id in ids]
-        outside = [self.machine(id) for id in self.members if id not in ids]
-        links = [link for a in inside for b in outside for link in (a.link_to(b), b.link_to(a))]
+    def cut(self, *directions: tuple[int, int]) -> Iterator[None]:
+        """Meanwhile deliver nothing from the first member of each pair to the second."""
+        links = [self.machine(a).link_to(self.machine(b)) for a, b in directions]
         for link in links:
             link.cut()
         try:
@@ -230,6 +247,11 @@ class SimulatedCluster:
         finally:
             for link in links:
                 link.heal()
+
+    def isolate(self, id: int) -> contextlib.AbstractContextManager[None]:
+        """Meanwhile cut member `id` off from the other members; its clients still reach it."""
+        others = [other for other in self.members if other != id]
+        return self.cut(*(pair for other in others for pair in ((id, other), (other, id))))
 
     # -- operating --
 

@@ -58,6 +58,8 @@ FAULTS = {
     "transfer": FaultKind("an operator hands the leadership over", (0, 0)),
     "membership": FaultKind("an operator replaces a member with a new one", (0, 0)),
 }
+ONE_AT_A_TIME = ("membership", "wrong-clock", "outage", "flood")
+"""An operator makes one change at a time, most clocks must be right, and outages have survivors."""
 LOADS = ("flood", "slow-reader")
 """The faults that only clients commit, which excuse no delay of other clients' renewals."""
 
@@ -76,12 +78,16 @@ class FaultInjector:
         """Inject `faults`, whose times count from now, and wait until all are over."""
         await asyncio.gather(*map(self._inject, faults))
 
+    def begin(self, kind: str) -> None:
+        """Note that a fault begins."""
+        self.on_fault(kind)
+        self.active.append(kind)
+
     async def _inject(self, fault: Fault) -> None:
         await asyncio.sleep(fault.at_s)
-        if fault.kind in self.active and fault.kind in ("membership", "wrong-clock", "flood"):
-            return  # an operator does one change at a time, and most clocks must be right
-        self.on_fault(fault.kind)
-        self.active.append(fault.kind)
+        if fault.kind in self.active and fault.kind in ONE_AT_A_TIME:
+            return
+        self.begin(fault.kind)
         injection = Injection(self.cluster, fault, self._in_use)
         inject: Callable[[], Awaitable[None]] = getattr(injection, fault.kind.replace("-", "_"))
         await inject()
@@ -178,18 +184,14 @@ class Injection:
     # -- the network --
 
     async def partition(self) -> None:
-        rng, machine, links = self._rng, self._machine, []
+        rng, victim = self._rng, self._victim
         some = rng.sample(self._others, rng.randint(min(1, len(self._others)), len(self._others)))
         direction = rng.choice(("to", "from", "to and from", "to and from"))
         self._note([self._victim], f"{direction} {', '.join(f'n{id}' for id in sorted(some))}")
-        for other in map(self._cluster.machine, some):
-            links += [machine.link_to(other)] if direction != "from" else []
-            links += [other.link_to(machine)] if direction != "to" else []
-        for link in links:
-            link.cut()
-        await self._last()
-        for link in links:
-            link.heal()
+        pairs = [(victim, other) for other in some if direction != "from"]
+        pairs += [(other, victim) for other in some if direction != "to"]
+        with self._cluster.cut(*pairs):
+            await self._last()
 
     async def delay(self) -> None:
         self._note([self._victim], f"by a factor of {(factor := self._rng.choice((30, 300)))}")
@@ -220,7 +222,7 @@ class Injection:
     async def full_disk(self) -> None:
         fullness = self._rng.choice((Fullness.GROWTH, Fullness.ALL))
         self._note(ids := self._one_or_all(), f"for {fullness.name.lower()} writes")
-        with self._changed([self._cluster.machine(id).disk for id in ids], "fullness", fullness):
+        with self._changed(map(self._cluster.disk, ids), "fullness", fullness):
             await self._last()
 
     async def wrong_clock(self) -> None:

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from comitia.cluster_sim.cluster import Hardware
 from comitia.cluster_sim.faults import FAULTS, Fault
+from comitia.node.config import TIMEOUT_MS
 from comitia.sim.run import Settings
 from comitia.torture.workloads import WORKLOADS
 
@@ -54,7 +55,8 @@ class Plan(NamedTuple):
     """Everything that decides a run."""
 
     seed: int
-    door: str
+    door: str | None
+    """The workload; None if only a test's scenario runs."""
     nodes: int
     seconds: float
     hardware: Hardware
@@ -106,7 +108,11 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
         nodes=settings.nodes or rng.choice((3, 3, 3, 3, 5)),
         seconds=settings.seconds,
         hardware=hardware,
-        settings={"reads": rng.choice(("lease", "index")), "options": dict(settings.options)},
+        settings={
+            "reads": rng.choice(("lease", "index")),
+            "timeout_ms": rng.choice((TIMEOUT_MS, TIMEOUT_MS, 5000)),
+            "options": dict(settings.options),
+        },
         faults=tuple(sorted(faults)),
         pause_ms=rng.choice((300, 1000)),
     )

@@ -36,7 +36,7 @@ from comitia.torture.runner import TorturePlan, TortureWorkload
 from comitia.torture.workloads import WORKLOADS
 
 Scenario = Callable[[SimulatedCluster], Awaitable[None]]
-"""A test's own code, which runs in place of a workload."""
+"""A test's own code, which runs on the clients' machine once the cluster is healthy."""
 
 LARGE_BYTES = 4 << 10
 CLIENT_SHARE = 0.5
@@ -98,7 +98,7 @@ def run_checked(
 
 
 def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> RunResult:
-    """Run `plan` with its workload, or with `scenario` in place of that.
+    """Run `plan` with its workload, and with `scenario` if there is one.
 
     The run gets a forked process.  There the coroutines and files of killed members can stay as
     they are, without any finalizer running, and no run sees what an earlier one has left behind.
@@ -130,14 +130,14 @@ def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> Run
         return result
 
 
-_imported: set[tuple[str, str]] = set()
+_imported: set[tuple[str, str | None]] = set()
 
 
-def _import_everything(protocol: Protocol, door: str) -> None:
+def _import_everything(protocol: Protocol, door: str | None) -> None:
     """Import and prepare what members would, so that not every forked run has to."""
     if (protocol.name, door) not in _imported:
         _imported.add((protocol.name, door))
-        for name in (*LAZY_IMPORTS, WORKLOADS[door].module):
+        for name in LAZY_IMPORTS if door is None else (*LAZY_IMPORTS, WORKLOADS[door].module):
             import_module(name)
         server_factory(protocol)[1]()
         check_node(protocol.make(1, (1, 2, 3)))  # it reads the code of the class only once
@@ -173,7 +173,7 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     _worlds.append(world := World(plan.seed))
     _capture_logs(world)
     cluster = SimulatedCluster(world, protocol, Path(), plan.nodes, plan.hardware, plan.settings)
-    workload = None if scenario else _workload(protocol, plan, cluster)
+    workload = None if plan.door is None else _workload(protocol, plan, cluster)
     world.run(_main(plan, cluster, workload, scenario), plan.seconds + LIMIT_S)
     result = RunResult(None, world.fingerprint.hexdigest(), world.turns, world.events)
     if workload is not None:
@@ -189,6 +189,7 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
 
 def _workload(protocol: Protocol, plan: Plan, cluster: SimulatedCluster) -> TortureWorkload:
     """Return the workload of `comitia torture`, with only the clients that `plan` wants."""
+    assert plan.door is not None
     settings = TorturePlan(
         protocol=protocol.name,
         nodes=plan.nodes,
@@ -221,21 +222,26 @@ async def _main(
     await cluster.wait_until_healthy()
     injector = FaultInjector(cluster)
 
-    async def inject() -> None:
-        await asyncio.gather(injector.run(plan.faults), asyncio.sleep(plan.seconds))
+    async def script() -> None:
+        parts: list[Awaitable[None]] = [injector.run(plan.faults)]
+        parts.append(asyncio.sleep(plan.seconds) if scenario is None else scenario(cluster))
+        await asyncio.gather(*parts)
+        for id in cluster.ids:
+            cluster.start(id)  # a scenario may have left it down
         await cluster.wait_until_healthy()
 
-    if workload is not None:
+    if workload is None:
+        await script()
+    else:
         monitor = Monitor(cluster, injector, workload.results)
+        if scenario is not None:
+            injector.begin("scenario")  # it may do anything, so the cluster is never calm
         sampling = asyncio.create_task(monitor.run())
         sampling.add_done_callback(lambda task: task.result())
-        await workload.run_during(inject())
+        await workload.run_during(script())
         monitor.check()
         await monitor.check_drained()
-    elif scenario is not None:
-        await asyncio.gather(scenario(cluster), *([inject()] if plan.faults else []))
-    if cluster.trouble() is None or workload is not None:  # a scenario may leave members down
-        await check_replicas(cluster)
+    await check_replicas(cluster)
 
 
 def _capture_logs(world: World) -> None:

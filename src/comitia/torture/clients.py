@@ -30,7 +30,7 @@ BULK_KEYS, BULK_BYTES = 200, 48 << 10
 class WorkloadResults:
     """The histories, violations and request counts that all clients of a run share."""
 
-    recorder: Recorder = field(default_factory=lambda: Recorder(time.monotonic_ns))
+    recorder: Recorder = field(default_factory=lambda: Recorder(lambda: time.monotonic_ns()))
     holds: list[HoldInterval] = field(default_factory=list)
     violations: list[str] = field(default_factory=list)
     lease_losses: list[LeaseLoss] = field(default_factory=list)

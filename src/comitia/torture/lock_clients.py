@@ -116,8 +116,10 @@ class LeaseHolder(WorkloadClient[LockSessionAPI]):
 
     async def _keep(self) -> None:
         renewed_s = promised_s = 0.0
-        while not self.finished():
-            sent_s = time.monotonic()
+        last = False
+        while not last:  # one more renewal after the end shows a loss in the last fault
+            sent_s, last = time.monotonic(), self.finished()
+            pause_s = self.rng.uniform(TTL_S / 8, TTL_S / 4)
             try:
                 await self.connection.renew()
                 renewed_s, promised_s = sent_s, self.connection.valid_until_s - time.monotonic()
@@ -132,9 +134,10 @@ class LeaseHolder(WorkloadClient[LockSessionAPI]):
                 raise
             except (RequestRefused, IndeterminateOutcome):
                 self.results.unknown += 1
+                pause_s = self.rng.uniform(0, TTL_S)  # clients back off, each in its own way
             finally:
                 self.results.renewals.append((sent_s, time.monotonic()))
-            await asyncio.sleep(self.rng.uniform(TTL_S / 8, TTL_S / 4))
+            await asyncio.sleep(0 if last else pause_s)
 
 
 class LockObserver(WorkloadClient[LockSessionAPI]):
@@ -161,5 +164,5 @@ def add_lock_clients(pool: ClientPool, connect: Callable[[Random], LockSessionAP
     """Add contenders, lease holders and an observer to `pool`; `connect` makes their sessions."""
     for name in (LOCK, ELECTION):
         pool.add(3, LockContender, connect, name)
-    pool.add(2, LeaseHolder, connect)
+    pool.add(4, LeaseHolder, connect)
     pool.add(1, LockObserver, connect)

@@ -1,0 +1,56 @@
+"""The object behind the pytest fixture `simulated` of `comitia.testing`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, NoReturn
+
+from comitia import protocols
+from comitia.cluster_sim.counterexample import shrink
+from comitia.cluster_sim.plan import DEFAULT_SECONDS, ClusterSettings, draw_plan, parse_faults
+from comitia.cluster_sim.run import Scenario, run_checked
+from comitia.kernel import Protocol
+from comitia.torture.workloads import WORKLOADS
+
+
+@dataclass(frozen=True)
+class SimulateCluster:
+    """Runs a test's scenario on simulated clusters, one for each seed."""
+
+    fail: Callable[[str, int], NoReturn]
+    """Fails the test with an explanation, and with the seed that repeats the failure."""
+    seeds: range | None = None
+    """The seeds that pytest's command line asks for, in place of the test's own."""
+    twice: bool = False
+
+    def __call__(
+        self,
+        scenario: Scenario | None = None,
+        *,
+        protocol: str | Protocol = "raft",
+        seeds: int = 5,
+        nodes: int = 3,
+        faults: str = "none",
+        seconds: int = DEFAULT_SECONDS,
+        door: str | None = None,
+        **settings: Any,
+    ) -> None:
+        """Await `scenario(cluster)` on a healthy `SimulatedCluster`, once for each seed.
+
+        Meanwhile the random `faults` begin during `seconds`, and the workload `door` of `comitia
+        torture` runs, if one is named.  `settings` are those of `comitia serve`.  The test fails
+        with a shrunk counterexample if the scenario raises or an invariant is broken.
+        """
+        if seeds < 1 or (scenario is None and door is None):
+            raise ValueError("nothing to simulate: give a scenario or a door, and some seeds")
+        if door is not None and door not in WORKLOADS:
+            raise ValueError(f"no door {door!r}; there are: {', '.join(WORKLOADS)}")
+        found = protocols.load(protocol) if isinstance(protocol, str) else protocol
+        common = ClusterSettings(parse_faults(faults), nodes, door=door, seconds=seconds)
+        for seed in self.seeds or range(seeds):
+            plan = draw_plan(seed, common)
+            plan = plan._replace(door=door, settings=settings)
+            result = run_checked(found, plan, self.twice, scenario)
+            if result.violation is not None:
+                self.fail(str(shrink(found, plan, result, scenario)), seed)
