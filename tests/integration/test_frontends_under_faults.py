@@ -1,4 +1,4 @@
-"""The ZooKeeper and etcd front ends pass torture runs, and members with planted bugs fail."""
+"""The ZooKeeper and etcd front ends pass torture runs."""
 
 from __future__ import annotations
 
@@ -14,11 +14,9 @@ from processes import wait
 
 from comitia.cli import main
 from comitia.ops.local_cluster import LocalCluster, Ports
-from comitia.system.addresses import Address
-from comitia.system.ports import free_block, free_ports
+from comitia.system.ports import free_block
 from comitia.torture.faults import FAULTS, FaultInjector, faketime
 from comitia.torture.partition_proxy import PartitionProxy
-from comitia.torture.runner import TorturePlan, TortureWorkload
 
 DOORS = ("zookeeper", "etcd")
 
@@ -75,46 +73,3 @@ def test_an_impossible_run_is_refused(words: str, said: str) -> None:
     result = CliRunner().invoke(main, ["torture", *words.split()])
     assert result.exit_code == 2
     assert said in result.output
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("door", "mistake", "finding"),
-    [
-        ("zookeeper", "sessions-end-early", "before the time of"),
-        ("zookeeper", "writes-count-twice", "unknown increments"),
-        ("zookeeper", "watches-are-silent", "the watch on it has not fired"),
-        ("etcd", "sessions-end-early", "before the time of"),
-        ("etcd", "guards-always-hold", "although its guard was false"),
-        ("etcd", "watches-miss-a-key", "} instead of {"),
-    ],
-)
-def test_the_judges_find_a_mistake(
-    door: str, mistake: str, finding: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("comitia.torture.runner.MAX_VIOLATIONS", None)
-    cluster = LocalCluster(tmp_path, Ports.free(1))
-    cluster.doors = {door: free_ports(1)[0]}
-    cluster.programs[1] = (str(Path(__file__).with_name("buggy_member.py")), mistake)
-    plan = TorturePlan(
-        protocol="raft", door=door, nodes=1, seconds=0, seed=1, faults=(), data=tmp_path
-    )
-    workload = TortureWorkload(plan, lambda: [Address("127.0.0.1", cluster.doors[door])])
-
-    async def until_found() -> None:
-        asking = [asyncio.create_task(client.run(lambda: False)) for client in workload.clients]
-        async with asyncio.timeout(200):
-            while not any(finding in line for line in workload.results.violations):
-                for _ in range(20):
-                    await asyncio.sleep(0.05)
-                workload.check_histories()
-        for task, client in zip(asking, workload.clients, strict=True):
-            assert task.cancel() or task.exception() is None
-            client.connection.disconnect()
-
-    try:
-        cluster.start_all()
-        list(cluster.wait_until_served())
-        asyncio.run(until_found())
-    finally:
-        cluster.stop()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import signal
 import socket
 import time
@@ -275,66 +274,6 @@ def test_an_ephemeral_node_stays_gone_when_a_member_dies_as_its_session_closes(
     watcher = moved(watcher, cluster, follower)
     watcher.do(set_watches(watcher.seen, data=["/closing"]))
     assert watcher.events == [(DELETED, "/closing")]
-
-
-def test_a_pause_of_the_members_ends_no_session(cluster: LocalCluster) -> None:
-    client = at(cluster, 1, timeout_ms=20_000)
-    with paused(cluster, *cluster.ids):
-        time.sleep(24)  # more than the session may be silent
-    back = moved(client, cluster, 2)
-    time.sleep(1)  # for the members to look at their sessions
-    assert moved(back, cluster, 3).session == client.session
-
-
-def test_a_leader_that_wakes_from_a_long_pause_ends_no_session_that_went_elsewhere(
-    cluster: LocalCluster,
-) -> None:
-    leader, follower, _ = roles(cluster)
-    client = at(cluster, leader)
-    client.do(create("/elsewhere", flags=EPHEMERAL))
-    client = patiently(lambda: Raw(client.port, 10_000, client.session, client.password))
-
-    def live(seconds: float, id: int) -> None:
-        until_s = time.monotonic() + seconds
-        while time.monotonic() < until_s:
-            assert moved(client, cluster, id).session == client.session
-            time.sleep(0.2)
-
-    with paused(cluster, leader):
-        live(12, follower)
-    live(1, leader)
-    assert at(cluster, leader)(exists("/elsewhere")).stat.owner == client.session
-
-
-def test_a_new_leader_gives_a_silent_session_no_new_time(cluster: LocalCluster) -> None:
-    """On a quiet machine, no member leads for as long as the session lasts."""
-    client, watcher = at(cluster, 1), at(cluster, 2)
-    client.do(create("/silent", flags=EPHEMERAL))
-    patiently(lambda: Raw(client.port, 3000, client.session, client.password)).drop()
-
-    def ended_after_an_election() -> bool:
-        leader, follower, _ = roles(cluster)
-        words = ["leader", "transfer", f"n{follower}", f"--node={cluster.http(leader)}"]
-        CliRunner().invoke(main, words)  # it may meet another election
-        return watcher(exists("/silent")).error == -101
-
-    until(ended_after_an_election)
-
-
-def test_the_lock_of_a_dead_program_is_freed_while_the_members_restart_in_turn(
-    cluster: LocalCluster,
-) -> None:
-    """On a quiet machine, no member runs for as long as the session lasts."""
-    client, turns = at(cluster, 1), itertools.cycle(cluster.ids)
-    client.do(create("/dead", flags=EPHEMERAL))
-    patiently(lambda: Raw(client.port, 8000, client.session, client.password)).drop()
-
-    def freed_after_a_restart() -> bool:
-        with killed(cluster, id := next(turns)):
-            pass
-        return at(cluster, id)(exists("/dead")).error == -101
-
-    until(freed_after_a_restart)
 
 
 def test_a_member_without_the_others_holds_new_clients_and_lets_its_own_go(

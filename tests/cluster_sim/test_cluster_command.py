@@ -1,0 +1,115 @@
+"""`comitia sim --cluster` and the fixture `simulated` repeat, shrink and explain their runs."""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from comitia.cli import main
+from comitia.cluster_sim.faults import FAULTS
+from comitia.node.storage import wal
+
+FINGERPRINTS = """
+from comitia import protocols
+from comitia.cluster_sim.plan import ClusterSettings, draw_plan
+from comitia.cluster_sim.run import run
+from comitia.torture.workloads import WORKLOADS
+
+logs = ("raft", "multipaxos", "viewstamped", "zab")
+for seed in range(len(WORKLOADS)):
+    result = run(protocols.load(logs[seed % 4]), draw_plan(seed, ClusterSettings(seconds=6)))
+    assert result.violation is None and result.answered, result.violation
+    print(result.fingerprint)
+"""
+
+
+def sim(words: str):
+    return CliRunner().invoke(main, ["sim", *words.split()])
+
+
+@pytest.mark.slow
+def test_a_seed_sends_the_same_bytes_with_other_hash_seeds_and_without_the_extension() -> None:
+    def fingerprints(**variables: str) -> list[bytes]:
+        command = [sys.executable, "-c", FINGERPRINTS]
+        return subprocess.check_output(command, env=os.environ | variables).split()
+
+    found = fingerprints(PYTHONHASHSEED="1")
+    assert len({*found}) == len(found) >= 4
+    assert fingerprints(PYTHONHASHSEED="2", COMITIA_EXTENSION="off") == found
+
+
+@pytest.mark.slow
+def test_a_campaign_resumes_where_it_has_ended(tmp_path) -> None:
+    words = f"raft --cluster --door locks --seconds 2 --faults crash --jobs 1 --out {tmp_path}"
+    assert "✔ 1 of 1 seeds clean" in sim(f"{words} --seeds 1").output
+    assert "✔ 2 of 2 seeds clean" in sim(f"{words} --seeds 2").output
+    assert sim(f"{words} --seeds 2 --seconds 3").exit_code == 2
+
+
+@pytest.mark.slow
+def test_a_failing_seed_is_shrunk_and_explained(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(wal, "_sync", lambda fd: None)
+    words = "--door redis --faults blackout --nodes 3 --seconds 6"
+    seed, result = next(
+        (seed, result)
+        for seed in range(20)
+        if (result := sim(f"raft --cluster --seed {seed} {words}")).exit_code
+    )
+    assert result.exit_code == 1
+    assert result.output.count("blackout for") == 1
+    assert "blackout of n1, n2, n3" in result.output and "✘" in result.output
+    assert result.output.endswith(f"replay:  comitia sim raft --cluster --seed {seed} {words}\n")
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("abd --cluster", "abd is not one"),
+        ("pbft --cluster", "pbft is not one"),
+        ("raft --cluster --faults loss", "no fault 'loss'; there are: all, none, crash"),
+        ("raft --cluster --steps 5", "--steps does not apply to --cluster"),
+        ("raft --cluster --set colour=blue", "raft does not take these options"),
+        ("raft --door etcd", "need --cluster"),
+    ],
+)
+def test_an_impossible_simulation_is_refused(words: str, said: str) -> None:
+    result = sim(words)
+    assert result.exit_code == 2
+    assert said in result.output
+
+
+def test_a_failed_assertion_of_a_scenario_fails_the_test(simulated) -> None:
+    async def scenario(cluster) -> None:
+        assert len(cluster.ids) == 4
+
+    with pytest.raises(pytest.fail.Exception, match=r"(?s)assert 3 == 4.*--sim-seed 0"):
+        simulated(scenario)
+
+
+def test_a_scenario_that_needs_a_real_socket_fails_at_that_line(simulated) -> None:
+    async def scenario(cluster) -> None:
+        with socket.socket() as real:
+            await cluster.world.running.sock_recv(real, 1)
+
+    with pytest.raises(pytest.fail.Exception, match=r"(?s)NotImplementedError.*sock_recv"):
+        simulated(scenario)
+
+
+def test_a_setting_that_members_do_not_have_is_named(simulated) -> None:
+    with pytest.raises(pytest.fail.Exception, match="unknown field `colour`"):
+        simulated(door="locks", colour="blue")
+
+
+@pytest.mark.slow
+def test_the_manual_names_every_fault_and_its_example_passes(simulated) -> None:
+    page = (Path(__file__).parents[2] / "docs/cluster-simulation.md").read_text()
+    assert [name for name in FAULTS if f"`{name}`" not in page] == []
+    example: dict = {}
+    exec(page.split("```python\n")[1].split("```")[0], example)
+    example["test_a_lease_outlives_a_long_outage"](simulated)

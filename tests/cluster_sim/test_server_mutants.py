@@ -1,0 +1,173 @@
+"""The cluster simulator finds deliberate bugs above the protocols, with random faults alone.
+
+The first four are faults that released versions had.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+import pytest
+
+from comitia import protocols
+from comitia.cluster_sim.plan import ClusterSettings, draw_plan, parse_faults
+from comitia.cluster_sim.run import run
+from comitia.frontends.etcd.watch_events import WatchIndex
+from comitia.frontends.zookeeper.connection import ZooKeeperConnection
+from comitia.frontends.zookeeper.missed_events import WatchRecovery
+from comitia.machines.etcd import transactions
+from comitia.machines.exactly_once import SessionTable
+from comitia.machines.zookeeper.machine import ZooKeeper
+from comitia.machines.zookeeper.tree import DataTree
+from comitia.node.flow_control import MAX_IN_FLIGHT_BYTES, FlowControl
+from comitia.node.storage import wal
+from comitia.service.lease_deadlines import LeaseDeadlines
+from comitia.service.replicated import ReplicatedService
+from comitia.sim.mutants import Mutant, edited
+
+SEEDS = 200
+find, create, write = WatchIndex.find, DataTree.create, ZooKeeper._write
+
+
+def create_twice(tree: DataTree, path: bytes, *more: Any) -> bytes:
+    if path.endswith(b"/"):
+        create(tree, path, *more)
+    return create(tree, path, *more)
+
+
+def write_unless_repeated(machine: ZooKeeper, name: bytes, session: Any, *more: Any) -> bytes:
+    """Return the stored reply if a session's first write on a connection equals its last one."""
+    stored = vars(machine).setdefault("stored", {})
+    attachment, request, reply = stored.get(name, (0, None, b""))
+    if attachment == session.attachment or request != more:
+        reply = write(machine, name, session, *more)
+    stored[name] = session.attachment, more, reply
+    return reply
+
+
+def changed(method: Any, old: str, new: str) -> dict[str, Any]:
+    return edited("", method, old, new).attributes
+
+
+class Case(NamedTuple):
+    says: str
+    owner: Any
+    attributes: dict[str, Any]
+    invariants: tuple[str, ...]
+    """The invariants of which one must notice the bug."""
+    door: str
+    faults: str
+    """The workload and the faults that show the bug soonest."""
+
+    def __str__(self) -> str:
+        return self.says
+
+
+CASES = [
+    Case(
+        "an outage counts against leases",
+        LeaseDeadlines,
+        changed(LeaseDeadlines.renew, "served and passed_ms", "passed_ms")
+        | {"disturbed": lambda self: None},
+        ("lease-kept",), "locks", "outage",
+    ),
+    Case(
+        "a second equal write is swallowed",
+        ZooKeeper,
+        changed(ZooKeeper.apply, "USED", "False") | {"_write": write_unless_repeated},
+        ("equal-writes",), "zookeeper", "lost-replies",
+    ),
+    Case(
+        "a listener gets old events again after a reconnection",
+        WatchRecovery,
+        changed(WatchRecovery._of_persistent, "client.events_sent_until", "0"),
+        ("watches",), "zookeeper", "lost-replies",
+    ),
+    Case(
+        "a flood starves renewals",
+        FlowControl,
+        {"worked": lambda self, size, took_s: setattr(self, "limit", MAX_IN_FLIGHT_BYTES)},
+        ("prompt-renewals",), "locks", "flood",
+    ),
+    Case(
+        "leases end early",
+        LeaseDeadlines,
+        {"_end": lambda self, ttl_ms: self._running_ms + ttl_ms // 50},
+        ("replies", "mutual-exclusion"), "etcd", "none",
+    ),
+    Case(
+        "sessions end early",
+        LeaseDeadlines,
+        {"_end": lambda self, ttl_ms: self._running_ms + ttl_ms // 50},
+        ("replies", "mutual-exclusion"), "zookeeper", "none",
+    ),
+    Case(
+        "a sequential node is created twice",
+        DataTree, {"create": create_twice},
+        ("counters", "watches"), "zookeeper", "none",
+    ),
+    Case(
+        "ZooKeeper's watches are silent",
+        ZooKeeperConnection, {"notify": lambda *_: None},
+        ("replies",), "zookeeper", "none",
+    ),
+    Case(
+        "etcd's comparisons always hold",
+        transactions, {"_compares": lambda *_: True},
+        ("revisions",), "etcd", "none",
+    ),
+    Case(
+        "etcd's watches miss a key",
+        WatchIndex,
+        {"find": lambda self, key: [] if key == b"ledger/0/3" else find(self, key)},
+        ("revisions",), "etcd", "none",
+    ),
+    Case(
+        "reads ask nobody",
+        ReplicatedService,
+        changed(ReplicatedService._submit_reads, "if self._stale:", "if True:"),
+        ("linearizability",), "redis", "partition",
+    ),
+    Case(
+        "the log is not synced",
+        wal, {"_sync": lambda fd: None},
+        ("member-stops", "linearizability", "counters", "durability"), "redis", "blackout",
+    ),
+    Case(
+        "failed commands stay in flight",
+        ReplicatedService,
+        changed(ReplicatedService._fail, "self._reply_callback(pending)", "pass"),
+        ("bounded-queues",), "redis", "outage",
+    ),
+    Case(
+        "replicas differ",
+        SessionTable, {"digest": lambda self: id(self).to_bytes(32, "little")},
+        ("equal-replicas",), "locks", "none",
+    ),
+]  # fmt: skip
+
+
+def first_seed_that_kills(case: Case, settings: ClusterSettings) -> int:
+    raft = protocols.load("raft")
+    for seed in range(SEEDS):
+        plan = draw_plan(seed, settings)
+        with Mutant(case.says, case.attributes, case.owner).at_work():
+            violation = run(raft, plan).violation
+        if violation is not None and violation.invariant in case.invariants:
+            assert run(raft, plan).violation is None, "it is not the mutant's doing"
+            return seed
+    pytest.fail(f"{case.says}: survived {SEEDS} seeds")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", CASES, ids=str)
+def test_a_mutant_is_killed_by_the_faults_that_concern_it(case: Case) -> None:
+    settings = ClusterSettings(parse_faults(case.faults), nodes=3, door=case.door)
+    print(first_seed_that_kills(case, replace(settings, seconds=6)))
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("case", CASES[:4], ids=str)
+def test_a_released_fault_is_found_with_the_default_settings(case: Case) -> None:
+    print(first_seed_that_kills(case, ClusterSettings()))
