@@ -32,6 +32,8 @@ class Process(asyncio.AbstractEventLoop):
         """The true time that this process has reached.  Its work moves it ahead of the world."""
         self.alive = True
         self.processor_s = 0.0
+        self.at_exit: list[Callable[[], None]] = []
+        """Each of these frees a real resource when the process ends, such as a lock on a file."""
         self.endpoints: dict[Endpoint, None] = {}
         """The open connections."""
         self.readable: dict[Endpoint, None] = {}
@@ -106,6 +108,8 @@ class Process(asyncio.AbstractEventLoop):
         self.machine.ports.clear()
         for endpoint in [*self.endpoints]:
             endpoint.reset()
+        while self.at_exit:
+            self.at_exit.pop()()
 
     @property
     def pending(self) -> int:

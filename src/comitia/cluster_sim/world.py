@@ -212,6 +212,9 @@ class World:
             threads[thread] = SimulatedThread(self.running)
         return threads[thread].submit(work)
 
+    def at_exit(self, release: Callable[[], None]) -> None:
+        self.running.at_exit.append(release)
+
     def listen(self, host: str, port: int) -> socket.socket:
         return cast(socket.socket, network.ListeningSocket(self.running, port))
 

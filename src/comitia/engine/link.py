@@ -24,6 +24,7 @@ from comitia.engine.messages import (
     encode,
     framed,
 )
+from comitia.system import seams
 from comitia.system.io_thread import CLOSING_S
 
 Receiver = Callable[[ToMember], None]
@@ -157,6 +158,9 @@ class InProcessLink:
         self._answers: deque[bytes] = deque()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._engine = Engine(start, lambda each: self._answers.append(encode(each)), threads=False)
+        self._closed = False
+        if seams.simulator is not None:
+            seams.simulator.at_exit(self.close)
 
     def attach(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -174,5 +178,7 @@ class InProcessLink:
             self._receive(decode_to_member(self._answers.popleft()))
 
     def close(self) -> None:
-        self._engine.close()
+        if not self._closed:
+            self._closed = True
+            self._engine.close()
         self._answers.clear()

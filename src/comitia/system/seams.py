@@ -56,6 +56,9 @@ class Simulator(Protocol):
     def submit(self, thread: IOThread, work: Callable[[], T]) -> IOJob[T]:
         """Run `work` later, after the earlier jobs of `thread`."""
 
+    def at_exit(self, release: Callable[[], None]) -> None:
+        """Call `release` when the running process ends, to free what the kernel would free."""
+
     def listen(self, host: str, port: int) -> socket.socket:
         """Return a listening socket for the loop's `create_server`.  Raises OSError."""
 
