@@ -25,6 +25,7 @@ WORKLOADS: dict[str, WorkloadSpec] = {
     "redis": WorkloadSpec("comitia.torture.redis_clients", "redis"),
     "zookeeper": WorkloadSpec("comitia.torture.zookeeper.clients", "zookeeper", True),
     "etcd": WorkloadSpec("comitia.torture.etcd.clients", "etcd", True),
+    "sql": WorkloadSpec("comitia.torture.sql_clients", "sql"),
     "locks": WorkloadSpec("comitia.torture.coordination_clients", "redis"),
 }
 """All workloads, by the name that `--door` takes."""

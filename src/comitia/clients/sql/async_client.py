@@ -1,0 +1,69 @@
+"""An asyncio client of the SQL port that never retries, for `comitia torture` and the simulator."""
+
+from __future__ import annotations
+
+import asyncio
+from random import Random
+from typing import Any, Final
+
+from comitia.clients.errors import (
+    REQUEST_TIMEOUT_S,
+    IndeterminateOutcome,
+    RequestRefused,
+    UnexpectedReply,
+)
+from comitia.clients.streams import Stream, Targets, open_stream
+from comitia.wire import hrana
+
+_REFUSALS: Final = frozenset({
+    hrana.UNAVAILABLE, "SQLITE_BUSY", "SQLITE_BUSY_SNAPSHOT", "SQLITE_CANTOPEN", "SQLITE_FULL",
+    "SQLITE_INTERRUPT",
+})  # fmt: skip
+
+
+class AsyncSqlClient:
+    """A connection to a random member.  Any failure closes it, and so ends its transaction."""
+
+    def __init__(self, targets: Targets, rng: Random) -> None:
+        self._targets, self._rng = targets, rng
+        self._stream: Stream | None = None
+
+    async def execute(self, sql: str, *args: hrana.Value) -> list[tuple[Any, ...]]:
+        """Return the rows of a statement.  Raises RequestError."""
+        connected = self._stream is not None
+        try:
+            async with asyncio.timeout(REQUEST_TIMEOUT_S):
+                if not connected:
+                    self._stream = await open_stream(self._rng.choice(self._targets()), None)
+                    await self._exchange(hrana.Hello())
+                    connected = True
+                result = await self._exchange(hrana.Execute(hrana.Stmt(sql, list(args))))
+        except (OSError, asyncio.IncompleteReadError) as error:
+            self.disconnect()
+            raise (IndeterminateOutcome if connected else RequestRefused)(repr(error)) from error
+        except hrana.HranaError as error:
+            self.disconnect()
+            code = error.error.code
+            if code == hrana.OUTCOME_UNKNOWN:
+                raise IndeterminateOutcome(str(error)) from None
+            kind = RequestRefused if code in _REFUSALS else UnexpectedReply
+            raise kind(f"{sql[:60]}: {code}: {error}") from None
+        assert isinstance(result, hrana.StmtResult), result
+        return result.rows
+
+    async def _exchange(self, message: hrana.ClientMessage) -> hrana.Result:
+        assert self._stream is not None
+        reader, writer = self._stream
+        writer.write(hrana.frame(message))
+        size = int.from_bytes(await reader.readexactly(4))
+        response = hrana.decode_server(await reader.readexactly(size))
+        assert isinstance(response, hrana.Response), "this client has no functions"
+        if response.error is not None:
+            raise hrana.HranaError(response.error)
+        return response.result
+
+    def disconnect(self) -> None:
+        """Close the connection; the next statement opens another."""
+        if self._stream is not None:
+            self._stream[1].transport.abort()
+            self._stream = None
