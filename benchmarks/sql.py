@@ -1,0 +1,248 @@
+"""Measures replicated SQLite beside Comitia's own SET and GET, and beside PostgreSQL.
+
+    python benchmarks/sql.py [--seconds 5] [--no-postgres]
+    python benchmarks/sql.py --gigabytes 10
+
+The first form runs three members, and PostgreSQL with two standbys, of which one must confirm each
+commit.  It needs Debian's postgresql.  An INSERT adds a row of 100 bytes with an index on a random
+key.  A transfer is an interactive transaction that reads two of 1,000 accounts and updates both.
+The processor time is that of all three servers together.
+
+The second form fills one member's database, and measures its memory and the time of a restart.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing
+from functools import partial
+from itertools import repeat
+from pathlib import Path
+
+from harness import CLIENTS, ComitiaLauncher, argument_parser, cpu_seconds, loopback, memory_bytes
+
+import comitia.sqlite
+from comitia.bench.drivers.interface import Driver
+from comitia.bench.drivers.redis import RedisDriver
+from comitia.bench.load import run_load
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_ports
+from comitia.wire import hrana
+from comitia.wire.redis.encoder import bulk_command
+
+ACCOUNTS, TRANSFER_CLIENTS, VALUE = 1000, 8, "x" * 100
+SCHEMA = f"""
+    CREATE TABLE t (id {{key}} PRIMARY KEY, k TEXT, v TEXT);
+    CREATE INDEX by_k ON t (k);
+    CREATE TABLE account (id INTEGER PRIMARY KEY, money INTEGER);
+    WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {ACCOUNTS})
+    INSERT INTO account SELECT i, 100 FROM n;
+    ANALYZE account;
+"""
+INSERT = ["INSERT INTO t (k, v) VALUES (:key, :value)"]
+READ = ["SELECT money FROM account WHERE id = :a"]
+TRANSFER = [
+    "SELECT money FROM account WHERE id = :a",
+    "SELECT money FROM account WHERE id = :b",
+    "UPDATE account SET money = money - 1 WHERE id = :a",
+    "UPDATE account SET money = money + 1 WHERE id = :b",
+    "COMMIT",
+]
+
+
+class SqlDriver(Driver):
+    """A connection whose round trip is a list of statements, sent one after the other."""
+
+    def __init__(self, port: int, statements: Sequence[str]) -> None:
+        super().__init__(socket.create_connection(("127.0.0.1", port)))
+        self._statements = [(sql, re.findall(r":(\w+)", sql)) for sql in statements]
+        self._begin = "BEGIN" if len(statements) > 1 else None
+        self._requests: Iterator[hrana.Execute] = iter(())
+        self._input = b""
+        self.socket.sendall(hrana.frame(hrana.Hello()))
+        self.socket.recv(int.from_bytes(self.socket.recv(4)), socket.MSG_WAITALL)
+
+    def send(self) -> None:
+        a, b = random.randint(1, ACCOUNTS), random.randint(1, ACCOUNTS)
+        values = {"a": a, "b": b, "key": str(random.getrandbits(60)), "value": VALUE}
+        self._requests = (
+            hrana.Execute(hrana.Stmt(sql, [values[name] for name in names]), begin=self._begin)
+            for sql, names in self._statements
+        )
+        self._write(hrana.frame(next(self._requests)))
+
+    def receive(self) -> bool:
+        self._input += self._read()
+        if len(self._input) < 4 + int.from_bytes(self._input[:4]):
+            return False
+        response, self._input = hrana.decode_server(self._input[4:]), b""
+        if response.error is not None:
+            self.errors[response.error.code] += 1
+            self._requests = iter(
+                [hrana.Execute(hrana.Stmt("ROLLBACK"))] * (not response.autocommit)
+            )
+        if (request := next(self._requests, None)) is not None:
+            self._write(hrana.frame(request))
+        return request is None
+
+
+def with_children(pids: Sequence[int]) -> list[int]:
+    """Return `pids` and the processes that they have started."""
+    lists = [path for pid in pids for path in Path(f"/proc/{pid}/task").glob("*/children")]
+    return [*pids, *(int(child) for path in lists for child in path.read_text().split())]
+
+
+def report(
+    name: str, clients: int, rate: float, cpu_us: float, median_ms: float, refused: float
+) -> None:
+    latency = f"{median_ms:7.3f} ms" if median_ms else " " * 10
+    line = f"{name:22} {clients:3} clients {rate:8,.0f}/s {latency} {cpu_us:7,.0f} µs of processor"
+    print(line + (f", {refused:.1%} refused" if refused else ""), flush=True)
+
+
+def measure_comitia(directory: Path, seconds: float) -> None:
+    with ComitiaLauncher(directory, "sql") as launcher:
+        leader = launcher.leader()
+        port, redis = launcher.ports[leader], loopback(launcher.redis_ports[leader])
+        with closing(comitia.sqlite.connect(f"comitia://127.0.0.1:{port}")) as db:
+            db.executescript(SCHEMA.format(key="INTEGER"))
+        sets = iter(lambda: bulk_command([b"SET", os.urandom(2), VALUE.encode()]), None)
+        loads: list[tuple[str, int, Callable[[], Driver]]] = [
+            ("SET", CLIENTS, partial(RedisDriver, redis, sets)),
+            ("INSERT", CLIENTS, partial(SqlDriver, port, INSERT)),
+            ("transfer", TRANSFER_CLIENTS, partial(SqlDriver, port, TRANSFER)),
+            ("transfer", CLIENTS, partial(SqlDriver, port, TRANSFER)),
+            ("GET", 1, partial(RedisDriver, redis, repeat(bulk_command([b"GET", b"ab"])))),
+            ("SELECT", 1, partial(SqlDriver, port, READ)),
+            ("SELECT", CLIENTS, partial(SqlDriver, port, READ)),
+        ]
+        for name, clients, connect in loads:
+            pids = with_children([each.pid for each in launcher.processes.values()])
+            before_s = sum(map(cpu_seconds, pids))
+            load = run_load([connect() for _ in range(clients)], seconds=seconds, warm_up_s=0.5)
+            cpu_us = 1e6 * (sum(map(cpu_seconds, pids)) - before_s) / load.all_round_trips
+            refused = load.errors.total() / load.all_round_trips
+            rate, (median_ms,) = load.rate * (1 - refused), load.percentiles(50)
+            report(f"Comitia, {name}", clients, rate, cpu_us, median_ms, refused)
+
+
+class Postgres:
+    """A primary and two standbys.  They run as the user postgres if this process is root's."""
+
+    def __init__(self, directory: Path, stack: ExitStack) -> None:
+        self._tools = max(Path("/usr/lib/postgresql").glob("*/bin"))
+        self._directory, self._stack = directory, stack
+        self._user = "postgres" if os.geteuid() == 0 else None
+        if self._user:
+            shutil.chown(directory, self._user)
+        ports = free_ports(3)
+        self._primary = f"--host=127.0.0.1 --port={ports[0]}"
+        self._run("initdb --no-sync --auth=trust n0")
+        self.pids = [self._serve(0, ports[0])]
+        while self._run(f"pg_isready {self._primary}", check=False).count("accepting") == 0:
+            time.sleep(0.1)
+        for index in (1, 2):
+            self._run(f"pg_basebackup {self._primary} -R --no-sync --checkpoint=fast -D n{index}")
+            self.pids.append(self._serve(index, ports[index]))
+        self._run(f"psql {self._primary} postgres", SCHEMA.format(key="BIGSERIAL"))
+
+    def _run(self, command: str, given: str = "", check: bool = True) -> str:
+        tool, *words = command.split()
+        return subprocess.run(
+            [self._tools / tool, *words], input=given, text=True, capture_output=True, check=check,
+            cwd=self._directory, user=self._user,
+        ).stdout  # fmt: skip
+
+    def _serve(self, index: int, port: int) -> int:
+        words = f"-D n{index} -h 127.0.0.1 -p {port} -k {self._directory}".split()
+        command = [self._tools / "postgres", *words, "--synchronous_standby_names=ANY 1 (*)"]
+        server = subprocess.Popen(
+            command, cwd=self._directory, user=self._user, stderr=subprocess.DEVNULL
+        )
+        self._stack.callback(server.wait)
+        self._stack.callback(server.send_signal, signal.SIGQUIT)
+        return server.pid
+
+    def _cpu_seconds(self) -> float:
+        """Return the servers' processor time, with that of the backends that have ended."""
+        stats = [Path(f"/proc/{pid}/stat").read_text() for pid in with_children(self.pids)]
+        ticks = sum(int(each) for stat in stats for each in stat.rpartition(")")[2].split()[11:15])
+        return ticks / os.sysconf("SC_CLK_TCK")
+
+    def measure(self, name: str, clients: int, statements: Sequence[str], seconds: float) -> None:
+        draws = {"a": ACCOUNTS, "b": ACCOUNTS, "key": 2**60}
+        script = "".join(f"\\set {each} random(1, {most})\n" for each, most in draws.items())
+        script += "".join(f"{sql};\n" for sql in statements)
+        options = f"-n -M prepared -c {clients} -T {round(seconds)} -D value={VALUE} -f -"
+        before_s = self._cpu_seconds()
+        output = self._run(f"pgbench {self._primary} {options} postgres", script)
+        time.sleep(1)  # until the backends have ended
+        done, failed, rate = (
+            float(re.findall(rf"{label} ([\d.]+)", output)[0])
+            for label in ("actually processed:", "failed transactions:", "tps =")
+        )
+        cpu_us = 1e6 * (self._cpu_seconds() - before_s) / (done + failed)
+        report(f"PostgreSQL, {name}", clients, rate, cpu_us, 0, failed / (done + failed))
+
+
+def measure_postgres(directory: Path, seconds: float) -> None:
+    with ExitStack() as stack:
+        postgres = Postgres(directory, stack)
+        postgres.measure("INSERT", CLIENTS, INSERT, seconds)
+        serializable = ["BEGIN ISOLATION LEVEL SERIALIZABLE", *TRANSFER]
+        postgres.measure("transfer", TRANSFER_CLIENTS, serializable, seconds)
+
+
+def measure_large_database(directory: Path, gigabytes: float) -> None:
+    cluster = LocalCluster(directory, Ports.free(1))
+    cluster.doors = {"sql": free_ports(1)[0]}
+    url = f"comitia://127.0.0.1:{cluster.door('sql', 1)}"
+    connect = partial(comitia.sqlite.connect, url, timeout=60, isolation_level=None)
+    try:
+        cluster.start_all()
+        list(cluster.wait_until_served())
+        with closing(connect()) as db:
+            db.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, v)")
+            for _ in range(round(gigabytes * 25)):
+                db.execute("INSERT INTO t (v) VALUES " + ", ".join(["(zeroblob(40000))"] * 1000))
+            db.execute("SELECT count(*) FROM t").fetchall()
+        pids = with_children([cluster.processes[1].pid])
+        peak = sum(memory_bytes(pid, "VmHWM") for pid in pids) // 10**6
+        print(f"{gigabytes:g} GB: the member and its engine have needed at most {peak} MB")
+        cluster.kill(1)
+        began_s = time.monotonic()
+        cluster.start(1)
+        list(cluster.wait_until_served())
+        with closing(connect()) as db:
+            db.execute("SELECT max(id) FROM t").fetchall()
+        print(f"from a start after kill -9 to the first row: {time.monotonic() - began_s:.1f} s")
+    finally:
+        cluster.stop()
+
+
+def main() -> None:
+    parser = argument_parser(__doc__)
+    parser.add_argument("--seconds", type=float, default=5)
+    parser.add_argument("--no-postgres", action="store_true")
+    parser.add_argument("--gigabytes", type=float)
+    arguments = parser.parse_args()
+    with tempfile.TemporaryDirectory() as directory:
+        if arguments.gigabytes:
+            measure_large_database(Path(directory), arguments.gigabytes)
+            return
+        measure_comitia(Path(directory), arguments.seconds)
+        if not arguments.no_postgres:
+            measure_postgres(Path(directory), arguments.seconds)
+
+
+if __name__ == "__main__":
+    main()
