@@ -65,9 +65,9 @@ class SqlCluster:
 
     def __init__(self, data: Path, size: int, in_process: bool, **settings: Any) -> None:
         self.data, self.in_process, self.settings = data, in_process, settings
-        ports = iter(free_ports(3 * size))
-        self.peers, self.http, self.sql = (
-            {n: f"127.0.0.1:{next(ports)}" for n in range(1, size + 1)} for _ in range(3)
+        ports = iter(free_ports(4 * size))
+        self.peers, self.http, self.sql, self.redis = (
+            {n: f"127.0.0.1:{next(ports)}" for n in range(1, size + 1)} for _ in range(4)
         )
         self.running: dict[int, ServerMember] = {}
         self.database = "main"
@@ -79,7 +79,7 @@ class SqlCluster:
                 data=str(self.data / f"n{id}"),
                 members={str(n): at for n, at in self.peers.items()},
                 peer=self.peers[id],
-                redis="off",
+                redis=self.redis[id],
                 http=self.http[id],
                 doors={"sql": self.sql[id]},
                 **self.settings,
