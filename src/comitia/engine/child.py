@@ -13,41 +13,68 @@ import time
 import traceback
 
 from comitia.engine.messages import FrameBuffer, Start, ToMember, decode_to_engine, framed
+from comitia.engine.scheduler import Scheduler
 from comitia.engine.worker import Engine
 
 CHECK_S = 1.0
 """How often the engine checks its files, and that its parent is alive."""
+COALESCED_BYTES = 2048
+"""Answers leave once they have this size, so that the member can work on them meanwhile."""
 
 
-def serve(member: socket.socket, parent: int) -> None:
-    """Handle the messages from the socket `member`, until it closes or `parent` has ended."""
-    sending = threading.Lock()
+class MemberConnection:
+    """The engine's end of the socket to its member."""
 
-    def send(message: ToMember) -> None:
+    def __init__(self, member: socket.socket, parent: int) -> None:
+        self._member, self._parent = member, parent
+        self._scheduler = Scheduler()
+        self._engine: Engine | None = None
+        self._frames = FrameBuffer()
+        self._check_s = time.monotonic() + CHECK_S
+        self._readable = select.poll()
+        self._readable.register(member, select.POLLIN)
+        self._unsent = bytearray()
+        self._sending = threading.Lock()
+
+    def serve(self) -> None:
+        """Handle the member's messages, until the socket closes or the parent has ended."""
+        self._scheduler.run(self._receive, self._flush)
+
+    def _receive(self) -> bool:
+        if self._readable.poll(CHECK_S * 1000):
+            if not (data := self._member.recv(1 << 18)):
+                return False
+            for message in map(decode_to_engine, self._frames.feed(data)):
+                if isinstance(message, Start):
+                    self._engine = Engine(message, self._send, self._scheduler)
+                else:
+                    assert self._engine is not None
+                    self._engine.handle(message)
+        if time.monotonic() < self._check_s:
+            return True
+        self._check_s = time.monotonic() + CHECK_S
+        if self._engine is not None:
+            self._engine.check_files()
+        # A fork of the member may hold the other end of the socket, so its end does not suffice.
+        return os.getppid() == self._parent
+
+    def _send(self, message: ToMember) -> None:
         data = framed([message])
-        with sending:
+        with self._sending:
+            self._unsent += data
+            # The receiver, or its successor, sends the answers of its jobs together.
+            if self._scheduler.in_receiver and len(self._unsent) < COALESCED_BYTES:
+                return
+        self._flush()
+
+    def _flush(self) -> None:
+        with self._sending:
             try:
-                member.sendall(data)
+                if self._unsent:
+                    self._member.sendall(self._unsent)
             except ConnectionError:
                 os._exit(0)
-
-    engine, frames, check_s = None, FrameBuffer(), time.monotonic() + CHECK_S
-    readable = select.poll()
-    readable.register(member, select.POLLIN)
-    # A fork of the member may hold the other end of the socket, so its end alone does not suffice.
-    while os.getppid() == parent:
-        if readable.poll(CHECK_S * 1000):
-            if not (data := member.recv(1 << 18)):
-                return
-            for message in map(decode_to_engine, frames.feed(data)):
-                if isinstance(message, Start):
-                    engine = Engine(message, send, threads=True)
-                else:
-                    assert engine is not None
-                    engine.handle(message)
-        if engine is not None and time.monotonic() > check_s:
-            check_s = time.monotonic() + CHECK_S
-            engine.check_files()
+            self._unsent.clear()
 
 
 def main() -> None:
@@ -59,7 +86,7 @@ def main() -> None:
     code = 0
     try:
         with contextlib.suppress(ConnectionError):  # the member ended without reading everything
-            serve(socket.socket(fileno=int(sys.argv[1])), int(sys.argv[2]))
+            MemberConnection(socket.socket(fileno=int(sys.argv[1])), int(sys.argv[2])).serve()
     except BaseException:  # noqa: BLE001 - the exit below must not wait for an endless statement
         traceback.print_exc()
         code = 1

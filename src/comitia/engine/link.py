@@ -157,7 +157,7 @@ class InProcessLink:
         self._receive = receive
         self._answers: deque[bytes] = deque()
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._engine = Engine(start, lambda each: self._answers.append(encode(each)), threads=False)
+        self._engine = Engine(start, lambda each: self._answers.append(encode(each)), None)
         self._closed = False
         if seams.simulator is not None:
             seams.simulator.at_exit(self.close)

@@ -1,4 +1,4 @@
-"""The engine itself: it gives each database a writer thread, and runs reads on other threads."""
+"""The engine itself: it runs the commands of each database in order, and reads beside them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ import threading
 import traceback
 from collections import deque
 from collections.abc import Callable, Generator
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -42,6 +41,7 @@ from comitia.engine.messages import (
     encode,
     weight,
 )
+from comitia.engine.scheduler import Job, Pool, Scheduler
 from comitia.machines.file_owner import FileError
 from comitia.system import disk
 
@@ -51,16 +51,16 @@ MAX_GROUP = 1000
 RESERVE_BYTES = 256 << 20
 """The disk is low with less free space than this, or than a twentieth of a small disk."""
 
-Job = Callable[[], None]
-
 
 class Engine:
-    """Handles the messages of a member; one thread calls all its public methods."""
+    """Handles the messages of a member; one thread at a time calls its public methods."""
 
-    def __init__(self, start: Start, send: Callable[[ToMember], None], threads: bool) -> None:
-        """`send` must be safe in any thread.  Without `threads`, `handle` does all work itself."""
+    def __init__(
+        self, start: Start, send: Callable[[ToMember], None], scheduler: Scheduler | None
+    ) -> None:
+        """`send` must be safe in any thread.  Without a `scheduler`, `handle` does all work."""
         self.directory, self.options = Path(start.directory), start.options
-        self.send, self._threads = send, threads
+        self.send, self._scheduler = send, scheduler
         self._writers: dict[str, DatabaseWriter] = {}
         self.requests: dict[int, RunningRequest] = {}
         self.on_reader = self.pool(READER_THREADS, self.directory)
@@ -75,10 +75,10 @@ class Engine:
 
     def pool(self, size: int, path: Path) -> Callable[[Job], object]:
         """Return a function that runs jobs about `path` on up to `size` threads, oldest first."""
-        if not self._threads:
+        if self._scheduler is None:
             return partial(self._guarded, path)
-        threads = ThreadPoolExecutor(size)
-        return lambda job: threads.submit(self._guarded, path, job)
+        pool = Pool(self._scheduler, size)
+        return lambda job: pool.submit(partial(self._guarded, path, job))
 
     def _guarded(self, path: Path, job: Job) -> None:
         """Run `job`; if it raises, stop the engine, because a command may be half executed."""
