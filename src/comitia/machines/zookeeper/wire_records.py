@@ -139,6 +139,10 @@ def string(text: bytes) -> bytes:
 
 def strings(texts: Collection[bytes]) -> bytes:
     """Encode `texts` as a vector of strings."""
+    lengths = set(map(len, texts))
+    if len(lengths) == 1:  # as the names of sequential nodes are
+        prefix = _pack(lengths.pop())
+        return _pack(len(texts)) + prefix + prefix.join(texts)
     return _pack(len(texts)) + b"".join([_pack(len(each)) + each for each in texts])
 
 
