@@ -11,7 +11,6 @@ from comitia.machines.exactly_once import decode_batch
 from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import StateMachine
-from comitia.service.batching.proposal_rule import ProposalRule
 from comitia.service.replicated import ReplicatedService
 from comitia.system.addresses import Address
 
@@ -47,7 +46,7 @@ class FakeHost:
         self.applied = 0
         self.requests: deque[Request] = deque()
         self.woken = False
-        self.service = ReplicatedService(machine(), pacing=ProposalRule(), **options)  # never waits
+        self.service = ReplicatedService(machine(), **options)
         self.service.attach(self)
 
     @property

@@ -151,7 +151,6 @@ class ProposalQueue:
         )
         if leader == self.member:
             self.held.append(value)
-            self.pacing.came(leader, outgoing.sent_s)
         else:
             self._host.send_application(leader, _FORWARD + value)
 
@@ -195,15 +194,13 @@ class ProposalQueue:
         self._timer = None
         self._host.wake()
 
-    def decided(self, size: int, batch: Batch | None = None) -> None:
+    def decided(self, size: int) -> None:
         """Record that a proposal of `size` bytes was decided or refused, so that it no longer
         counts against the leader's limit of bytes in flight.
         """
         if self._proposed:
             self._proposed = max(0, self._proposed - size)
             self._progress_s = time.monotonic()
-            if batch is not None:
-                self.pacing.decided(batch.origin, len(batch.commands), self._progress_s)
             if not self._proposed:
                 self.pacing.drained(len(self.held), self._progress_s)
         if not (self._proposed or self.held):
@@ -227,7 +224,6 @@ class ProposalQueue:
         """
         if payload.startswith(_FORWARD):
             self.held.append(with_timestamp(payload[1:], self._host.now_ms()))
-            self.pacing.came(src, time.monotonic())
             self.for_others = True
         elif payload.startswith(_REFUSED):
             try:

@@ -34,7 +34,6 @@ from comitia.node.config import TIMEOUT_MS
 from comitia.node.flow_control import INITIAL_IN_FLIGHT_BYTES
 from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
 from comitia.service.batching.coalescing import Coalescing
-from comitia.service.batching.leader import LeaderPacing
 from comitia.service.batching.pending import MAX_BATCH, RESEND_MS, PendingBatch
 from comitia.service.batching.proposal_rule import ProposalRule
 from comitia.service.command_stats import TimedBatch
@@ -110,7 +109,7 @@ class ReplicatedService(BaseService):
         self.machine, self._stale = machine, reads == "stale"
         self._writes: deque[PendingBatch] = deque()  # not yet in a batch
         self._proposals = ProposalQueue(
-            self.sessions, coalescing or Coalescing(), pacing or LeaderPacing(), self.intake
+            self.sessions, coalescing or Coalescing(), pacing or ProposalRule(), self.intake
         )
         self._reads = PendingBatch()
         self._read_requests: dict[int, PendingBatch] = {}  # reads that await their index, by token
@@ -479,7 +478,7 @@ class ReplicatedService(BaseService):
             return  # a no-op of the protocol
         self._changed = True
         batch, status, replies = self.sessions.judge(value)
-        self._proposals.decided(len(value), batch)
+        self._proposals.decided(len(value))
         if batch is None:
             return
         if status is BatchStatus.NEXT:

@@ -1,4 +1,4 @@
-"""Five rules that decide when a batch of commands is sent; `pending.py` has the batch itself.
+"""Four rules that decide when a batch of commands is sent; `pending.py` has the batch itself.
 
 A round of consensus costs almost the same for one command as for a thousand.  So each rule delays a
 batch for a moment if more commands are about to arrive, and never for long (docs/adr/0006).  No
@@ -8,14 +8,12 @@ rule is consulted per command, and none affects what is decided.
   that were just answered have sent their next commands.
 - `coalescing.py`: while the cluster answers fast, a server delays its next batch until its batch in
   flight is answered.
-- `leader.py`: a server that leads delays the batch of one busy member until the other busy members
-  have sent theirs.
 - `group_commit.py`: for embedded objects, new calls wait until the round in flight is decided and
   its callers have called again.  The leader also waits for that round.
 - `linger.py`: the BFT gateway delays its next request until the clients that were just answered
   have sent their next commands.
 
-In a server, a command passes the first three in this order.  An embedded member uses
+In a server, a command passes the first two in this order.  An embedded member uses
 `group_commit.py` instead of them.  The gateway has one request in flight, and uses `polling.py`,
 then `linger.py`.
 """

@@ -98,9 +98,6 @@ class CallerRounds:
 class LeaderRounds(ProposalRule):
     """Group commit at the leader: it holds all members' batches until no proposal is in flight, and
     then proposes them together.
-
-    Unlike the rule in `comitia.service.batching.leader`, this one also delays small batches, and
-    also waits when disks are slow.
     """
 
     def __init__(self, distant: Callable[[], bool]) -> None:

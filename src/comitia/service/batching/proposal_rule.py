@@ -1,10 +1,8 @@
-"""The interface of the rules that decide how long a leader delays batches in order to propose
-several together.  `leader.py` and `group_commit.py` implement it.
+"""The interface of a rule that decides how long a leader delays batches in order to propose
+several together.  A server's leader never waits; that of embedded objects uses `group_commit.py`.
 """
 
 from __future__ import annotations
-
-from comitia.kernel import NodeId
 
 
 class ProposalRule:
@@ -21,17 +19,9 @@ class ProposalRule:
         """
         return 0.0
 
-    def came(self, origin: NodeId, now_s: float) -> None:
-        """Record that a batch of member `origin` has arrived at the leader."""
-
     def proposed(self, batches: int, now_s: float) -> None:
         """Record that the leader has just proposed several batches together; `batches` is their
         number.
-        """
-
-    def decided(self, origin: NodeId, commands: int, now_s: float) -> None:
-        """Record that a batch from member `origin` was decided; `commands` is the number of its
-        commands.
         """
 
     def drained(self, held: int, now_s: float) -> None:
