@@ -151,32 +151,7 @@ class RedisConnection(ClientState):
                 else:
                     backend.read(packed, len(data), self._replied)
                 return
-        self._take_unpacked(data, ordinary)
-
-    def take_while_busy(self, data: bytes) -> bool:
-        backend = self.server.backend
-        if (
-            not (self._writes and 0 < self._due < connection.MAX_PIPELINED)
-            or type(backend) is not ReplicatedService
-            or self._commands
-            or self._requests.error is not None
-            or self._refusing is not None
-            or self.server.pause.on
-        ):
-            return False
-        packed = native.parse(data, self.plain) if self._packs and not self.database else None
-        if packed is None:
-            self._take_unpacked(data, ordinary=True)  # plain commands change no mode
-        elif packed.writes and backend.write_behind(packed, len(data), self._replied):
-            self.last_command = packed.last
-            self._due += len(packed)
-        else:
-            return False
-        return True
-
-    def _take_unpacked(self, data: bytes, ordinary: bool) -> None:
-        """Parse `data` in Python, and submit its commands or queue them for the next batch."""
-        server, requests, self._packed = self.server, self._requests, False
+        self._packed, requests = False, self._requests
         commands = requests.feed(data)
         size = self._begun + len(data)
         self._begun = 0 if commands or not requests.pending else size
@@ -188,6 +163,30 @@ class RedisConnection(ClientState):
                 self.abort()  # an unauthenticated client may not fill the memory
             elif self.unfinished > connection.BUDGETED_BYTES:
                 server.budget.unfinished.note(self)
+
+    def take_while_busy(self, data: bytes) -> bool:
+        backend = self.server.backend
+        if (
+            not (self._writes and 0 < self._due < connection.MAX_PIPELINED)
+            or type(backend) is not ReplicatedService
+            or self._commands
+            or self._requests.pending
+            or self._requests.error is not None
+            or self._refusing is not None
+            or self.server.pause.on
+        ):
+            return False
+        packed = native.parse(data, self.plain) if self._packs and not self.database else None
+        if packed is None:
+            parser = RequestParser()  # a new one, so that `take` can still parse what is left here
+            commands = parser.feed(data)
+            whole = bool(commands) and not parser.pending and parser.error is None
+            return whole and self._submit_plain(commands, len(data))
+        if not (packed.writes and backend.write_behind(packed, len(data), self._replied)):
+            return False
+        self.last_command = packed.last
+        self._due += len(packed)
+        return True
 
     def _is_ordinary(self) -> bool:
         """Return whether the client is in no special mode, such as MULTI or a subscription."""
@@ -213,12 +212,18 @@ class RedisConnection(ClientState):
             writes = command[0]
         else:
             lengths = set(map(len, commands))
-            shortest, longest = min(lengths), max(lengths)
+            shortest, longest, all_fit = min(lengths), max(lengths), True
             for name in set(map(_name, commands)):
                 command = find(name)
-                if command is None or not command[1] <= shortest or not longest <= command[2]:
+                if command is None:
                     return False
+                all_fit = all_fit and command[1] <= shortest and longest <= command[2]
                 writes = writes or command[0]
+            if not all_fit:  # commands of different lengths, such as SET and GET: check each
+                for args in commands:
+                    _, least, most = self.plain[args[0]]
+                    if not least <= len(args) <= most:
+                        return False
         self.last_command = commands[-1][0]
         if self.database:
             if not self.server.level:
