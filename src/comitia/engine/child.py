@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import resource
 import select
 import signal
 import socket
@@ -83,6 +84,9 @@ def main() -> None:
     # while it hands over its leadership.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
+    with contextlib.suppress(ValueError, OSError):  # macOS refuses an unlimited number
+        most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each connection needs two
     code = 0
     try:
         with contextlib.suppress(ConnectionError):  # the member ended without reading everything

@@ -44,7 +44,7 @@ _LOCAL_TABLES: Final = frozenset({
     "dbstat", "sqlite_dbpage", "sqlite_stmt", "bytecode", "tables_used",
     "pragma_cache_size", "pragma_cache_spill", "pragma_collation_list", "pragma_compile_options",
     "pragma_data_version", "pragma_database_list", "pragma_freelist_count", "pragma_function_list",
-    "pragma_integrity_check", "pragma_module_list", "pragma_optimize", "pragma_page_count",
+    "pragma_integrity_check", "pragma_module_list", "pragma_page_count",
     "pragma_quick_check", "pragma_schema_version", "pragma_table_list",
 })  # fmt: skip
 _FORBIDDEN_FUNCTIONS: Final = frozenset({"load_extension", "fts3_tokenizer"})
@@ -88,6 +88,8 @@ class Authorizer:
     def _objection(self, action: int, name: str, detail: str | None, trigger: str | None) -> str:
         writes = self.mode is not Mode.READ
         if action == apsw.SQLITE_READ:
+            if name == "pragma_optimize":  # it would run ANALYZE at one member
+                return f"{name} is not available"
             if writes and (name in _LOCAL_TABLES or name.startswith(INTERNAL_PREFIX)):
                 return f"a write cannot read {name}, which differs between members"
         elif action in _CHANGES or action in _DROPS:
@@ -99,6 +101,8 @@ class Authorizer:
             function = (detail or "").lower()
             if function in _FORBIDDEN_FUNCTIONS:
                 return f"{function}() is not available"
+            if function == "optimize" and not writes:  # that of FTS3 and FTS4 writes
+                return "optimize() writes; use INSERT INTO t (t) VALUES ('optimize')"
             if writes and function in _LOCAL_FUNCTIONS:
                 return f"a write cannot call {function}(), which differs between members"
         elif action == apsw.SQLITE_PRAGMA:

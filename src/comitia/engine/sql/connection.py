@@ -7,7 +7,6 @@ statements leave no trace in the connection, so one pool serves reads, trial run
 from __future__ import annotations
 
 import re
-import threading
 from collections.abc import Callable, Iterator
 from hashlib import blake2b, shake_256
 from typing import Any, Final
@@ -17,6 +16,7 @@ import apsw
 from comitia.engine.database import Database
 from comitia.engine.sql import functions, messages
 from comitia.engine.sql.authorizer import Authorizer, Mode
+from comitia.engine.sql.clock import statement_time
 from comitia.engine.sql.errors import failure
 from comitia.engine.sql.messages import MAX_RESULT, Counters, Profile, Statement, encode
 from comitia.wire.hrana import Call, Col, DescribeResult, Error, HranaError, StmtResult, Value
@@ -24,9 +24,7 @@ from comitia.wire.hrana import Call, Col, DescribeResult, Error, HranaError, Stm
 LARGEST_ROWID: Final = 2**63 - 1
 STATEMENT_ERRORS: Final = (apsw.Error, HranaError, KeyError, OverflowError, TypeError, ValueError)
 """What apsw raises when a statement, its arguments or its rows are wrong."""
-IDLE_CONNECTIONS: Final = 8
 _PROGRESS_STEPS: Final = 20_000
-_JULIAN_1970_MS: Final = 210_866_760_000_000
 _RETURNING: Final = re.compile("returning", re.IGNORECASE)
 _SYSTEM_TABLE: Final = re.compile("sqlite_(stat|sequence)", re.IGNORECASE)
 _ANALYZE: Final = re.compile(r"analyze\b", re.IGNORECASE)
@@ -35,25 +33,6 @@ _CONFLICTS: Final = frozenset({
     apsw.SQLITE_CONSTRAINT_PRIMARYKEY, apsw.SQLITE_CONSTRAINT_ROWID, apsw.SQLITE_CONSTRAINT_TRIGGER,
     apsw.SQLITE_CONSTRAINT_UNIQUE,
 })  # fmt: skip
-
-
-class _Clock(threading.local):
-    time_ms = 0
-
-
-_clock = _Clock()
-
-
-class StatementTimeVfs(apsw.VFS):
-    """The default VFS, but with the time of the statement that the calling thread executes."""
-
-    NAME: Final = "comitia-sql"
-
-    def __init__(self) -> None:
-        super().__init__(self.NAME, "")
-
-    def xCurrentTimeInt64(self) -> int:
-        return _JULIAN_1970_MS + _clock.time_ms
 
 
 def is_conflict(error: Error) -> bool:
@@ -214,7 +193,7 @@ class Connection:
         self._counters = statement.counters or self._counters
         self.db.set_last_insert_rowid(self._counters[0])
         self._seed, self._draws = statement.seed, 0
-        _clock.time_ms = self._time_ms = statement.time_ms or time_ms
+        statement_time.ms = self._time_ms = statement.time_ms or time_ms
 
     def execute(self, statement: Statement, mode: Mode, time_ms: int = 0) -> StmtResult:
         """Execute a write to its end, in the open transaction.  Raises `STATEMENT_ERRORS`."""
@@ -281,7 +260,7 @@ class Connection:
 
     def resume(self) -> None:
         """Give the calling thread the time of the last statement, whose rows it will fetch."""
-        _clock.time_ms = self._time_ms
+        statement_time.ms = self._time_ms
 
     def describe(self, sql: str, mode: Mode = Mode.READ, fresh: bool = False) -> DescribeResult:
         """Prepare `sql` without executing it.
@@ -355,42 +334,6 @@ class Rows:
     def close(self) -> None:
         """Abandon the rest."""
         self._cursor.close(force=True)
-
-
-class ConnectionPool:
-    """The idle connections to one database.  Any thread may use the pool."""
-
-    def __init__(self, connect: Callable[[], apsw.Connection]) -> None:
-        self._connect = connect
-        self._idle: list[Connection] = []
-        self._mutex = threading.Lock()
-
-    def take(self, profile: bytes) -> Connection:
-        """Return a connection with the encoded `Profile`; the last used has the warmest cache."""
-        with self._mutex:
-            for index in range(len(self._idle) - 1, -1, -1):
-                if self._idle[index].profile == profile:
-                    return self._idle.pop(index)
-        connection = Connection(self._connect())
-        connection.configure(profile)
-        return connection
-
-    def give_back(self, connection: Connection) -> None:
-        """Take back a connection that is in no transaction."""
-        connection.caller = connection.should_stop = None
-        surplus = [connection]
-        if connection.reusable:
-            with self._mutex:
-                self._idle.append(connection)
-                surplus = [self._idle.pop(0)] if len(self._idle) > IDLE_CONNECTIONS else []
-        for each in surplus:
-            each.db.close()
-
-    def close(self) -> None:
-        """Close the idle connections."""
-        with self._mutex:
-            while self._idle:
-                self._idle.pop().db.close()
 
 
 def too_large() -> HranaError:

@@ -12,11 +12,10 @@ from comitia.engine.database import Database
 from comitia.engine.executor import Call, Executor
 from comitia.engine.messages import EngineCommand
 from comitia.engine.sql import copies, messages
-from comitia.engine.sql.connection import ConnectionPool, StatementTimeVfs
+from comitia.engine.sql.clock import VFS
 from comitia.engine.sql.log_writer import LogWriter
+from comitia.engine.sql.pool import ConnectionPool
 from comitia.engine.sql.session import Session
-
-_vfs = StatementTimeVfs()
 
 
 class SqlExecutor(Executor):
@@ -32,7 +31,7 @@ class SqlExecutor(Executor):
 
     @classmethod
     def connect(cls, path: str, flags: int) -> apsw.Connection:
-        return apsw.Connection(path, flags, vfs=StatementTimeVfs.NAME, statementcachesize=256)
+        return apsw.Connection(path, flags, vfs=VFS, statementcachesize=256)
 
     def execute_batch(self, commands: Sequence[EngineCommand]) -> list[Any]:
         self._end_trial()  # its transaction is committing, or has lost the lock

@@ -19,13 +19,13 @@ from comitia.engine.sql.authorizer import Mode
 from comitia.engine.sql.connection import (
     STATEMENT_ERRORS,
     Connection,
-    ConnectionPool,
     is_conflict,
     outcome_digest,
 )
 from comitia.engine.sql.errors import failure, foreign_key_violation
 from comitia.engine.sql.functions import replaying
 from comitia.engine.sql.messages import Outcome, Statement, Write
+from comitia.engine.sql.pool import ConnectionPool
 from comitia.machines.file_owner import FileError
 from comitia.wire.hrana import Error, HranaError, StmtResult
 
@@ -189,10 +189,22 @@ def _run(
                 return outcome, False
     if not connection.db.in_transaction:  # OR ROLLBACK, or RAISE(ROLLBACK)
         return outcome, False
-    if connection.violates_foreign_keys:
-        outcome.error = outcome.error or foreign_key_violation().error
+    if refusal := _commit_refusal(connection, connection.has_virtual_tables or write.atomic):
+        outcome.error = outcome.error or refusal
         return outcome, False
     return outcome, True
+
+
+def _commit_refusal(connection: Connection, flush: bool) -> Error | None:
+    """Return the error with which COMMIT would fail; there it would stop every member."""
+    try:
+        if flush:
+            connection.flush_virtual_tables()
+    except STATEMENT_ERRORS as error:
+        if connection.is_member_failure(error):
+            raise
+        return connection.explain(error)
+    return foreign_key_violation().error if connection.violates_foreign_keys else None
 
 
 def _mismatch(write: Write, result: StmtResult | Error) -> Outcome:

@@ -23,18 +23,20 @@ from comitia.engine.sql.changeset import ChangesetRecorder
 from comitia.engine.sql.connection import (
     STATEMENT_ERRORS,
     Connection,
-    ConnectionPool,
     Rows,
     is_conflict,
     outcome_digest,
 )
 from comitia.engine.sql.errors import failure, lock_lost, time_is_up
 from comitia.engine.sql.messages import Notice, Phase, SessionReply, SessionRequest, encode
+from comitia.engine.sql.pool import ConnectionPool
 from comitia.engine.sql.reads import NotedRead, ReadSet, fetch
 from comitia.system import time
 from comitia.wire.hrana import Call, Chunk, Col, Error, Return, StmtResult
 
 EXPORT_CHUNK: Final = 1 << 20
+MAX_CONNECTIONS: Final = 250
+"""The most that sessions may hold of one database; each has descriptors and a cache of 2 MB."""
 _POLL_S: Final = 0.1
 _CLIENT_SHORTAGES: Final = (apsw.FullError, apsw.NoMemError, apsw.BusyError, apsw.InterruptError)
 """These fail only the request, because no other member executes it."""
@@ -76,6 +78,9 @@ class Session:
             self._close_rows()
         if self._handle_without_sql(request):
             return reply
+        if self._connection is None and self._pool.lent >= MAX_CONNECTIONS:
+            text = f"{MAX_CONNECTIONS} transactions and results are open at this member"
+            return SessionReply(error=failure("SQLITE_BUSY", f"database is locked: {text}").error)
         connection = self._connection = self._connection or self._pool.take(request.profile)
         connection.should_stop = should_stop
         try:
@@ -88,7 +93,7 @@ class Session:
             if connection.is_member_failure(error) and not _is_shortage(error):
                 raise
             reply.error = _explain(connection, error)
-            if time.monotonic() > deadline:
+            if time.monotonic() > deadline and reply.error.errno == apsw.SQLITE_INTERRUPT:
                 reply.error = time_is_up("statement", request.time_limit).error
             if self._noted is not None:
                 self._noted.failed = True

@@ -69,6 +69,7 @@ class FileImport:
             await self._databases.send_piece(claim, piece)
         self._offset += len(request.data)
         if request.last:
+            self._databases.check_room("the import", self._offset)
             self._claim = None
             payload = messages.encode(messages.ImportPieces())
             outcome = await self._databases.commit(claim, payload, self._databases.uses_changesets)

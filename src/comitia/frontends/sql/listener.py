@@ -13,7 +13,7 @@ from comitia.service.auth import AccessLevel
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.login_throttle import TooManyAttempts
-from comitia.system.operator_statistics import Summary
+from comitia.system.operator_statistics import Excerpt, HeldLock, Summary
 
 if TYPE_CHECKING:
     from comitia.frontends.sql.connection import SqlConnection
@@ -149,6 +149,17 @@ class SqlListener(Listener["SqlConnection"]):
         if machine.version == ANY_VERSION:
             summary.stored["changesets"] = 1
         return summary
+
+    def excerpt(self, prefix: bytes) -> Excerpt:
+        """Return the write locks that are held, each with the member of its holder."""
+        held = []
+        for name in sorted(self.machine.databases):
+            if queue := list(self.machine.locks.claims(name).values()):
+                holders, waiters = [f"n{queue[0].origin}"], len(queue) - 1
+                held.append(
+                    HeldLock(name=name, size=1, waiters=waiters, holders=holders, tokens=[])
+                )
+        return Excerpt(held=held)
 
     async def close(self) -> None:
         await super().close()

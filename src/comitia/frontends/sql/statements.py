@@ -200,6 +200,7 @@ class StatementRunner:
         self.check_writable()
         if self.transaction is not None:
             raise failure("SQLITE_ERROR", "cannot VACUUM from within a transaction")
+        self._databases.check_room("VACUUM")
         payload = messages.encode(messages.Vacuum(self.session.profile))
         outcome = await self._write_when_unlocked(payload, self._databases.uses_changesets)
         if outcome.error is not None:
@@ -207,12 +208,17 @@ class StatementRunner:
 
     async def _pragma(self, text: Classification, paged: bool) -> StmtResult:
         name, value = text.name, text.value
+        if name == "case_sensitive_like" and self.transaction and self.transaction.has_written:
+            raise failure("SQLITE_ERROR", f"cannot change {name} in a transaction that has written")
         if (result := self.settings.pragma(name, value, self.transaction is not None)) is not None:
             return result
         if name in _STORED_PRAGMAS and value is not None:
             return await self.write(text, self.settings.statement(text, ()))
         if name == "comitia_digest":
             return _result(await self.ask(messages.DigestRows()))
+        if name == "comitia_sqlite_version":
+            await self._databases.sync()
+            return single_value(name, (self._databases.machine.version or b"").decode() or None)
         if name != "comitia_replication":
             return await self._query(text, (), paged, True)
         if value is None:

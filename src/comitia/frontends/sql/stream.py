@@ -78,6 +78,8 @@ class Stream:
                 )
             return await self._handle(request)
         except HranaError as error:
+            if self._runner.closed and error.error.code == "SQLITE_INTERRUPT":
+                error.error = failure(UNAVAILABLE, "this member is stopping").error
             code = error.error.code
             totals["failures" if code in (UNAVAILABLE, OUTCOME_UNKNOWN) else "errors"] += 1
             if code in (UNAVAILABLE, OUTCOME_UNKNOWN) and self._runner.transaction is not None:
@@ -132,6 +134,8 @@ class Stream:
             case hrana.Export(offset):
                 if runner.transaction is not None or offset < 0:
                     raise failure("SQLITE_MISUSE", "cannot export from within a transaction")
+                if offset == 0:
+                    self._session.databases.check_room("an export")
                 return (await runner.ask(messages.ExportChunk(offset))).result
         return None
 

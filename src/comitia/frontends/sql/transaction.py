@@ -22,7 +22,7 @@ from comitia.wire.hrana import UNAVAILABLE, HranaError
 MAX_TRANSACTION: Final = 256 << 20
 """The most bytes of the statements and arguments of one transaction."""
 MAX_SAVEPOINTS: Final = 1000
-_CONSTRAINT: Final = 19
+_SQLITE_CONSTRAINT: Final = 19
 
 
 class _Savepoint(NamedTuple):
@@ -56,6 +56,11 @@ class Transaction:
         self._timer: asyncio.TimerHandle | None = None
         self._deadline_s = 0.0
         self._idle_since_s: float | None = None
+
+    @property
+    def has_written(self) -> bool:
+        """Whether a commit would change the database."""
+        return bool(self._recorded)
 
     # -- statements --
 
@@ -113,7 +118,9 @@ class Transaction:
         self._check()
         self._violations = reply.violations
         if reply.phase != phase and reply.error is not None:
-            if reply.error.errno & 0xFF == _CONSTRAINT:  # OR ROLLBACK, as the client has asked
+            if (
+                reply.error.errno & 0xFF == _SQLITE_CONSTRAINT
+            ):  # OR ROLLBACK, as the client has asked
                 self.rollback()
             else:
                 self._abort(HranaError(reply.error))

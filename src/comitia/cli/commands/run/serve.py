@@ -83,6 +83,7 @@ class ServeCommand(click.Command):
 )
 @click.option("--etcd-quota-bytes", type=int, help="The most memory for etcd's data.")
 @click.option("--zookeeper-quota-bytes", type=int, help="The most memory for ZooKeeper's data.")
+@click.option("--sql-functions", metavar="MODULE:NAME", help="A function that adds SQL functions.")
 @click.option(
     "--doors", metavar="NAME=HOST:PORT,...", help="The address of each front end, by its name."
 )
