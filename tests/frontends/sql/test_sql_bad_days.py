@@ -98,6 +98,9 @@ async def test_a_nearly_full_disk_refuses_writes_and_serves_reads(
         await db.execute("SELECT 1")
         await eventually(lambda: not cluster.listener().summary().alarms)
         await db.execute("INSERT INTO t VALUES (3)")
+        with monkeypatch.context() as patch:
+            patch.setattr(disk, "free_bytes", lambda at: 1000)
+            assert "VACUUM needs" in (await db.fails("VACUUM")).message
 
 
 @pytest.mark.parametrize("statement", ["SELECT * FROM t", "DELETE FROM t WHERE x"])

@@ -83,6 +83,14 @@ async def test_an_endless_query_delays_nobody_and_can_be_interrupted(cluster: Sq
     assert await stuck.value("SELECT x FROM t") == 1
 
 
+async def test_a_read_that_a_stopping_member_ends_may_be_repeated(cluster: SqlCluster) -> None:
+    db = cluster.client()
+    running = asyncio.create_task(db.fails(ENDLESS))
+    await cluster.client().execute("SELECT 1")
+    db.stream.close()
+    assert (await running).code == hrana.UNAVAILABLE
+
+
 async def test_a_statement_ends_when_its_transaction_loses_the_lock(cluster: SqlCluster) -> None:
     db, locks = cluster.client(), cluster.listener().machine.locks
     await db.script("CREATE TABLE t (x); BEGIN; INSERT INTO t VALUES (1)")

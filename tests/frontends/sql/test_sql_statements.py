@@ -177,7 +177,7 @@ async def test_no_statement_reaches_other_files_or_what_differs_between_members(
 ) -> None:
     db = cluster.client()
     await db.script("""
-        CREATE TABLE t (x); CREATE VIEW pages AS SELECT count(*) FROM _comitia;
+        CREATE TABLE t (x); CREATE VIEW pages AS SELECT * FROM pragma_page_count;
         CREATE TABLE u (x); CREATE TRIGGER g AFTER INSERT ON u BEGIN DELETE FROM sqlite_stat1; END;
         ANALYZE
     """)
@@ -187,6 +187,7 @@ async def test_no_statement_reaches_other_files_or_what_differs_between_members(
         "PRAGMA writable_schema = ON",
         "PRAGMA max_page_count = 1",
         "SELECT load_extension('x')",
+        "SELECT 1 UNION ALL SELECT * FROM pragma_optimize(65538)",
         "UPDATE _comitia SET number = 0",
         "DROP TABLE _comitia",
         "ALTER TABLE t RENAME TO _comitia_pieces",
@@ -240,6 +241,19 @@ async def test_an_endless_write_takes_effect_nowhere(cluster: SqlCluster, write:
     assert "time_limit" in error.message
     await db.execute("INSERT INTO t VALUES (10)")
     assert await cluster.client(2).value("SELECT count(*) FROM t") == 11
+
+
+async def test_a_misused_full_text_index_fails_statements_but_no_member(
+    cluster: SqlCluster,
+) -> None:
+    db = cluster.client()
+    await db.script("""
+        CREATE TABLE t (x); CREATE VIRTUAL TABLE f USING fts5 (x, content = t);
+        INSERT INTO t VALUES ('never indexed')
+    """)
+    assert (await db.fails("DELETE FROM f")).code == "SQLITE_CORRUPT_VTAB"
+    await db.execute("INSERT INTO f (f) VALUES ('rebuild')")
+    assert await cluster.client(2).value("SELECT rowid FROM f('never')") == 1
 
 
 async def test_a_large_result_comes_in_pages_and_expires(cluster: SqlCluster) -> None:

@@ -82,6 +82,9 @@ async def test_a_write_waits_for_the_lock_until_its_timeout(
     await db.execute("BEGIN IMMEDIATE")
     for sql in ("DELETE FROM t", "BEGIN IMMEDIATE"):
         assert (await impatient.fails(sql)).message == "database is locked"
+    held = [each for each in cluster.listener(2).excerpt(b"").held if each.name == cluster.database]
+    assert [each.holders for each in held] == [["n1"]]
+    assert cluster.listener(2).summary().totals["lock_timeouts"] >= 2
     waiting = asyncio.create_task(cluster.client(3).execute("UPDATE t SET n = n + 1"))
     await db.execute("UPDATE t SET n = 10")
     db.stream.close()  # as when its client dies
@@ -113,6 +116,18 @@ async def test_a_commit_with_an_old_token_has_no_effect(
     await cluster.client(2).execute("UPDATE t SET n = 2 WHERE id = 2")
     assert "lost the lock" in (await db.fails("COMMIT")).message
     assert await numbers(db) == [0, 2]
+
+
+async def test_open_transactions_are_limited_and_leave_room_for_writes(
+    cluster: SqlCluster, db: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("comitia.engine.sql.session.MAX_CONNECTIONS", 1)
+    other = cluster.client()
+    await db.script("BEGIN; SELECT 1")
+    assert "transactions and results are open" in (await other.fails("SELECT 1")).message
+    await other.execute("UPDATE t SET n = 1")
+    await db.script("COMMIT; SELECT 1")
+    assert await numbers(other) == [1, 1]
 
 
 async def test_savepoints_work_before_and_after_the_first_write(

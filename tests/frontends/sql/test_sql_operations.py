@@ -1,0 +1,131 @@
+"""What operators do to real members that hold SQL data."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from sql_members import PATIENT, SqlMembers, sql_members
+from timeouts import wait
+
+import comitia.sqlite
+from comitia.clients.admin import call
+
+
+def run(*words: str | Path) -> str:
+    command = [sys.executable, "-m", "comitia", *words]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=280, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def execute(url: str, sql: str, *args: object) -> list[tuple]:
+    with contextlib.closing(comitia.sqlite.connect(url, isolation_level=None)) as db:
+        return db.execute(sql, args).fetchall()
+
+
+@contextlib.contextmanager
+def writing(url: str) -> Iterator[None]:
+    """Commit transactions during the block, and then check that none is lost."""
+    acknowledged, errors, stop = [], [], threading.Event()
+
+    def write() -> None:
+        with contextlib.closing(comitia.sqlite.connect(url)) as db:
+            while not (stop.wait(0.05) and acknowledged):
+                try:
+                    with db:
+                        added = db.execute("INSERT INTO log VALUES (random()) RETURNING x")
+                        row = added.fetchone()
+                    acknowledged.append(row)
+                except comitia.sqlite.OperationalError as error:
+                    errors.append(error)
+                    if stop.is_set() and len(errors) > 100:
+                        return
+
+    execute(url, "CREATE TABLE IF NOT EXISTS log (x)")
+    (thread := threading.Thread(target=write)).start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+    assert acknowledged, errors
+    assert set(acknowledged) <= set(execute(url, "SELECT x FROM log"))
+
+
+def local_url(members: SqlMembers, id: int) -> str:
+    return members.url("main", id, options=f"{PATIENT}&reads=stale")
+
+
+def wait_for_equal_rows(members: SqlMembers) -> str:
+    def digest() -> str | None:
+        found = {execute(local_url(members, id), "PRAGMA comitia_digest")[0] for id in members.ids}
+        return found.pop()[0] if len(found) == 1 else None
+
+    return wait(digest, "equal rows", 200)
+
+
+@pytest.mark.parametrize(
+    "megabytes",
+    [pytest.param(2, marks=pytest.mark.slow), pytest.param(300, marks=pytest.mark.campaign)],
+)
+def test_a_member_that_lost_its_disk_is_replaced_while_clients_write(
+    tmp_path: Path, megabytes: int
+) -> None:
+    with sql_members(tmp_path, 3, options="trailing_bytes=0") as members:
+        execute(members.url(), "CREATE TABLE large (x)")
+        for _ in range(megabytes * 2):  # through the log, so that it is compacted
+            execute(members.url(), "INSERT INTO large VALUES (?)", bytes(500_000))
+        leader = members.leader()
+        lost = leader % 3 + 1
+        with writing(members.url("main", leader)):
+            members.kill(lost)
+            shutil.rmtree(tmp_path / f"n{lost}")
+            members.start(lost)
+            wait(lambda: (status := members.status(lost)) and status.outside, "the refusal")
+            run("members", "replace", f"n{lost}", "--yes", "--node", members.http(leader))
+        wait_for_equal_rows(members)
+        assert execute(local_url(members, lost), "SELECT count(*) FROM large") == [(megabytes * 2,)]
+
+
+@pytest.mark.slow
+def test_backup_and_rescue_keep_the_rows_but_no_open_transaction(tmp_path: Path) -> None:
+    with sql_members(tmp_path / "old") as old:
+        execute(old.url(), "CREATE TABLE t AS SELECT random() AS x")
+        digest = wait_for_equal_rows(old)
+        with contextlib.closing(comitia.sqlite.connect(old.url())) as unfinished:
+            unfinished.execute("DELETE FROM t")
+            run("backup", tmp_path / "backup", "--node", old.http(1))
+            assert "sql" in call("GET", old.http(1), "/status")[1]["services"]
+            old.kill(1)
+    for command, source in (("restore", "backup"), ("rescue", "old/n1")):
+        data = tmp_path / command
+        said = run(command, tmp_path / source, "--data", data, "--nodes", "1", "--yes")
+        with sql_members(data, cluster=said.split("new cluster ")[1].split()[0]) as new:
+            assert execute(new.url(), "PRAGMA comitia_digest") == [(digest,)]
+            execute(new.url(options="connect_timeout=60&timeout=0"), "INSERT INTO t VALUES (1)")
+
+
+@pytest.mark.slow
+def test_sqlite_is_upgraded_member_by_member_while_clients_write(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "sitecustomize.py").write_text(
+        "import apsw\napsw.sqlite_lib_version = lambda: '3.99.0'\n"
+    )
+    with sql_members(tmp_path, 3) as members, writing(members.url()):
+        execute(members.url(), "PRAGMA comitia_replication = changesets")
+        monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+        for id in members.ids:
+            members.processes[id].terminate()
+            members.processes[id].wait()
+            members.serve(id)
+        execute(members.url(), "PRAGMA comitia_replication = statements")
+        execute(members.url(), "INSERT INTO log VALUES (0)")
+        assert execute(members.url(), "PRAGMA comitia_sqlite_version") == [("3.99.0",)]
