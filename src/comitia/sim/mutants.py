@@ -14,6 +14,7 @@ from __future__ import annotations
 import __future__
 
 import inspect
+import linecache
 import textwrap
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -97,7 +98,9 @@ def edited(says: str, method: FunctionType, old: str, new: str) -> Mutant:
     scope: dict[str, Any] = {}
     # Annotations stay text, as in the module that defines the method.
     flags = __future__.annotations.compiler_flag
-    code = compile(source.replace(old, new), f"<mutant: {says}>", "exec", flags)
+    source, name = source.replace(old, new), f"<mutant: {says}>"
+    code = compile(source, name, "exec", flags)
+    linecache.cache[name] = (len(source), None, source.splitlines(keepends=True), name)
     exec(code, method.__globals__, scope)
     return Mutant(says, scope)
 

@@ -18,6 +18,8 @@ from comitia.sim.replay.tape import Input
 from comitia.sim.workload import Op
 
 SHOWN = ("role", "epoch", "leader", "last", "committed", "voters", "learners", "proposer", "state")
+STEPS = ("recv", "timer", "request", "turn")
+"""The kinds of events in which a running node takes a step."""
 INITIAL_VIEW: dict[str, Any] = {"proposer": 0, "state": ""}
 """The values that a view is assumed to have before its first event."""
 
@@ -36,6 +38,8 @@ class TracingCluster(Cluster):
         """The index of the event being handled, which is the cause of the events recorded
         meanwhile.
         """
+        self.was: dict[str, Any] = {}
+        """The attributes of the node before its latest step."""
         self.sent: dict[tuple[NodeId, NodeId], list[tuple[Any, int]]] = defaultdict(list)
 
     def record(self, kind: str, node: NodeId | None = None, **fields: Any) -> TraceEvent:
@@ -48,7 +52,8 @@ class TracingCluster(Cluster):
     def _begin(self, kind: str, host: Host, **fields: Any) -> dict[str, Any]:
         event = self.record(kind, host.id, **fields)
         self.step = event.i
-        return attributes_of(host.node) if host.node is not None else {}
+        self.was = attributes_of(host.node) if host.node is not None else {}
+        return self.was
 
     def _end(self, host: Host, before: dict[str, Any]) -> None:
         assert self.step is not None
@@ -211,7 +216,14 @@ class TracedReplay(TracingCluster, Replay):
     def play(self, tape: Sequence[Input]) -> Violation | None:
         violation = super().play(tape)
         if violation is not None:
-            self.record("violation", self.input.host or None, text=str(violation))
+            step = None if self.step is None else self.told[self.step]
+            event = self.record("violation", self.input.host or None, text=str(violation))
+            # The violation has interrupted a step, whose changes are what a reader wants to see.
+            # After an exception of the node itself, its view could raise another.
+            if step and step.node and step.kind in STEPS and violation.promise != "NoError":
+                self.step, host = event.i, self.hosts[step.node]
+                event.node = step.node
+                self._end(host, self.was)
         return violation
 
 

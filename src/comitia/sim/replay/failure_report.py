@@ -94,6 +94,8 @@ class ShrunkFailure:
         for event in events:
             if event.kind not in HIDDEN and (event.kind != "start" or event.text):
                 changes = event.view if self.has_view else event.patch
+                if event.kind == "violation":
+                    changes = None  # its text says what has changed
                 yield _line(event, changes or {}, self.defaults)
 
 
