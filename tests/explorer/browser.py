@@ -21,7 +21,9 @@ def browser() -> Iterator[Any]:
     playwright = pytest.importorskip("playwright.sync_api")
     playwright.expect.set_options(timeout=PATIENCE_MS)
     with playwright.sync_playwright() as running:
-        opened = running.chromium.launch(executable_path="/usr/bin/chromium", args=["--no-sandbox"])
+        only_loopback = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+        arguments = ["--no-sandbox", only_loopback]
+        opened = running.chromium.launch(executable_path="/usr/bin/chromium", args=arguments)
         yield opened
         opened.close()
 

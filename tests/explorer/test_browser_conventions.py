@@ -179,7 +179,7 @@ def test_what_is_written_on_a_colour_can_be_read(tab: Any, address: str) -> None
         const light = colour => [1, 3, 5].map(at => parseInt(colour.slice(at, at + 2), 16) / 255)
             .map(part => part <= 0.04045 ? part / 12.92 : ((part + 0.055) / 1.055) ** 2.4)
             .reduce((sum, part, n) => sum + part * [0.2126, 0.7152, 0.0722][n], 0.05)
-        return [0, 1, 2, 3, 4, 5].map(epoch => [light(era(epoch)), light(ink(epoch))])
+        return [...Array(10).keys()].map(epoch => [light(era(epoch)), light(ink(epoch))])
     }""")
     assert all(max(pair) / min(pair) >= 4.5 for pair in contrasts)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from comitia.explorer.lesson import Lesson
 from comitia.explorer.lessons import LESSONS, named
@@ -48,6 +49,28 @@ def test_whoever_is_crashed_instead_the_lesson_goes_on(lesson: Lesson) -> None:
                 except ImpossibleAction:  # who is down can do nothing
                     continue
                 assert len(lesson.reached(stage.told)) >= at
+
+
+def test_without_the_rule_of_figure_8_a_confirmed_write_is_visibly_lost() -> None:
+    lesson = named("raft-figure-8")
+    actions, moments = lesson.solution()
+    run = Session(lesson.scenario).at(moments[-1], actions)
+    assert run.broken is not None and run.broken.promise == "LeaderCompleteness"
+    holders = [id for id, node in run.nodes.items() if b"x=1" in (e.value for e in node.log)]
+    assert holders == [1] and run.verdict().ok is False
+    assert [event.kind for event in run.told].count("violation") == 1
+
+
+@pytest.mark.parametrize("name", ["raft-figure-8", "pbft-two-liars"])
+def test_a_run_that_continues_is_the_same_until_the_violation(name: str) -> None:
+    lesson = named(name)
+    actions, moments = lesson.solution()
+    lenient = Session(lesson.scenario).at(moments[-1], actions)
+    strict = Session(replace(lesson.scenario, after_violation="stop"))
+    last = next(event.i for event in lenient.told if event.kind == "violation")
+    stopped = strict.at(moments[-1], [a for a in actions if lenient.starts[a.at + 1] <= last])
+    assert stopped.over and not lenient.over and str(stopped.broken) == str(lenient.broken)
+    assert stopped.told[: stopped.starts[-1]] == lenient.told[: stopped.starts[-1]]
 
 
 def test_a_write_before_the_crash_is_not_the_one_that_was_asked_for() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
 import pytest
 from browser import address, browser, tab
 
@@ -42,10 +43,7 @@ def test_the_menus_offer_everything_that_leads_to_the_goals(tab: Any, address: s
     tab.goto(address)
     for lesson in LESSONS:
         actions, moments = lesson.solution()
-        scenario = {"protocol": lesson.scenario.protocol, "nodes": lesson.scenario.nodes}
-        scenario |= {name: getattr(lesson.scenario, name) for name in ("seed", "liars", "delay")}
-        scenario |= {"options": lesson.scenario.options, "without": lesson.scenario.without}
-        scenario["attacks"] = list(lesson.scenario.attacks)
+        scenario = msgspec.json.decode(msgspec.json.encode(lesson.scenario))
         for action in actions:
             text = str(action).partition(" ")[2]
             if action.at < moments[0] or text == "heal" or action.verb in ("fire", "drop"):

@@ -14,6 +14,7 @@ import pytest
 from browser import address, browser, explorer, tab
 
 __all__ = ["address", "browser", "tab"]
+from comitia import __version__
 from comitia.history.trace import Header, TraceEvent, write_trace
 
 playwright = pytest.importorskip("playwright.sync_api")
@@ -76,7 +77,7 @@ def test_a_link_brings_back_what_was_done(tab: Any, address: str) -> None:
     tab.get_by_role("button", name="Copy link").click()
     playwright.expect(tab.locator(".notice")).to_have_text("Copied")
     link = tab.evaluate("navigator.clipboard.readText()")
-    assert link.endswith("#raft&seed=3&do=80.crash.3~81.write.1~82.start.3&at=83")
+    assert link.endswith(f"#raft&seed=3&do=80.crash.3~81.write.1~82.start.3&at=83&v={__version__}")
 
 
 OWN = """
@@ -237,6 +238,64 @@ def test_a_recording_is_shown_from_its_first_moment(tab: Any, tmp_path: Path) ->
         assert tab.locator(".node .role").all_inner_texts() == roles
         tab.keyboard.press("x")
         playwright.expect(tab.locator("[data-node='1'].down")).to_have_count(1)
+
+
+FORGETFUL = """
+from comitia.kernel import Broken, Codec, Invariant, Message, Node, Protocol
+
+class Vote(Message):
+    value: int
+
+class Voter(Node):
+    def __init__(self, id, voters):
+        super().__init__(id)
+        self.voters, self.value = voters, None
+
+    def on_start(self, out):
+        out.set_timer("vote", after=(10, 20))
+
+    def on_timer(self, timer, out):
+        out.broadcast([id for id in self.voters if id != self.id], Vote(out.choose(range(1000))))
+
+    def on_message(self, src, message, out):
+        self.value = message.value
+
+class OneValue(Invariant):
+    def on_step(self, node, nodes):
+        if len({other.value for other in nodes.values()} - {None}) > 1:
+            raise Broken(f"n{node.id} holds {node.value}")
+
+PROTOCOL = Protocol("votes", "", Codec("votes", 1, (Vote,)), Voter, (OneValue,))
+"""
+
+
+def test_a_failing_seed_of_a_users_protocol_is_searched_and_goes_on_live(
+    tab: Any, tmp_path: Path
+) -> None:
+    (tmp_path / "votes.py").write_text(FORGETFUL)
+    simulate = [sys.executable, "-m", "comitia", "sim", f"{tmp_path}/votes.py:PROTOCOL"]
+    simulate += ["--seed", "1", "--faults", "none", "--trace", str(tmp_path / "votes.jsonl")]
+    printed = subprocess.run(simulate, capture_output=True, text=True, timeout=120).stdout
+    with explorer(
+        *printed.partition("open:    comitia explore ")[2].splitlines()[0].split()
+    ) as page:
+        tab.goto(page)
+        playwright.expect(tab.locator(".said")).to_contain_text("OneValue")
+        playwright.expect(tab.locator(".node .epoch")).to_have_count(0)
+        violation = tab.locator(".promises p").inner_text()
+        tab.keyboard.press("/")
+        tab.keyboard.type("kind:recv type:Vote value>=0")
+        tab.keyboard.press("Enter")
+        playwright.expect(tab.locator(".notice")).to_have_text("Match 1 of 2")
+        tab.keyboard.type(" value>1000")
+        tab.keyboard.press("Enter")
+        playwright.expect(tab.locator(".notice")).to_contain_text("occurs nowhere")
+        tab.keyboard.press("Escape")
+        tab.keyboard.press("End")
+        tab.get_by_role("button", name="Go on from here").click()
+        playwright.expect(tab.locator(".ring.live")).to_have_count(1)
+        tab.wait_for_url("**choices=**")
+        playwright.expect(tab.locator(".promises p")).to_have_text(violation)
 
 
 def test_who_is_only_written_to_is_shown_as_well(tab: Any, tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ import json
 import threading
 from collections.abc import Callable, Iterator
 from http.client import HTTPConnection
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -68,8 +69,19 @@ def test_only_a_recording_can_be_followed(post: Post) -> None:
     assert post("/follow", {"moment": 1}) == (400, {"error": "this page shows no recording"})
 
 
+@pytest.mark.parametrize("path", ["run", "next", "rules", "search"])
+def test_the_server_never_runs_edited_code(post: Post, path: str, tmp_path: Path) -> None:
+    source = f"def stand(self, a, b, c=open({str(tmp_path / 'ran')!r}, 'w')): pass"
+    scenario = {"protocol": "raft", "edits": {"Election.stand": source}}
+    question = {"scenario": scenario, "seed" if path == "search" else "moment": 5}
+    refusal = {"error": "edited code runs only in the browser, never on this server"}
+    assert post(f"/{path}", question) == (400, refusal)
+    assert not (tmp_path / "ran").exists()
+
+
 def test_other_sites_cannot_ask(post: Post) -> None:
     assert post("/run", asked(), **{"content-type": "text/plain"})[0] == 415
+    assert post("/runtime", {}, **{"content-type": "text/plain"})[0] == 415
     assert post("/run", asked(), host="elsewhere.example")[0] == 400
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import ast
 import re
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -44,6 +46,18 @@ def test_every_invariant_and_every_field_that_is_shown_first_has_a_chinese_name(
         names += [f"field.{field}" for field in protocol.look.fields]
         names += [f"state.{state}" for state in protocol.look.states]
         assert [each for each in (*names, f"about.{name}") if each not in known] == []
+
+
+def test_every_violation_is_explained_in_chinese() -> None:
+    known = words("violations.zh")
+    for path in sorted(Path(protocols.__path__[0]).rglob("invariants.py")):
+        for call in ast.walk(ast.parse(path.read_text())):
+            if isinstance(call, ast.Call) and getattr(call.func, "id", "") == "Broken":
+                parts = getattr(call.args[0], "values", call.args)
+                template = "".join(p.value if isinstance(p, ast.Constant) else "{}" for p in parts)
+                assert f"violation.{template}" in known, path
+    for key, text in known.items():
+        assert all(int(number) <= key.count("{}") for number in re.findall(r"\$(\d)", text)), key
 
 
 def test_what_is_wrong_with_a_cluster_is_said_in_chinese() -> None:

@@ -6,7 +6,8 @@
     assert run.broken is None
 
 `manual_simulation.py` is the simulator, one event at a time and under manual control; `session.py`
-rewinds and branches runs; `server.py` serves the page, which is in `web/`.
+rewinds and branches runs; `api.py` answers the page, which is in `web/`.  `server.py` serves both,
+and `site.py` exports them as static files.
 """
 
 from comitia.explorer.session import Scenario, Session, play

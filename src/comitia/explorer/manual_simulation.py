@@ -15,6 +15,9 @@ from hashlib import shake_128
 from heapq import heapify
 from typing import Any, Final, Self
 
+import msgspec
+
+from comitia.explorer.lenient_checks import LenientLogChecker, LenientMonitor, noted_violation
 from comitia.history import Register, Verdict, check, operations
 from comitia.history.trace import plain
 from comitia.kernel import ByzantineFaults, NodeId, Protocol, Request
@@ -93,11 +96,14 @@ class ManualSimulation(TracingCluster, Simulation):
         self.starts = [0]
         """For each moment, the number of its first trace event."""
         self.broken: Violation | None = None
-        """The violation of an invariant, if any; it ends the run."""
+        """The first violation of an invariant, if any."""
+        self.over = False
+        """Whether a violation has ended the run; one that a lenient checker notes does not."""
+        self.scripted: list[str] = []
+        """The results of the nodes' next random choices, as JSON."""
         self.sends: dict[int, int] = {}
         """The messages in flight: sequence number in the event heap -> trace event that sent it."""
         self.arriving: int | None = None
-        self.was: dict[str, Any] = {}
         self.written = 0
         self.jitter = self.least = 0
         self.degraded: dict[tuple[NodeId, NodeId], str] = {}
@@ -134,7 +140,7 @@ class ManualSimulation(TracingCluster, Simulation):
 
     def advance(self) -> bool:
         """Advance the simulation by one step; return False if no further event can happen."""
-        while self.broken is None and (event := self._next()) is not None:
+        while not self.over and (event := self._next()) is not None:
             before = len(self.told)
             self._execute(event)
             if len(self.told) > before:
@@ -180,14 +186,22 @@ class ManualSimulation(TracingCluster, Simulation):
             if self.step is not None and (node := self.told[self.step].node) is not None:
                 started = self.told[self.step].kind == "start"
                 self._end(self.hosts[node], {} if started else self.was)
-            self.broken = self.name(error)
-            self.record("violation", node, text=str(self.broken))
+            violation = self.name(error)
+            self.broken, self.over = self.broken or violation, True
+            self.record("violation", node, text=str(violation))
+        if self.broken is None and (noted := noted_violation(self.monitor, self.log_checker)):
+            self.broken = noted
+            self.record("violation", text=str(noted))
+
+    def draw(self, host: Host, options: Sequence[Any]) -> int:
+        texts = [choice_text(plain(option)) for option in options] if self.scripted else []
+        if not texts or (wanted := self.scripted.pop(0)) not in texts:
+            return super().draw(host, options)
+        index = texts.index(wanted)
+        self.record("choose", host.id, what=plain(options[index]), text=f"of {len(texts)} options")
+        return index
 
     # Tracing.
-
-    def _begin(self, kind: str, host: Host, **fields: Any) -> dict[str, Any]:
-        self.was = super()._begin(kind, host, **fields)
-        return self.was
 
     def _sent_at(self, src: NodeId, to: NodeId, message: Any) -> int | None:
         return self.arriving
@@ -263,7 +277,7 @@ class ManualSimulation(TracingCluster, Simulation):
             for event in sorted(self.heap, key=lambda event: event[:2])
             if not self._is_blocked(event) and (choice := self._choice(event)) is not None
         ]
-        return [] if self.broken is not None else sorted(found, key=lambda choice: choice.due)
+        return [] if self.over else sorted(found, key=lambda choice: choice.due)
 
     def _choice(self, event: tuple[Any, ...]) -> EnabledEvent | None:
         due, number, kind, host, a, b = event
@@ -464,6 +478,11 @@ class ManualSimulation(TracingCluster, Simulation):
         return check(operations(self.log_checker.history), Register())
 
 
+def choice_text(option: Any) -> str:
+    """Return the JSON by which a scenario names `option`, the result of a choice in a trace."""
+    return msgspec.json.encode(option, order="sorted").decode()
+
+
 def _request(ask: RequestFactory, f: str, key: str, data: bytes, token: int) -> Request:
     return ask(token, f, key, data)
 
@@ -487,14 +506,21 @@ def start_simulation(
     settings: Settings,
     delay_ms: int,
     loss: int,
+    lenient: bool = False,
+    choices: Sequence[str] = (),
 ) -> ManualSimulation:
     """Start a simulated cluster, and return it before its first step.
 
-    Messages take `delay_ms` plus some jitter, and `loss` percent of them are dropped.
+    Messages take `delay_ms` plus some jitter, and `loss` percent of them are dropped.  A
+    `lenient` run continues after a violation.  `choices` are the nodes' first random choices.
     """
     run = build(replace(protocol, stress={}), seed, settings, ManualSimulation)
     assert isinstance(run, ManualSimulation)
     run.least, run.jitter = delay_ms * 1000, delay_ms * 300
     run.plan = replace(run.plan, loss=threshold(loss, 100))
+    run.scripted = list(choices)
+    if lenient:
+        run.monitor = LenientMonitor([*run.monitor.invariants, *run.monitor.late])
+        run.log_checker = LenientLogChecker(run.log_checker.has_clients)
     run.open()
     return run

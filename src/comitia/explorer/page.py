@@ -7,8 +7,10 @@ So the served page and the saved page are the same, and neither loads further fi
 from __future__ import annotations
 
 import inspect
+import sys
 from base64 import b64encode
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -16,14 +18,20 @@ import msgspec
 
 from comitia import __version__, protocols
 from comitia.explorer.lessons import LESSONS
+from comitia.explorer.session import Scenario, Session
+from comitia.explorer.stories import STORIES
 from comitia.history.trace import Header, TraceEvent, plain
 from comitia.kernel import Node, Protocol
+from comitia.kernel.protocol import plain_view
 
 WEB_DIRECTORY = Path(__file__).parent / "web"
 CONSEQUENCE_KINDS = frozenset(
     {"send", "choose", "deliver", "answer", "refuse", "install", "ok", "violation"}
 )
 """The kinds of events that begin no moment, because an earlier event of the moment caused them."""
+
+IDLE_WITHIN = 40
+"""A cluster that stops within this many moments gets a client's request when its page opens."""
 
 DOCS = "docs/{}.md"
 PAGES = {"redlock": "locks"}
@@ -73,16 +81,28 @@ def describe_protocol(protocol: Protocol) -> dict[str, Any]:
     served = protocol.ask is not None or type(node).on_request is not Node.on_request
     begins = look.begins is not None
     ours = protocol.name in protocols.names()
+    verbs = [] if begins or not served else list(protocol.verbs)
+    request = f"begin {look.nodes}" if begins else "write 1" if "write" in verbs else ""
+    has_view = protocol.view is not plain_view
+    notes = sys.modules.get(f"{protocols.__name__}.{protocol.name}") if ours else None
     return {
         "name": protocol.name,
+        "notes": inspect.getdoc(notes) if notes else protocol.source,
+        "opening": [f"0 {request}"] if request and _falls_idle(protocol) else [],
         "source": protocol.source,
         "page": DOCS.format(PAGES.get(protocol.name, protocol.name)) if ours else "",
-        "look": plain(look),
-        "verbs": [] if begins or not served else list(protocol.verbs),
+        "look": {**plain(look), "epoch": look.epoch if has_view else "", "anonymous": not has_view},
+        "verbs": verbs,
         "begins": begins,
         "lies": protocol.lies is not None,
         "promises": [_describe_invariant(type(invariant())) for invariant in protocol.invariants],
     }
+
+
+def _falls_idle(protocol: Protocol) -> bool:
+    """Return whether a cluster of `protocol` soon does nothing until a client acts."""
+    run = Session(Scenario(protocol=protocol.name), protocol).at(IDLE_WITHIN)
+    return run.moment < IDLE_WITHIN and run.broken is None
 
 
 def _describe_invariant(kind: type) -> dict[str, str]:
@@ -91,7 +111,7 @@ def _describe_invariant(kind: type) -> dict[str, str]:
 
 
 def protocols_data(own: Protocol | None = None) -> dict[str, Any]:
-    """Return the descriptions of all protocols and lessons, for the explorer's web page.
+    """Return the descriptions of all protocols, lessons and stories, for the explorer's web page.
 
     `own` is a protocol that the user wrote.  It replaces the built-in one of the same name, or else
     is listed first.
@@ -105,18 +125,35 @@ def protocols_data(own: Protocol | None = None) -> dict[str, Any]:
         "version": __version__,
         "protocols": [describe_protocol(protocol) for protocol in known],
         "lessons": [lesson.page_data() for lesson in LESSONS],
+        "stories": _recorded_stories(),
     }
 
 
-def trace_data(header: Header, events: Sequence[TraceEvent]) -> dict[str, Any]:
-    """Return the JSON data that the explorer's web page needs to display a recorded trace."""
-    names = [header.protocol] if header.protocol in protocols.names() else []
+@cache
+def _recorded_stories() -> list[dict[str, Any]]:
+    return [story.page_data() for story in STORIES]
+
+
+def trace_data(
+    header: Header, events: Sequence[TraceEvent], own: Protocol | None = None
+) -> dict[str, Any]:
+    """Return the JSON data that the explorer's web page needs to display a recorded trace.
+
+    `own` is the recorded protocol, if a user wrote it.
+    """
+    if own is None and header.protocol in protocols.names():
+        own = protocols.load(header.protocol)
     return {
         "version": __version__,
-        "protocols": [describe_protocol(protocols.load(name)) for name in names],
-        "trace": {"header": header, "events": events, "starts": moments(events)},
-        "follows": bool(names),
+        "protocols": [describe_protocol(own)] if own else [],
+        "trace": recording_data(header, events),
+        "follows": own is not None,
     }
+
+
+def recording_data(header: Header, events: Sequence[TraceEvent]) -> dict[str, Any]:
+    """Return a trace, divided into moments, as JSON data for the page."""
+    return {"header": header, "events": events, "starts": moments(events)}
 
 
 def moments(events: Sequence[TraceEvent]) -> list[int]:

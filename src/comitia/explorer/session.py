@@ -7,15 +7,17 @@ run every few moments as a checkpoint, so that a replay is always short.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, NamedTuple, Self
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import Any, Final, Literal, NamedTuple, Self
 
 import msgspec
 
 from comitia import protocols
 from comitia.explorer.disabled_safety_rules import without
 from comitia.explorer.manual_simulation import ImpossibleAction, ManualSimulation, start_simulation
-from comitia.kernel import NodeId, Protocol
+from comitia.explorer.rule_source import compile_edit, publish_source
+from comitia.kernel import Node, NodeId, Protocol
 from comitia.sim.host import Host
 from comitia.sim.run import Settings
 
@@ -44,6 +46,12 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """Options of the protocol."""
     without: str = ""
     """A rule of the protocol that all nodes ignore; see `disabled_safety_rules.py`."""
+    edits: dict[str, str] = {}
+    """Python that replaces methods of the nodes, by names such as `Election.on_request_vote`."""
+    after_violation: Literal["stop", "continue"] = "stop"
+    """Whether the first violation ends the run, or the run continues and shows the damage."""
+    choices: tuple[str, ...] = ()
+    """The results of the nodes' first random choices, as JSON; the seed decides the others."""
 
 
 class Action(NamedTuple):
@@ -87,9 +95,23 @@ class Session:
             self.protocol = without(self.protocol, scenario.without)
         self._checkpoints: dict[tuple[int, tuple[Action, ...]], ManualSimulation] = {}
         self._last: tuple[tuple[Action, ...], ManualSimulation] | None = None
-        self._checkpoint((), self._start_run())
+        self.nodes = self._check_scenario()
+        """A new node for each member, whose classes the scenario's edits change."""
+        self._edits = [compile_edit(self.nodes, *edit) for edit in scenario.edits.items()]
+        with self.edits_applied():
+            self._checkpoint((), self._start_run())
 
-    def _start_run(self) -> ManualSimulation:
+    @contextmanager
+    def edits_applied(self) -> Iterator[None]:
+        """Patch the scenario's edits into the nodes' classes, for the whole process."""
+        with ExitStack() as patches:
+            for edit in self.scenario.edits.items():
+                publish_source(*edit)
+            for mutant in self._edits:
+                patches.enter_context(mutant.at_work())
+            yield
+
+    def _check_scenario(self) -> list[Node]:
         asked, protocol = self.scenario, self.protocol
         nodes = asked.nodes or protocol.look.nodes
         if not 1 <= nodes <= 9 or not 0 <= asked.liars <= nodes:
@@ -98,8 +120,7 @@ class Session:
             raise ValueError("loss is 0 to 100 in 100, delay 0 to 10000 ms")
         voters = tuple(range(1, nodes + 1))
         try:
-            for id in voters:
-                protocol.make(id, voters, **asked.options)
+            made = [protocol.make(id, voters, **asked.options) for id in voters]
         except (TypeError, ValueError) as error:
             raise ValueError(f"no cluster of {protocol.name} can be made so: {error}") from error
         lies = protocol.lies
@@ -110,15 +131,22 @@ class Session:
                 raise ValueError(
                     f"no attack {name!r}; there are: {', '.join(lies.attacks if lies else ())}"
                 )
+        return made
+
+    def _start_run(self) -> ManualSimulation:
+        asked = self.scenario
         settings = Settings(
             faults=(),
-            nodes=nodes,
+            nodes=len(self.nodes),
             clients=0,
             options=asked.options,
             liars=asked.liars,
             attacks=asked.attacks,
         )
-        return start_simulation(protocol, asked.seed, settings, asked.delay, asked.loss)
+        lenient = asked.after_violation == "continue"
+        return start_simulation(
+            self.protocol, asked.seed, settings, asked.delay, asked.loss, lenient, asked.choices
+        )
 
     def at(self, moment: int, actions: Sequence[Action] = ()) -> ManualSimulation:
         """Return the simulation after `moment` steps, with the user's `actions` applied.
@@ -131,13 +159,14 @@ class Session:
         done = tuple(sorted((a for a in actions if a.at < moment), key=lambda a: a.at))
         run = self._nearest(moment, done)
         coming = [action for action in done if action.at >= run.moment]
-        while run.moment < moment:
-            if coming and coming[0].at == run.moment:
-                act(run, self.protocol, coming.pop(0))
-            elif not run.advance():
-                break
-            if run.moment % CHECKPOINT_INTERVAL == 0:
-                self._checkpoint(done, run.copy())
+        with self.edits_applied():
+            while run.moment < moment:
+                if coming and coming[0].at == run.moment:
+                    act(run, self.protocol, coming.pop(0))
+                elif not run.advance():
+                    break
+                if run.moment % CHECKPOINT_INTERVAL == 0:
+                    self._checkpoint(done, run.copy())
         if coming:
             raise ImpossibleAction(f"{coming[0]}: the run was over before")
         self._last = done, run
@@ -177,7 +206,7 @@ def act(run: ManualSimulation, protocol: Protocol, action: Action) -> None:
 
     Raises ValueError if the action is impossible, and then leaves the run unchanged.
     """
-    if run.broken is not None:
+    if run.over:
         raise ImpossibleAction("an invariant is violated: go back to a moment before that")
     before, does = len(run.told), ACTIONS[action.verb]
     text = " ".join((action.verb, *action.arguments))

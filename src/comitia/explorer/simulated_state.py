@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -30,10 +31,15 @@ class ClusterState:
         self.gone: list[NodeId] = []
         """The nodes that are down, in the order in which they crashed."""
         self.broken = ""
+        self.in_flight = 0
+        """The number of messages that have been sent, and have neither arrived nor been lost."""
+        self.logs: dict[NodeId, list[Any]] = {}
+        """The entries of each node's log, as JSON."""
 
     def take(self, event: TraceEvent) -> None:
         """Update this state with the next `event` of the simulation's trace."""
         self.event, self.time = event, event.t
+        self.in_flight += {"send": 1, "dup": 1, "recv": -1, "drop": -1}.get(event.kind, 0)
         if event.kind == "violation":
             self.broken = event.text
         elif event.kind == "ok":
@@ -52,6 +58,24 @@ class ClusterState:
             self.views.setdefault(event.node, {}).update(event.view)
         if event.patch:
             self.attributes.setdefault(event.node, {}).update(event.patch)
+            for value in event.patch.values():
+                if isinstance(value, dict) and "items" in value:
+                    self._change_log(event.node, value)
+
+    def _change_log(self, id: NodeId, change: dict[str, Any]) -> None:
+        if "first" in change:
+            self.logs[id] = [None] * change["first"]  # a position is an index
+        else:
+            del self.logs[id][change["keep"] + 1 :]
+        self.logs[id] += change["items"]
+
+    def writes(self, id: NodeId) -> list[list[str]]:
+        """Return the clients' writes, such as `x=1`, in each entry of the log of node `id`."""
+        return [re.findall(r"\w+=\d+", str(entry)) for entry in self.logs.get(id, ())]
+
+    def holds(self, id: NodeId, write: str) -> bool:
+        """Return whether the log of node `id` contains `write`."""
+        return any(write in entry for entry in self.writes(id))
 
     def next_task(self) -> None:
         """Start the lesson's next task, and remember the current time and node states.

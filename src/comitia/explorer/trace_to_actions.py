@@ -9,21 +9,41 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from comitia.explorer.manual_simulation import NETWORK_EVENTS, ManualSimulation
+from msgspec.structs import replace
+
+from comitia.explorer.manual_simulation import NETWORK_EVENTS, ManualSimulation, choice_text
 from comitia.explorer.session import Action, Scenario, Session, act
 from comitia.history.trace import Header, TraceEvent, plain
+from comitia.kernel import Protocol
 from comitia.sim.host import Received
 
 
-def follow(header: Header, events: Sequence[TraceEvent]) -> tuple[Scenario, list[Action], bool]:
+def follow(
+    header: Header,
+    events: Sequence[TraceEvent],
+    protocol: Protocol | None = None,
+    origin: Scenario | None = None,
+) -> tuple[Scenario, list[Action], bool]:
     """Convert a recorded trace into a scenario and the user actions that replay it.
 
     Return both, and whether the replay was faithful: every node ends with its recorded role, epoch
-    and leader.  Raises ValueError if the recorded cluster cannot be simulated.
+    and leader, or the same invariant is violated.  `protocol` is the recorded one, if it is not
+    built in, and `origin` the scenario whose rules the recorded nodes ran.  Raises ValueError if
+    the recorded cluster cannot be simulated.
     """
-    options = header.settings.get("options", {})
-    scenario = Scenario(protocol=header.protocol, nodes=len(header.nodes), options=options)
-    session = Session(scenario)
+    scenario = replace(
+        origin or Scenario(protocol=header.protocol),
+        nodes=len(header.nodes),
+        loss=0,
+        options=header.settings.get("options", {}),
+        choices=tuple(choice_text(event.what) for event in events if event.kind == "choose"),
+    )
+    session = Session(scenario, protocol)
+    with session.edits_applied():
+        return scenario, *_replay(session, events)
+
+
+def _replay(session: Session, events: Sequence[TraceEvent]) -> tuple[list[Action], bool]:
     run, done = session.at(0), list[Action]()
     views: dict[int, dict[str, Any]] = {}
     op = ("write", "x")
@@ -42,9 +62,12 @@ def follow(header: Header, events: Sequence[TraceEvent]) -> tuple[Scenario, list
             except ValueError:
                 continue  # the action is impossible in this run
             done.append(action)
-        if run.broken is not None:
+        if run.over:
             break
-    return scenario, done, all(_same_view(run, id, view) for id, view in views.items())
+    recorded = [event.text.partition(":")[0] for event in events if event.kind == "violation"]
+    if recorded or run.broken:  # older traces lack the views after the violating step
+        return done, run.broken is not None and [run.broken.promise] == recorded
+    return done, all(_same_view(run, id, view) for id, view in views.items())
 
 
 def _same_view(run: ManualSimulation, id: int, view: dict[str, Any]) -> bool:

@@ -49,7 +49,7 @@ class Appearance(Record, kw_only=True):
     eras: int = 1
     """The number by which to divide `era`, if that field combines an epoch and a position."""
     value: tuple[str, ...] = ("value",)
-    """The field that holds an entry's value: a path of field names, like `era`."""
+    """The field that holds an entry's value: a path like `era`, which may lead through tuples."""
     known: tuple[str, ...] = ()
     """Where a leader stores each member's match index: the name of an attribute that is keyed by
     member, followed by a path of field names within its values.

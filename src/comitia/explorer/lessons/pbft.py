@@ -3,8 +3,15 @@
 from __future__ import annotations
 
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
-from comitia.explorer.lessons.goals import broken, now, written
+from comitia.explorer.lessons.goals import now, written
 from comitia.explorer.session import Scenario
+from comitia.explorer.simulated_state import ClusterState
+
+
+def logs_differ(state: ClusterState) -> bool:
+    """Return whether the honest replicas n2 and n3 have executed different batches at one slot."""
+    return any(a != b for a, b in zip(state.writes(2), state.writes(3), strict=False))
+
 
 ONE = Lesson(
     name="pbft-liar",
@@ -39,22 +46,27 @@ ONE = Lesson(
 TWO = Lesson(
     name="pbft-two-liars",
     title=Text("One liar too many", "作恶节点太多"),
-    scenario=Scenario(protocol="pbft", seed=8, liars=2, attacks=("equivocate",)),
+    scenario=Scenario(
+        protocol="pbft", seed=8, liars=2, attacks=("equivocate",), after_violation="continue"
+    ),
+    # If n4 heard the true proposal in time, its vote for that would reach n2 before its lie.
+    before=(Hint("slow 1 4", now),),
+    begins=lambda state: state.event.what == "links",
     tasks=(
         Task(
             says=Text(
-                "Now n1 and n4 lie together. Let clients write at n1 and at n2, and play.",
-                "现在 n1 和 n4 合谋作恶。让客户端分别在 n1 和 n2 写入，然后播放。",
+                "Now n1 and n4 lie together. Let a client write at n1, play, and compare the logs of n2 and n3.",
+                "现在 n1 和 n4 合谋作恶。让客户端在 n1 写入，然后播放，对比 n2 和 n3 的日志。",
             ),
-            goal=broken,
+            goal=logs_differ,
             because=Text(
-                "The two honest replicas believe different things: each has three votes, two of "
-                "them false. Four replicas tolerate one liar; to tolerate two, a cluster needs "
-                "seven.",
-                "两个诚实副本得出了不同的结论：各自收到三票，其中两票来自作恶节点。"
+                "Both are honest, but n3 has committed x=1 where n2 has committed a no-op: "
+                "each had three votes, two of them false. Four replicas tolerate one liar; two "
+                "liars take seven.",
+                "n2 和 n3 都是诚实的，可在同一个位置上，n3 提交了 x=1，n2 却提交了空条目：它们各自凑齐了三票，其中两票却是假的。"
                 "四个副本能容忍一个作恶节点，容忍两个则需要七个副本。",
             ),
-            hints=(Hint("write 1", now), Hint("write 2", now), Hint("write 3", now)),
+            hints=(Hint("write 1", now),),
         ),
     ),
 )

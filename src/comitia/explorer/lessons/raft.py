@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
-from comitia.explorer.lessons.goals import broken, led, led_by_another, now, written
+from comitia.explorer.lessons.goals import led, led_by_another, now, written
 from comitia.explorer.session import Scenario
 from comitia.explorer.simulated_state import ClusterState
 
@@ -56,6 +56,11 @@ def n1_leads_again(state: ClusterState) -> bool:
     In this lesson, node n2 was the leader of term 2.
     """
     return state.leaders()[:1] == [1] and state.views[1]["epoch"] > 2
+
+
+def overwritten(state: ClusterState) -> bool:
+    """Return whether node n3 has lost x=1, and has committed the entries that replace it."""
+    return bool(state.broken) and not state.holds(3, "x=1") and state.committed(3) >= 2
 
 
 ELECTION = Lesson(
@@ -193,7 +198,7 @@ PARTITION = Lesson(
             says=Text(
                 "Drag across links to separate the leader and one other node from the remaining "
                 "three. Then play.",
-                "拖动鼠标划过链路，把领导者和另一个节点与其余三个节点隔开，然后播放。",
+                "用鼠标或手指划过链路，把领导者和另一个节点与其余三个节点隔开，然后播放。",
             ),
             goal=two_lead,
             because=Text(
@@ -248,7 +253,7 @@ PARTITION = Lesson(
 _EIGHT = {**PLAIN, "max_append_bytes": 0, "max_inflight": 1}
 _ONCE_MORE = (
     Hint("fire 1 election", now),
-    Hint("cut 1 2,3", lambda state: state.leaders() == [1]),
+    Hint("cut 1 2,3", ready),
     Hint("write 1", now),
     Hint("fire 2 election", now),
     Hint("cut 2 3", lambda state: state.leaders()[:1] == [2]),
@@ -262,7 +267,9 @@ n1 is reconnected to n3.
 FIGURE_8 = Lesson(
     name="raft-figure-8",
     title=Text("A rule left out", "缺少一条规则"),
-    scenario=Scenario(protocol="raft", options=_EIGHT, without="own-term"),
+    scenario=Scenario(
+        protocol="raft", options=_EIGHT, without="own-term", after_violation="continue"
+    ),
     before=_ONCE_MORE,
     begins=n1_leads_again,
     tasks=(
@@ -291,16 +298,28 @@ FIGURE_8 = Lesson(
                 Text("n2 will lead", "n2 会成为领导者"),
             ),
             right=1,
-            goal=broken,
+            goal=overwritten,
             because=Text(
                 "The last entry of n2 has a later term than x=1, so n3 votes for n2, which "
-                "overwrites x=1. Hence the rule: a leader counts copies only of entries of its own "
-                "term.",
+                "overwrites x=1. Only n1, which nobody can reach, still has it.",
                 "n2 最后一个条目的任期比 x=1 的大，所以 n3 把票投给 n2，"
-                "随后 n2 覆盖了 x=1。这正是那条规则的意义："
-                "领导者只能通过统计副本数来提交自己任期内的条目。",
+                "随后 n2 覆盖了 x=1。如今只有谁也联系不上的 n1 还留着它。",
             ),
             hints=(Hint("cut 1 3", now), Hint("heal 2 3", now)),
+        ),
+        Task(
+            says=Text(
+                "The client was told that x=1 is safe. Let a client read at n2, and play.",
+                "客户端早已得知 x=1 写入成功。现在让客户端在 n2 读取，然后播放。",
+            ),
+            goal=lambda state: any(op["f"] == "read" and not op["result"] for op in state.done),
+            because=Text(
+                "x is empty: a confirmed write is lost. Hence the rule: a leader counts copies "
+                "only of entries of its own term.",
+                "x 是空的：已经确认的写入丢了。所以 Raft 才规定："
+                "领导者只能靠清点副本来提交自己任期内的条目。",
+            ),
+            hints=(Hint("read 2", now),),
         ),
     ),
 )

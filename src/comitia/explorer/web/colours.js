@@ -1,6 +1,6 @@
-// Okabe and Ito's palette, which colour-blind people can distinguish.
+// Okabe and Ito's palette, which colour-blind people can distinguish, and four more colours for long runs.
 
-export const eras = ['#0072B2', '#E69F00', '#009E73', '#CC79A7', '#56B4E9']
+export const eras = ['#0072B2', '#E69F00', '#009E73', '#CC79A7', '#56B4E9', '#6B4FBB', '#999933', '#882255', '#44AA99']
 export const wrong = '#D55E00'
 
 /** An epoch as an integer; ballots of the same round differ by their proposer. */
@@ -9,6 +9,9 @@ const count = epoch => (typeof epoch === 'object' && epoch ? (epoch.proposer ? 3
 /** The colour of a term, view or ballot, which may be {round, proposer}; grey before the first. */
 export const era = epoch => (count(epoch) > 0 ? eras[(count(epoch) - 1) % eras.length] : '#8a94a3')
 /** The text colour that is readable on an epoch's colour. */
-export const ink = epoch => (era(epoch) === eras[0] ? '#ffffff' : '#14202e')
+export const ink = epoch => (['#0072B2', '#6B4FBB', '#882255'].includes(era(epoch)) ? '#ffffff' : '#14202e')
+
+/** By how much the page's type is larger than usual. */
+export const zoom = () => Number.parseFloat(getComputedStyle(document.documentElement).fontSize) / 15
 
 export const style = name => getComputedStyle(document.documentElement).getPropertyValue(name).trim()

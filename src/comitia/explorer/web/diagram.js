@@ -1,13 +1,13 @@
 // The space-time diagram: a lane per node, and arrows for messages.  Only the visible part is drawn.
 import { html, useEffect, useLayoutEffect, useRef, useState } from 'preact'
-import { era, style, wrong } from 'colours'
+import { era, style, wrong, zoom } from 'colours'
 import { epochOf, hue, say, short } from 'i18n'
 
 const LEFT = 46, TOP = 30, CURSOR = 0.6
 
 /** Draw `view` with a `pen`: {line, rect, dot, cross, text}. */
 export function draw(pen, view) {
-  const { trace, ids, width, height, from, pos, moment, seen, picked, causes, look } = view
+  const { trace, ids, width, height, from, pos, moment, seen, causes, look } = view
   const gap = (height - TOP - 16) / ids.length
   const lane = id => TOP + gap * (ids.indexOf(id) + 0.5)
   const x = m => LEFT + trace.xs[m] - from
@@ -43,7 +43,7 @@ export function draw(pen, view) {
       if (now.up && changed && now.epoch && a > LEFT && b - a > 24) pen.text(a + 2, y - 13, `${now.leads ? '★ ' : ''}${short(epochOf(now))}`, text, 10.5, 0.75 * future, 'left')
     }
   }
-  const dim = picked ? 0.16 : 1
+  const dim = causes ? 0.16 : 1, names = []
   for (let n = trace.reach[first >> 6] ?? trace.arrows.length; n < trace.arrows.length; n++) {
     const arrow = trace.arrows[n]
     if (arrow.begins > last) break
@@ -62,13 +62,18 @@ export function draw(pen, view) {
       const part = Math.min(1, Math.max(0.04, (x(moment) + (pos - trace.xs[moment]) - x1) / (x2 - x1)))
       x2 = x1 + (x2 - x1) * part; y = y1 + (y2 - y1) * part
     }
-    const chosen = causes?.has(arrow.send)
-    const colour = chosen ? accent : arrow.lost ? wrong : ink
-    const alpha = (chosen ? 1 : arrow.begins > moment ? 0.3 * dim : dim)
+    const chosen = causes?.chain.has(arrow.send), earlier = causes?.past?.has(arrow.send)
+    const colour = chosen || earlier ? accent : arrow.lost ? wrong : ink
+    const alpha = (chosen ? 1 : earlier ? 0.8 : arrow.begins > moment ? 0.3 * dim : dim)
     pen.line(x1, y1, x2, y, colour, chosen ? 2.6 : 1.3, trace.answers(arrow) ? [4, 3] : null, alpha)
     if (arrow.lost) pen.cross(x2, y, 4, wrong, alpha)
     else pen.head(x1, y1, x2, y, colour, chosen ? 8 : 6, alpha)
+    if (!arrow.lost && arrow.begins <= moment && alpha > 0.5 && !flying) {
+      const part = Math.min(1, gap / 2 / Math.abs(y - y1)) // between the sender's lane and the next
+      names.push({ a: x1 + (x2 - x1) * part, b: y1 + Math.sign(y2 - y1) * gap / 2 + (y2 > y1 ? -2 : 11), type: trace.body(arrow).type, chosen })
+    }
   }
+  drawNames(pen, names.filter(({ a }) => a > LEFT), { width, paper, faint, accent })
   for (let m = first; m <= last; m++) {
     for (const event of trace.of(m)) {
       if (!event.node || !ids.includes(event.node)) continue
@@ -92,12 +97,26 @@ export function draw(pen, view) {
   pen.rect(0, 0, LEFT - 8, height, paper, 1)
   for (const id of ids) pen.text(LEFT - 16, lane(id) + 5, `n${id}`, text, 13, 1, 'right', 600)
   // The time axis, with as many labels as fit.
+  pen.text(LEFT - 8, height - 2, say('diagram.scale'), faint, 10, 0.9, 'left')
   let free = LEFT
   for (let m = first; m <= last; m++) {
     const a = x(m), t = trace.time(m) / 1000
     if (a >= free && a < width - 40 && m > 0) { pen.text(a, 13, t < 1000 ? `${Math.round(t)} ms` : `${(t / 1000).toFixed(2)} s`, faint, 10.5, 1, 'left'); free = a + 84 }
   }
   if (edge >= LEFT - 6) { pen.line(edge, TOP - 10, edge, height - 12, accent, 1.6, null, 0.9); pen.dot(edge, TOP - 11, 4, accent, null, 1) }
+}
+
+/** Name as many arrows as fit without overlap: the highlighted ones first, then the newest. */
+function drawNames(pen, names, { width, paper, faint, accent }) {
+  const taken = []
+  for (const { a, b, type = '', chosen } of names.reverse().sort((one, other) => Number(other.chosen) - Number(one.chosen))) {
+    const long = 5.8 * type.length, left = Math.max(LEFT, Math.min(a + 5, width - long))
+    if (taken.some(other => Math.abs(other.b - b) < 12 && left < other.right + 12 && other.left < left + long + 12)) continue
+    if (taken.some(other => other.type === type && Math.abs(other.left - left) < 150)) continue
+    taken.push({ left, right: left + long, b, type })
+    pen.rect(left - 2, b - 9, long + 4, 12, paper, 0.8, 3)
+    pen.text(left, b, type, chosen ? accent : faint, 10, 1, 'left')
+  }
 }
 
 function canvasPen(context) {
@@ -139,7 +158,7 @@ export function asSvg(view) {
   return `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${n(width)} ${height}" width="${n(width)}" height="${height}" font-family="system-ui, sans-serif"><rect width="100%" height="100%" fill="${style('--paper')}"/>${parts.join('\n')}</svg>\n`
 }
 
-/** The diagram.  Unless a message is selected, it highlights the causes of event `lit`. */
+/** The diagram.  Unless a message is selected, it highlights the causes of the violation `lit`. */
 export function Diagram({ trace, ids, pos, moment, seen, picked, lit, look, onPick, onSeek, onDelay }) {
   const canvas = useRef()
   const [size, resize] = useState([600, 300])
@@ -147,23 +166,23 @@ export function Diagram({ trace, ids, pos, moment, seen, picked, lit, look, onPi
   const drag = useRef(null)
   const [pull, stretch] = useState(null) // the message that the user is dragging to delay it: {x, y, ms}
   useLayoutEffect(() => {
-    const watch = new ResizeObserver(([entry]) => resize([Math.round(entry.contentRect.width), Math.round(entry.contentRect.height)]))
+    const watch = new ResizeObserver(([entry]) => resize([entry.contentRect.width, entry.contentRect.height]))
     watch.observe(canvas.current.parentElement)
     return () => watch.disconnect()
   }, [])
   useEffect(() => pan(0), [moment])
-  const [width, height] = size
-  const usual = Math.max(-14, pos - (width - LEFT) * CURSOR)
+  const scale = zoom() // the diagram is drawn in units that grow with the page's type
+  const [width, height] = size.map(pixels => Math.round(pixels / scale))
+  const usual = Math.max(-14, pos - (width - LEFT) * (lit ? 0.94 : CURSOR))
   const from = usual + shift
   const farthest = useRef()
   farthest.current = [-14 - usual, Math.max(0, trace.xs[seen] - 40 - usual)] // limit scrolling, so that the view is never empty
   const slide = to => pan(now => Math.min(farthest.current[1], Math.max(farthest.current[0], to(now))))
-  const shown = picked ?? lit ?? null
-  const causes = shown === null ? null : trace.causes(shown)
-  const view = { trace, ids, width, height, from, pos, moment, seen, picked: shown !== null, causes, look, pull }
+  const causes = picked === null ? lit : { chain: trace.causes(picked) }
+  const view = { trace, ids, width, height, from, pos, moment, seen, causes, look, pull }
   useLayoutEffect(() => {
-    const ratio = devicePixelRatio || 1, it = canvas.current
-    if (it.width !== width * ratio || it.height !== height * ratio) [it.width, it.height] = [width * ratio, height * ratio]
+    const ratio = scale * (devicePixelRatio || 1), it = canvas.current, pixels = [width, height].map(units => Math.round(units * ratio))
+    if (it.width !== pixels[0] || it.height !== pixels[1]) [it.width, it.height] = pixels
     const context = it.getContext('2d')
     context.setTransform(ratio, 0, 0, ratio, 0, 0)
     context.clearRect(0, 0, width, height)
@@ -171,7 +190,7 @@ export function Diagram({ trace, ids, pos, moment, seen, picked, lit, look, onPi
   })
   const find = event => {
     const box = canvas.current.getBoundingClientRect()
-    const [px, py] = [event.clientX - box.left, event.clientY - box.top]
+    const [px, py] = [(event.clientX - box.left) / scale, (event.clientY - box.top) / scale]
     const gap = (height - TOP - 16) / ids.length
     const lane = id => TOP + gap * (ids.indexOf(id) + 0.5)
     let best = null, near = 9
@@ -196,11 +215,11 @@ export function Diagram({ trace, ids, pos, moment, seen, picked, lit, look, onPi
   }
   const move = event => {
     if (!drag.current) { canvas.current.style.cursor = typeof find(event) === 'object' ? 'pointer' : 'grab'; return }
-    const by = drag.current.x - event.clientX
+    const by = (drag.current.x - event.clientX) / scale
     if (Math.abs(by) > 4) drag.current.moved = true
     if (!drag.current.moved) return
     if (!drag.current.arrow) { const there = drag.current.shift + by; slide(() => there) }
-    else stretch({ x: event.offsetX, y: event.offsetY, from: event.offsetX + by, ms: Math.max(0, Math.round(-by / 10) * 20) })
+    else stretch({ x: event.offsetX / scale, y: event.offsetY / scale, from: event.offsetX / scale + by, ms: Math.max(0, Math.round(-by / 10) * 20) })
   }
   const up = event => {
     const was = drag.current

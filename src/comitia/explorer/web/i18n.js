@@ -4,8 +4,8 @@ const catalogues = JSON.parse(document.getElementById('words').textContent)
 export const languages = Object.fromEntries(Object.entries(catalogues).map(([code, words]) => [code, words.language]))
 
 const stored = key => { try { return localStorage.getItem(key) } catch { return null } }
-const wanted = [stored('comitia.language'), ...navigator.languages.map(tag => tag.slice(0, 2))]
-let chosen = wanted.find(code => code in catalogues) ?? 'en'
+const wanted = [new URLSearchParams(location.search).get('lang'), stored('comitia.language'), ...navigator.languages.map(tag => tag.slice(0, 2))]
+let chosen = wanted.find(code => Object.hasOwn(catalogues, code)) ?? 'en'
 
 export const language = () => chosen
 
@@ -33,8 +33,24 @@ const spaced = name => name.replace(/(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a
 /** The name of an invariant, field or timer, translated if a translation exists. */
 export const named = (kind, name) => catalogues[chosen][`${kind}.${name}`] ?? spaced(name)
 
-/** A violation's message, with the invariant's name at its start translated. */
-export const violated = text => text.replace(/^\w+(?=:)/, name => catalogues[chosen][`promise.${name}`] ?? name)
+/** A violation's message, translated.  A key `violation.TEMPLATE` has `{}` wherever the English message has a value. */
+export function violated(text) {
+  const [, name, message] = text.replace(/\bb'([^']*)'/g, '$1').match(/^(?:(\w+): )?([^]*)$/), words = catalogues[chosen]
+  const templates = Object.keys(words).filter(key => key.startsWith('violation.')).sort((a, b) => b.length - a.length)
+  const pattern = key => new RegExp(`^${key.slice(10).replace(/[.*+?()[\]^$|\\]/g, '\\$&').replaceAll('{}', '(.*?)')}$`)
+  const key = templates.find(template => pattern(template).test(message))
+  const explained = key ? message.replace(pattern(key), words[key]) : message
+  return name ? `${words[`promise.${name}`] ?? name}${say('told.so')}${explained}` : explained
+}
+
+/** Describe the cut links, given as `n1 to n2, ...`: as groups of nodes if they split the cluster, else link by link. */
+function cutLinks(text) {
+  const links = [...text.matchAll(/n(\d+) to n(\d+)/g)].map(([, a, b]) => [a, b]), isCut = (a, b) => links.some(([c, d]) => a === c && b === d)
+  const ids = [...new Set(links.flat())].sort(), groups = [...new Set(ids.map(a => ids.filter(b => !isCut(a, b)).join(' ')))].map(group => group.split(' '))
+  const splits = groups.flat().length === ids.length && links.every(([a, b]) => isCut(b, a))
+  if (splits) return groups.map(group => group.map(id => `n${id}`).join(' ')).join(' | ')
+  return links.filter(([a, b]) => a < b || !isCut(b, a)).map(([a, b]) => `n${a} ${isCut(b, a) ? '–' : '→'} n${b}`).join(', ')
+}
 
 /** A running cluster's problem, translated from the server's English if possible. */
 export function trouble(text) {
@@ -102,19 +118,20 @@ export function narrate(events, look) {
   const op = event.what?.f ? `${say(event.what.f)} ${event.what.key}${event.what.value === undefined ? '' : `=${String(event.what.value).replace(/^.*=/, '')}`}` : ''
   const started = events.filter(e => e.kind === 'start').length > 1
   const key = started ? 'told.all' : event.kind === 'pause' && event.what === false ? 'told.resume' : event.kind === 'heal' && event.what?.length ? 'told.still' : `told.${event.kind}`
-  let text = say(known(key) ? key : 'told.note', { who, peer, what: op || (event.kind === 'timer' ? named('timer', what) : what), text: known(`text.${event.text}`) ? say(`text.${event.text}`) : event.kind === 'violation' ? violated(event.text) : trouble(client(event.text)).replaceAll(' to n', ' → n') })
+  let text = say(known(key) ? key : 'told.note', { who, peer, what: op || (event.kind === 'timer' ? named('timer', what) : what), text: known(`text.${event.text}`) ? say(`text.${event.text}`) : event.kind === 'violation' ? violated(event.text) : ['partition', 'heal'].includes(event.kind) && / to n/.test(event.text) ? cutLinks(event.text) : trouble(client(event.text)).replaceAll(' to n', ' → n') })
   const changes = events.filter(e => e.view && !started).map(e => became(e, look)).filter(Boolean)
   if (changes.length) text = text.replace(/[.。]\s*$/, '') + say('told.so') + changes.join(say('told.and'))
   const ends = events.filter(e => e.kind === 'ok')
   const full = text => text.replace(/[.。]?\s*$/, say('told.end'))
   const gap = say('told.gap')
   for (const choice of events.filter(e => e.kind === 'choose')) text = `${full(text)}${gap}${say('told.choose', { who: `n${choice.node}`, what: short(choice.what) })}`
-  for (const end of ends) text = `${full(text)}${gap}${say('told.ok', { who: client(end.text), what: say(end.what.f), result: end.what.result === undefined || end.what.result === null ? '' : `: ${end.what.result}` })}`
+  for (const end of ends) text = `${full(text)}${gap}${say('told.ok', { who: client(end.text), what: say(end.what.f), result: end.what.result === undefined || end.what.result === null ? (end.what.f === 'read' ? say('told.nothing', { key: end.what.key }) : '') : `: ${end.what.result}` })}`
   const broken = events.find(e => e.kind === 'violation')
-  return broken && event !== broken ? `${full(text)}${gap}${say('told.violation', { text: violated(broken.text) })}` : text
+  return broken && event !== broken ? `${full(say('told.violation', { text: violated(broken.text) }))}${gap}${full(text)}` : text
 }
 
 function became({ node, view }, look) {
+  if (look.anonymous) return ''
   const who = `n${node}`
   const epoch = view.epoch === undefined || !look.epoch ? '' : say('in.epoch', { name: say(`epoch.${look.epoch}`), epoch: short(epochOf(view)) })
   if (view.role) return say('is.role', { who, role: role(view.role), epoch })

@@ -15,6 +15,7 @@ const paths = {
   lie: 'M12 4a8 8 0 100 16 8 8 0 000-16M8 9l3 1M16 9l-3 1M8 16q4-4 8 0',
   clock: 'M12 4a8 8 0 100 16 8 8 0 000-16M12 8v4l3 2', cut: 'M5 12h4M15 12h4M11 7l2 10', write: 'M5 19l1-4L16 5l3 3L9 18z', read: 'M3 12s3-6 9-6 9 6 9 6-3 6-9 6-9-6-9-6M12 10a2 2 0 100 4 2 2 0 000-4',
   begin: 'M7 5v14l11-7z', deliver: 'M4 12h14M13 7l5 5-5 5', drop: 'M6 6l12 12M18 6L6 18', repeat: 'M4 9h14M14 5l4 4-4 4M4 16h14', delay: 'M12 4a8 8 0 100 16 8 8 0 000-16M12 8v4l3 2',
+  large: 'M4 9V4h5M15 4h5v5M20 15v5h-5M9 20H4v-5', again: 'M5 12a7 7 0 102-5M7 3v4h4',
   branch: 'M7 4v16M7 14c0-5 10-3 10-9', warn: 'M12 4l9 16H3zM12 10v4M12 17h.01', ok: 'M5 12l4 4L19 7',
 }
 

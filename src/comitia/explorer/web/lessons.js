@@ -3,9 +3,10 @@ import { html } from 'preact'
 import { icon } from 'icons'
 import { pick, say } from 'i18n'
 
-export function LessonList({ lessons, now, learn, leave }) {
+export function LessonList({ stories, lessons, now, tell, learn, leave }) {
   const protocols = [...new Set(lessons.map(lesson => lesson.scenario.protocol))]
-  return html`${protocols.map(name => html`<h3>${name.replaceAll('_', ' ')}</h3><ol class="list">
+  return html`<h3>${say('stories')}</h3><ol class="list">${stories.map(story => html`<li><button onClick=${() => tell(story.name)}>${icon('play')}${say('story.of', { name: pick(story.title) })}</button></li>`)}</ol>
+    ${protocols.map(name => html`<h3>${name.replaceAll('_', ' ')}</h3><ol class="list">
     ${lessons.filter(lesson => lesson.scenario.protocol === name).map(lesson => html`<li><button aria-current=${lesson.name === now} onClick=${() => learn(lesson.name)}>${pick(lesson.title)}</button></li>`)}</ol>`)}
     ${now && html`<button class="text" onClick=${leave}>${say('play.freely')}</button>`}`
 }
@@ -16,13 +17,13 @@ export function Lesson({ lesson, after, task, done, astray, guess, onGuess, onNe
   const last = task === lesson.tasks.length - 1
   return html`<section class="lesson ${done ? 'done' : ''}" aria-label=${pick(lesson.title)}>
     <header><h2>${pick(lesson.title)}</h2>${lesson.tasks.length > 1 && html`<span class="steps" aria-label="${task + 1} / ${lesson.tasks.length}">${lesson.tasks.map((_, n) => html`<i class=${n < task || (n === task && done) ? 'past' : n === task ? 'now' : ''}></i>`)}</span>`}
+      ${!done && html`<button class="text show" onClick=${onShow}>${say('lesson.show')}</button>`}
       <button class="plain" onClick=${leave} title=${say('play.freely')} aria-label=${say('play.freely')}>${icon('close')}</button></header>
     <div class="task"><p>${pick(says)}</p>
       ${answers.length > 0 && html`<div class="answers">${answers.map((answer, n) => html`
         <button aria-pressed=${guess === n} class=${done && n === right ? 'right' : done && guess === n ? 'wrong' : ''} disabled=${done} onClick=${() => onGuess(n)}>${done && n === right ? icon('ok') : ''}${pick(answer)}</button>`)}</div>`}</div>
     ${done ? html`<div class="because" role="status"><p>${icon('ok')}<span>${pick(because)}</span></p>
         ${last ? after && html`<button class="main" onClick=${() => learn(after.name)}>${pick(after.title)}${icon('forward')}</button>` : html`<button class="main" onClick=${onNext}>${say('lesson.next')}${icon('forward')}</button>`}</div>`
-      : html`<button class="text show" onClick=${onShow}>${say('lesson.show')}</button>
-        ${astray && html`<div class="because astray" role="status"><p>${icon('warn')}<span>${say('lesson.astray')}</span></p><button class="main" onClick=${onAgain}>${say('lesson.again')}</button></div>`}`}
+      : astray && html`<div class="because astray" role="status"><p>${icon('warn')}<span>${say('lesson.astray')}</span></p><button class="main" onClick=${onAgain}>${say('lesson.again')}</button></div>`}
   </section>`
 }

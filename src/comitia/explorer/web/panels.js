@@ -4,44 +4,52 @@ import { era, ink } from 'colours'
 import { icon } from 'icons'
 import { ballots, brief, client, named, say, short, violated } from 'i18n'
 
-const follow = (value, fields) => fields.reduce((found, field) => found?.[field], value)
-const plainValue = value => (typeof value === 'string' ? value : short(value, 12))
+const MAX_SLOTS = 6
+
+/** The part of `value` at the path `fields`; through a list, the parts of all its items. */
+const follow = (value, fields) => fields.reduce((found, field) => (Array.isArray(found) && !(field in found) ? found.map(item => item?.[field]) : found?.[field]), value)
+const plainValue = value => (typeof value === 'string' ? value : Array.isArray(value) ? value.map(plainValue).join(' ') : short(value, 12))
+
+/** The entries of the log of `node`, each as {slot, epoch, value, committed}; the value of a no-op is empty. */
+export function entries(node, look) {
+  const log = node.attributes[look.log]
+  return (log?.items ?? []).map((item, n) => {
+    const slot = log.first + n, at = look.era.length ? follow(item, look.era) : null
+    const epoch = typeof at === 'object' ? at : Math.floor(Number(at) / look.eras)
+    const committed = slot <= node.committed || (epoch === null && node.last <= node.committed) // PBFT counts requests, but logs batches
+    return item && slot > 0 && { slot, epoch, value: plainValue(follow(item, look.value) ?? ''), committed }
+  }).filter(Boolean)
+}
 
 export function Card({ name, title, aside, children }) {
   return html`<section class="card ${name}" aria-label=${title}><header><h2>${title}</h2>${aside}</header>${children}</section>`
 }
 
+/** A row for each node: its log, or the main attributes in a protocol without one. */
 export function Logs({ state, moment, look }) {
   const nodes = Object.values(state.nodes)
-  const logs = nodes.map(node => {
-    const log = look.log ? node.attributes[look.log] : null
-    return { node, items: log?.items?.map((item, n) => ({ slot: log.first + n, item })).filter(({ slot }) => slot > 0) ?? [] }
-  })
+  const table = (kind, heads, cells, hint) => html`<section class="logs" aria-label=${say(kind === 'log' ? 'logs' : 'beside')}><div class="scroll"><table class=${kind}>
+    <thead><tr><th></th>${heads.map(head => html`<th scope="col">${head}</th>`)}</tr></thead>
+    <tbody>${nodes.map(node => html`<tr class=${node.up ? '' : 'off'} data-log=${node.id}><th scope="row">n${node.id}</th>${cells(node)}</tr>`)}</tbody></table></div><small>${hint}</small></section>`
+  if (!look.log) {
+    const ballot = value => html` <i class="ballot" style=${`--era:${era(value)}`} title=${short(value)}></i>`
+    return look.fields.length > 0 && table('fields', look.fields.map(name => named('field', name)), ({ attributes, when, changed }) => look.fields.map(name => html`
+      <td title=${short(attributes[name], 400)}><span class=${when === moment && changed?.includes(name) ? 'fresh' : ''}>${name in attributes && html`${brief(attributes[name])}${ballots(attributes[name]).map(ballot)}`}</span></td>`))
+  }
+  const logs = Object.fromEntries(nodes.map(node => [node.id, entries(node, look)]))
   const leader = nodes.filter(node => node.up && node.leader === node.id).sort((a, b) => b.epoch - a.epoch)[0]
   const known = id => (look.known?.length && leader ? follow(leader.attributes[look.known[0]]?.[id], look.known.slice(1)) : undefined)
-  const last = Math.max(0, ...logs.flatMap(({ items }) => items.map(({ slot }) => slot)))
-  const slots = Array.from({ length: Math.min(last, 7) }, (_, n) => last - Math.min(last, 7) + n + 1)
-  if (!look.log) {
-    return look.fields.length > 0 && html`<${Card} name="logs" title=${say('beside')}><div class="scroll"><table class="beside">
-      <thead><tr><th></th>${look.fields.map(name => html`<th scope="col">${named('field', name)}</th>`)}</tr></thead>
-      <tbody>${nodes.map(node => html`<tr class=${node.up ? '' : 'off'}><th scope="row">n${node.id}</th>
-        ${look.fields.map(name => html`<td class=${node.when === moment && node.changed?.includes(name) ? 'fresh' : ''} title=${short(node.attributes[name], 400)}>${name in node.attributes ? html`${brief(node.attributes[name])}${ballots(node.attributes[name]).map(ballot => html` <i class="ballot" style=${`--era:${era(ballot)}`} title=${short(ballot)}></i>`)}` : ''}</td>`)}</tr>`)}</tbody></table></div><//>`
+  const last = Math.max(3, ...Object.values(logs).map(log => log.at(-1)?.slot ?? 0)), count = Math.min(last, MAX_SLOTS)
+  const slots = Array.from({ length: count }, (_, n) => last - count + n + 1)
+  const cell = (node, slot) => {
+    const entry = logs[node.id].find(found => found.slot === slot)
+    if (!entry) return html`<td><span class="entry free"></span></td>`
+    const { epoch, value, committed } = entry, colour = epoch ?? Number(value.match(/=(\d+)/)?.[1] ?? 0) // without epochs, colours tell values apart
+    const title = [epoch !== null && `${say(`epoch.${look.epoch}`)} ${short(epoch)}`, !value && say('logs.noop.hint'), known(node.id) === slot && say('logs.known')].filter(Boolean).join('; ')
+    return html`<td><span class="entry ${committed ? 'done' : ''} ${known(node.id) === slot ? 'known' : ''}" style="--era:${era(colour)};--ink:${ink(colour)}" title=${title}>
+      ${epoch !== null && html`<small>${short(epoch)}</small>`}${value ? html`<b>${value}</b>` : say('logs.noop')}</span></td>`
   }
-  return html`<${Card} name="logs" title=${say('logs')} aside=${last > 0 && html`<small>${say(look.known?.length ? 'logs.hints' : 'logs.hint')}</small>`}>
-    ${last === 0 ? html`<p class="quiet">${say('no.log')}</p>` : html`<div class="scroll"><table>
-      <thead><tr><th></th>${slots.map(slot => html`<th scope="col">${slot}</th>`)}</tr></thead>
-      <tbody>${logs.map(({ node, items }) => html`<tr class=${node.up ? '' : 'off'}><th scope="row">n${node.id}</th>
-        ${slots.map(slot => {
-          const found = items.find(entry => entry.slot === slot)
-          if (!found?.item) return html`<td></td>`
-          const at = look.era.length ? follow(found.item, look.era) : 0
-          const epoch = typeof at === 'object' ? at : Math.floor(Number(at) / look.eras)
-          const value = follow(found.item, look.value)
-          const done = slot <= (node.committed ?? 0)
-          return html`<td><span class="entry ${done ? 'done' : ''} ${known(node.id) === slot ? 'known' : ''}" style="--era:${era(epoch)};--ink:${ink(epoch)}"
-            title=${`${look.epoch ? `${say(`epoch.${look.epoch}`)} ${short(epoch)}` : ''}`}>${value ? plainValue(value) : '·'}</span></td>`
-        })}</tr>`)}</tbody></table></div>`}
-  <//>`
+  return table('log', slots, node => slots.map(slot => cell(node, slot)), look.era.length ? say('logs.hints', { epoch: say(`epoch.${look.epoch}`) }) : say('logs.hint'))
 }
 
 export function NodeState({ state, moment, chosen, look, onChoose }) {
@@ -88,9 +96,10 @@ export function Invariants({ protocol, violation, moment, onSeek }) {
   const name = violation?.text.split(':')[0]
   const list = [...protocol.promises]
   if (violation && !list.some(promise => promise.name === name)) list.unshift({ name, text: violation.text })
-  return html`<${Card} name="promises" title=${say('promises')} aside=${html`<small class=${violation ? 'bad' : 'good'}>${violation ? say('promises.broken') : say('promises.hold')}</small>`}>
+  return html`<${Card} name="promises" title=${say('promises')} aside=${list.length > 0 && html`<small class=${violation ? 'bad' : 'good'}>${violation ? say('promises.broken') : say('promises.hold')}</small>`}>
+    ${list.length === 0 && html`<p class="quiet">${say('promises.none')}</p>`}
     ${violation && html`<p class="bad">${violated(violation.text)} ${violation.moment !== moment && html`<button class="text" onClick=${() => onSeek(violation.moment)}>${say('to.the.moment')}</button>`}</p>`}
-    <ul>${list.map(promise => html`<li class=${promise.name === name ? 'bad' : ''} title=${promise.text}>${icon(promise.name === name ? 'warn' : 'ok')}<span>${named('promise', promise.name)}</span></li>`)}</ul>
+    <ul>${list.map(promise => html`<li class=${promise.name === name ? 'bad' : violation ? 'quiet' : ''} title=${promise.text}>${promise.name === name ? icon('warn') : !violation && icon('ok')}<span>${named('promise', promise.name)}</span></li>`)}</ul>
   <//>`
 }
 

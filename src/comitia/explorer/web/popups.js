@@ -3,12 +3,13 @@ import { html, useEffect, useLayoutEffect, useRef } from 'preact'
 import { icon } from 'icons'
 import { say } from 'i18n'
 
-/** Position `box` next to the element that `selector` matches, inside the window. */
-function place(box, selector) {
+/** Position `box` level with the element that `selector` matches, and beside all that `clear` matches.  On a phone, the style sheet does it. */
+function place(box, selector, clear) {
   const of = document.querySelector(selector)?.querySelector('.body, .reach')?.getBoundingClientRect()
-  if (!of) return
-  const { width, height } = box.getBoundingClientRect(), within = box.offsetParent.getBoundingClientRect(), thin = of.width < 1 ? 0 : 10
-  const right = of.right + thin, left = of.left - thin - width
+  if (!of || !box.offsetParent) return
+  const others = clear ? [...document.querySelectorAll(clear)].map(element => element.getBoundingClientRect()) : [of]
+  const { width, height } = box.getBoundingClientRect(), within = box.offsetParent.getBoundingClientRect()
+  const right = Math.max(...others.map(other => other.right)) + 18, left = Math.min(...others.map(other => other.left)) - 18 - width
   const x = right + width < innerWidth - 6 ? right : left > 6 ? left : Math.max(6, (innerWidth - width) / 2)
   const beside = x === right || x === left
   const y = beside ? (of.top + of.bottom - height) / 2 : of.bottom + 8
@@ -16,9 +17,9 @@ function place(box, selector) {
 }
 
 /** A menu with the title `name`, next to the element that the selector `beside` matches. */
-export function Menu({ name, aside, beside, onClose, children }) {
+export function Menu({ name, aside, beside, clear, onClose, children }) {
   const box = useRef()
-  useLayoutEffect(() => place(box.current, beside), [name])
+  useLayoutEffect(() => place(box.current, beside, clear), [name])
   useEffect(() => {
     const before = document.activeElement
     box.current.querySelector('button')?.focus({ preventScroll: true })

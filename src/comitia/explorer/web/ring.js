@@ -3,15 +3,24 @@ import { html, useRef, useState } from 'preact'
 import { era, ink } from 'colours'
 import { epochOf, hue, named, role, say, short } from 'i18n'
 
-const WIDTH = 440, HEIGHT = 366, RADIUS = 31
+export const RADIUS = 31
 
-export function places(ids) {
-  const found = {}
+/** The size of the picture, and the position of each node in it. */
+function ringLayout(ids) {
+  const [width, height] = [440, 330], at = {}
+  const [middle, across, down] = { 1: [265, 0, 120], 2: [140, 130, 0], 3: [184, 150, 140], 4: [165, 150, 120] }[ids.length] ?? [160, 160, 116]
   ids.forEach((id, n) => {
     const angle = ids.length === 2 ? Math.PI * (1 - n) : (2 * Math.PI * n) / ids.length - Math.PI / 2
-    found[id] = [WIDTH / 2 + (ids.length > 2 ? 138 : 125) * Math.cos(angle), HEIGHT / 2 + (ids.length === 3 ? 20 : -14) + 120 * Math.sin(angle)]
+    at[id] = [width / 2 + across * Math.cos(angle), middle + down * Math.sin(angle)]
   })
-  return found
+  return { width, height, at }
+}
+
+/** Where the caption of the node at `place` stays clear of the links: beside, above or below it. */
+function captionSide([x, y], { width, at }) {
+  const places = Object.values(at)
+  if (places.length > 2 && Math.abs(x - width / 2) < 1) return 'beside'
+  return places.length > 4 && y < 150 ? 'above' : 'below'
 }
 
 const crossed = ([a, b], [c, d]) => {
@@ -24,16 +33,22 @@ const star = (x, y, r) => Array.from({ length: 10 }, (_, n) => {
   return `${(x + far * Math.cos(angle)).toFixed(1)},${(y + far * Math.sin(angle)).toFixed(1)}`
 }).join(' ')
 
-function Member({ node, at: [x, y], look, chosen, hint, timer, longest, onOpen }) {
+function Member({ node, at: [x, y], side, look, chosen, hint, timer, longest, onOpen }) {
   const leads = node.up && node.leader === node.id
   const seeks = node.up && !leads && look.seeks.includes(node.role)
   const marked = node.up && look.states?.includes(node.state)
-  const state = !node.up ? say(node.absent ? 'absent' : 'down') : `${role(node.role)}${marked ? `, ${say(`state.${node.state}`)}` : ''}${look.epoch ? `, ${say(`epoch.${look.epoch}`)} ${short(epochOf(node))}` : ''}${node.paused ? `, ${say('paused')}` : ''}`
-  const epoch = epochOf(node)
-  const open = event => { event.stopPropagation(); onOpen(node.id) }
+  const lines = !node.up ? [['role', say(node.absent ? 'absent' : 'down')]] : [
+    ...(look.anonymous ? [] : [['role', marked ? role(node.role).split(/[,，]/)[0] : role(node.role)]]), // the state says the rest
+    ...(marked ? [['state', say(`state.${node.state}`)]] : []),
+    ...(look.epoch && (node.epoch || !look.anonymous) ? [['epoch', `${say(`epoch.${look.epoch}`)} ${short(epochOf(node))}`]] : []),
+  ]
+  const state = [...lines.map(([, text]) => text), ...(node.up && node.paused ? [say('paused')] : [])].join(', ')
+  const shift = { beside: `${x + RADIUS + 14} ${y}`, above: `${x} ${y - RADIUS - 8}`, below: `${x} ${y + RADIUS + 8}` }[side]
+  const first = { beside: 0.95 - 0.6 * lines.length, above: 0.9 - 1.2 * lines.length, below: 1 }[side]
+  const open = event => { event.stopPropagation(); onOpen?.(node.id) }
   return html`
     <g class="node ${node.up ? '' : node.absent ? 'absent' : 'down'} ${marked ? 'marked' : ''} ${leads ? 'leads' : ''} ${seeks ? 'seeks' : ''} ${chosen ? 'chosen' : ''} ${hint ? 'hint' : ''}"
-       tabindex="0" role="button" aria-haspopup="menu" aria-label="n${node.id}: ${state}" data-node=${node.id}
+       ...${onOpen ? { tabindex: 0, role: 'button', 'aria-haspopup': 'menu' } : { role: 'img' }} aria-label="n${node.id}: ${state}" data-node=${node.id}
        onClick=${open} onKeyDown=${event => { if (event.key === 'Enter') { event.preventDefault(); open(event) } }}>
       <circle class="halo" cx=${x} cy=${y} r=${RADIUS + 7} />
       ${timer && html`<circle class="timer" cx=${x} cy=${y} r=${RADIUS + 7} pathLength="100" stroke-dasharray="${(100 * Math.min(1, timer.left / longest)).toFixed(1)} 100" transform="rotate(-90 ${x} ${y})"><title>${named('timer', timer.what)}: ${Math.round(timer.left / 1000)} ms</title></circle>`}
@@ -45,15 +60,15 @@ function Member({ node, at: [x, y], look, chosen, hint, timer, longest, onOpen }
       ${node.up && node.paused && html`<g class="paused"><circle cx=${x + 24} cy=${y - 22} r="11" /><path d="M${x + 21} ${y - 27}v10M${x + 27} ${y - 27}v10" /></g>`}
       ${node.stalled && html`<g class="stalled" transform="translate(${x + 26} ${y + 22})"><circle r="11" /><path d="M-5-4h10v8h-10zM-2-1v3M2-1v3" /></g>`}
       ${node.lies && html`<g class="liar" transform="translate(${x - 27} ${y - 25})"><circle r="12" /><path d="M-6-4l4 2M6-4l-4 2M-5 5q5-5 10 0" /><title>${say('lies')}</title></g>`}
-      <text class="role" x=${x} y=${y + RADIUS + 19}>${node.up ? role(node.role) : say(node.absent ? 'absent' : 'down')}</text>
-      ${marked && html`<text class="state" x=${x} y=${y + RADIUS + 33}>${say(`state.${node.state}`)}</text>`}
-      ${node.up && look.epoch && html`<text class="epoch" x=${x} y=${y + RADIUS + 33}>${say(`epoch.${look.epoch}`)} ${short(epoch)}</text>`}
+      <g class="caption ${side}" transform="translate(${shift})">${lines.map(([kind, text], n) => html`<text class=${kind} y="${first + 1.2 * n}em">${text}</text>`)}</g>
     </g>`
 }
 
-export function Ring({ state, flying, progress, look, chosen, picked, hint, trace, timers = {}, onOpen, onCut, onLink, onPick, live }) {
+/** `layout` replaces the ring by other positions, `label` draws a message, and `children` lie under the nodes. */
+export function Ring({ state, flying, progress, look, chosen, picked, hint, trace, timers = {}, onOpen, onCut, onLink, onPick, live, layout, label, children }) {
   const ids = Object.keys(state.nodes).map(Number)
-  const at = places(ids)
+  layout ??= ringLayout(ids)
+  const { width, height, at } = layout
   const svg = useRef()
   const [stroke, draw] = useState(null)
   const cut = new Set(state.cut)
@@ -93,10 +108,10 @@ export function Ring({ state, flying, progress, look, chosen, picked, hint, trac
   }
   const long = stroke && Math.hypot(stroke.line[0][0] - stroke.line[1][0], stroke.line[0][1] - stroke.line[1][1]) > 8
   const threatened = new Set(long ? struck(stroke.line, stroke.shift).map(([a, b]) => `${a}>${b}`) : [])
-  const longest = Math.max(1, ...Object.values(timers).map(timer => timer.left))
+  const longest = Math.max(1, ...Object.values(timers).map(timer => timer.longest ?? timer.left))
   const named = flying.filter(arrow => arrow.from !== arrow.to)
   return html`
-    <svg class="ring ${live ? 'live' : ''}" ref=${svg} viewBox="0 0 ${WIDTH} ${HEIGHT}" role="group" aria-label=${say('ring')}
+    <svg class="ring ${live ? 'live' : ''} ${ids.length > 4 ? 'crowded' : ''}" ref=${svg} viewBox="0 0 ${width} ${height}" role="group" aria-label=${say('ring')}
          onPointerDown=${begin} onPointerMove=${move} onPointerUp=${end} onPointerCancel=${() => draw(null)}>
       ${ids.flatMap((a, n) => ids.slice(n + 1).map(b => {
         const [[x, y], [u, v]] = [at[a], at[b]]
@@ -114,21 +129,22 @@ export function Ring({ state, flying, progress, look, chosen, picked, hint, trac
             <circle r="10" /><path d=${there && back ? 'M-4-4l8 8M4-4l-8 8' : 'M-5 0h7M2-4v8'} /></g>`}
         </g>`
       }))}
+      ${children}
       ${named.map(arrow => {
         const [[x, y], [u, v]] = [at[arrow.from], at[arrow.to]]
         const long = Math.hypot(u - x, v - y), far = RADIUS + 5 + progress(arrow) * (long - 2 * RADIUS - 10)
-        const off = 5 * (arrow.from < arrow.to ? 1 : -1)
+        const off = label ? 0 : 5 // each direction has its own side of the link
         const [px, py] = [x + ((u - x) * far) / long - ((v - y) / long) * off, y + ((v - y) * far) / long + ((u - x) / long) * off]
         const type = trace.body(arrow).type
         const epoch = epochOf(state.nodes[arrow.from] ?? {})
         return html`<g class="dot ${trace.answers(arrow) ? 'answer' : ''} ${picked === arrow.send ? 'picked' : ''}" key=${`${arrow.send}.${arrow.end}`}
-             transform="translate(${px.toFixed(1)} ${py.toFixed(1)})" style="--era:${era(epoch)}" data-message=${arrow.send}
-             onPointerDown=${event => event.stopPropagation()} onClick=${() => onPick(arrow)}>
+             transform="translate(${px.toFixed(1)} ${py.toFixed(1)})" style="--era:${era(epoch)}" opacity=${label ? Math.min(1, 5 * progress(arrow), 5 * (1 - progress(arrow))) : 1} data-message=${arrow.send}
+             onPointerDown=${event => event.stopPropagation()} onClick=${() => onPick?.(arrow)}>
           <circle class="touch" r="13" /><circle class="mark" r="5.5" />
-          ${named.length <= 4 && Math.abs(far / long - 0.5) < 0.16 && html`<text y=${py < HEIGHT / 2 ? -10 : 17}>${type}</text>`}
+          ${label ? label(arrow) : named.length <= 4 && Math.abs(far / long - 0.5) < 0.2 && html`<text y="-10">${type}</text>`}
           <title>${type}</title></g>`
       })}
-      ${ids.map(id => html`<${Member} key=${id} node=${state.nodes[id]} at=${at[id]} look=${look} chosen=${chosen === id} hint=${hint} timer=${timers[id]} longest=${longest} onOpen=${onOpen} />`)}
+      ${ids.map(id => html`<${Member} key=${id} node=${state.nodes[id]} at=${at[id]} side=${captionSide(at[id], layout)} look=${look} chosen=${chosen === id} hint=${hint} timer=${timers[id]} longest=${longest} onOpen=${onOpen} />`)}
       ${long && html`<line class="knife" x1=${stroke.line[0][0]} y1=${stroke.line[0][1]} x2=${stroke.line[1][0]} y2=${stroke.line[1][1]} />`}
     </svg>`
 }

@@ -3,12 +3,25 @@
 const source = `<!doctype html>\n${document.documentElement.outerHTML}`
 const usual = { seed: 1, nodes: null, liars: 0, delay: 10, loss: 0 }
 
-export function toHash({ scenario, actions, moment, lesson, task }) {
+// JSON in a link, as URL-safe Base64.
+const packed = value => btoa(Array.from(new TextEncoder().encode(JSON.stringify(value)), byte => String.fromCharCode(byte)).join('')).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '')
+function unpacked(text) {
+  try {
+    const value = JSON.parse(new TextDecoder().decode(Uint8Array.from(atob(text.replaceAll('-', '+').replaceAll('_', '/')), letter => letter.charCodeAt(0))))
+    return Object.values(value).every(part => typeof part === 'string') ? value : undefined
+  } catch { return undefined } // a truncated link
+}
+
+export function toHash({ scenario, actions, moment, lesson, task, story }) {
+  if (story) return `#story=${story.name}${story.screen ? `&screen=${story.screen + 1}` : ''}`
   const parts = [scenario.protocol]
   for (const [name, value] of Object.entries(usual)) if ((scenario[name] ?? value) !== value) parts.push(`${name}=${scenario[name]}`)
-  for (const [name, value] of Object.entries(scenario.options ?? {})) parts.push(`set.${name}=${value}`)
+  for (const [name, value] of Object.entries(scenario.options ?? {}).sort()) parts.push(`set.${name}=${value}`)
   if (scenario.attacks?.length) parts.push(`attacks=${scenario.attacks.join(',')}`)
   if (scenario.without) parts.push(`without=${scenario.without}`)
+  if (scenario.after_violation === 'continue') parts.push('after_violation=continue')
+  if (scenario.choices?.length) parts.push(`choices=${packed(scenario.choices)}`)
+  if (Object.keys(scenario.edits ?? {}).length) parts.push(`edits=${packed(scenario.edits)}`)
   if (lesson) parts.push(`lesson=${lesson}`)
   if (lesson && task) parts.push(`task=${task + 1}`)
   if (actions.length) parts.push(`do=${actions.map(text => text.replaceAll(' ', '.')).join('~')}`)
@@ -19,8 +32,8 @@ export function toHash({ scenario, actions, moment, lesson, task }) {
 export function fromHash(hash) {
   let text = hash.slice(1)
   try { text = decodeURIComponent(text) } catch { /* a truncated link: use it undecoded */ }
-  const [protocol, ...parts] = text.split('&')
-  if (!protocol) return null
+  if (!text) return null
+  const parts = text.split('&'), protocol = parts[0].includes('=') ? '' : parts.shift()
   const found = { scenario: { protocol, options: {} }, actions: [], moment: 0, lesson: null }
   for (const part of parts) {
     const [name, value = ''] = part.split('=')
@@ -29,7 +42,11 @@ export function fromHash(hash) {
     else if (name === 'lesson') found.lesson = value
     else if (name === 'task') found.task = Math.max(0, Number.parseInt(value) - 1 || 0)
     else if (name === 'attacks') found.scenario.attacks = value.split(',')
-    else if (name === 'without') found.scenario.without = value
+    else if (name === 'story') found.story = value
+    else if (name === 'screen') found.screen = Number.parseInt(value) - 1 || 0
+    else if (name === 'v') found.version = value
+    else if (name === 'without' || name === 'after_violation') found.scenario[name] = value
+    else if (name === 'edits' || name === 'choices') found.scenario[name] = unpacked(value)
     else if (name.startsWith('set.')) found.scenario.options[name.slice(4)] = value === 'true' ? true : value === 'false' ? false : Number.isNaN(Number(value)) ? value : Number(value)
     else if (name in usual) found.scenario[name] = Number(value)
   }
@@ -44,6 +61,9 @@ export function asTest({ scenario, actions, moment, state, broken, own }) {
   if (options.length) given.push(`        options={${options.join(', ')}},\n`)
   if (scenario.attacks?.length) given.push(`        attacks=(${scenario.attacks.map(python).join(', ')},),\n`)
   if (scenario.without) given.push(`        without=${python(scenario.without)},\n`)
+  if (scenario.after_violation === 'continue') given.push('        after_violation="continue",\n')
+  if (scenario.choices?.length) given.push(`        choices=(${scenario.choices.map(python).join(', ')},),\n`)
+  if (Object.keys(scenario.edits ?? {}).length) given.push(`        edits=${python(scenario.edits)},\n`)
   const done = actions.filter(text => Number.parseInt(text) < moment)
   const lines = done.length ? `        actions="""\n${done.map(text => `            ${text}\n`).join('')}        """,\n` : ''
   const roles = Object.values(state.nodes).filter(node => node.up).map(node => `${node.id}: ${python(node.role)}`).join(', ')

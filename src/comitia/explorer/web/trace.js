@@ -71,7 +71,7 @@ export class Trace {
       Object.assign(arrow, { end: event.i, ends: moment, lost: event.kind === 'drop' })
       this.cover(this.arrows.indexOf(arrow, Math.max(0, this.arrows.length - 3000)), arrow.begins, moment)
     } else if (event.kind === 'violation') {
-      this.violation ??= { moment, text: event.text, event: event.cause ?? event.i - 1 }
+      this.violation ??= { moment, text: event.text, ...this.causesOfViolation(event) }
     } else if (event.kind === 'partition' || event.kind === 'heal') {
       if (this.cuts.length) this.cuts.at(-1).until ??= moment
       this.cuts.push({ moment, cut: cutLinks(event.text).length > 0 })
@@ -160,9 +160,28 @@ export class Trace {
     const found = new Set()
     while (i !== undefined && i !== null && !found.has(i)) {
       found.add(i)
-      i = this.events[i].cause
+      i = this.events[i]?.cause
     }
     return found
+  }
+
+  /** What led to a violation: its `chain` of direct causes, and in `past` every message that could have influenced the nodes that it names. */
+  causesOfViolation({ i, node, cause, text }) {
+    const last = this.events.findLast(event => event.i < i && ['recv', 'timer', 'request', 'start', 'turn', 'sync'].includes(event.kind))
+    const nodes = new Set([node, last?.node, ...[...(text ?? '').matchAll(/\bn(\d+)\b/g)].map(match => Number(match[1]))]), past = new Set()
+    for (let n = i; n >= 0; n--) {
+      const event = this.events[n]
+      if (past.has(n)) nodes.add(event?.node)
+      if (event?.kind === 'recv' && nodes.has(event.node)) past.add(event.cause)
+    }
+    return { chain: this.causes(cause ?? last?.i), past }
+  }
+
+  /** How far along its link `arrow` is, from 0 to 1, when the cursor is at `x`. */
+  progress(arrow, x) {
+    const begins = this.xs[arrow.begins], ends = this.xs[arrow.ends] ?? begins + 60
+    const far = Math.max(0, Math.min(1, (x - begins) / Math.max(1, ends - begins)))
+    return arrow.lost ? far * 0.6 : far
   }
 
   /** Is the message an answer to one that its receiver sent, which was no answer itself? */
@@ -181,13 +200,13 @@ function after(state, event, moment) {
   const { kind, node } = event
   if (kind === 'partition' || kind === 'heal') return { ...state, cut: cutLinks(event.text) }
   if (kind === 'note' && event.what === 'links') return { ...state, worn: wornLinks(event.text) }
-  if (kind === 'violation') return { ...state, broken: event.text }
+  if (kind === 'violation') state = { ...state, broken: state.broken ?? event.text }
   if (kind === 'invoke') {
-    const op = { client: event.text, ...event.what, began: event.t, moment, ended: null }
+    const op = { client: event.text, ...event.what, began: event.t, moment, event: event.i, ended: null }
     return { ...state, ops: [...state.ops, op] }
   }
   if (kind === 'ok' || kind === 'fail' || kind === 'info') {
-    const done = { ended: kind, result: event.what?.result, until: event.t }
+    const done = { ended: kind, result: event.what?.result, until: event.t, endedAt: moment }
     const at = state.ops.findLastIndex(op => op.client === event.text && !op.ended)
     return { ...state, ops: state.ops.map((op, n) => (n === at ? { ...op, ...done } : op)) }
   }

@@ -10,7 +10,7 @@ LOOK = Appearance(
     epoch="view",
     seeks=("view-change",),
     log="archive",
-    value=("batch", "0", "operation"),
+    value=("batch", "operation"),
     fields=("view", "entered"),
 )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +20,7 @@ from comitia.text_files import TextError, lines_in, text_in
 if TYPE_CHECKING:
     from starlette.applications import Starlette
 
+    from comitia.kernel import Protocol
     from comitia.tla.step_navigation import SavedBehaviour
 
 DEFAULT_PORT = 8137
@@ -26,7 +28,7 @@ DEFAULT_PORT = 8137
 
 
 @click.command()
-@click.argument("what", metavar="[PROTOCOL | FILE]", default="raft")
+@click.argument("what", metavar="[PROTOCOL | FILE]", required=False)
 @port_option(DEFAULT_PORT)
 @click.option(
     "--seed",
@@ -43,13 +45,33 @@ DEFAULT_PORT = 8137
     help="Show the state of this TLA+ specification beside that of PROTOCOL, and stop at a step "
     "that it does not allow.  [default: the one that comes with PROTOCOL]",
 )
+@click.option(
+    "--export",
+    metavar="DIRECTORY",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Write the explorer as files for any web server, instead of serving it.",
+)
+@click.option(
+    "--runtime",
+    metavar="DIRECTORY",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Where the two archives are that let a browser run Python.  [default: download them once]",
+)
+@click.option(
+    "--protocol",
+    metavar="MODULE:NAME",
+    help="Your own protocol that the trace FILE records, so that the page can continue the run.",
+)
 @specification_options
 @browser_option
 def command(
-    what: str,
+    what: str | None,
     port: int | None,
     seed: int,
     refines: str | None,
+    export: Path | None,
+    runtime: Path | None,
+    protocol: str | None,
     config: str | None,
     constants: tuple[str, ...],
     invariants: tuple[str, ...],
@@ -59,11 +81,19 @@ def command(
     """Run and break a protocol in your browser, step by step.
 
     PROTOCOL is a built-in protocol, or MODULE:NAME for your own.  FILE is a TLA+ specification, or
-    a trace that `comitia sim` or `comitia check` has written.
+    a trace that `comitia sim` or `comitia check` has written.  Without either, the page begins
+    with a story that explains Raft.
 
     Example: comitia explore raft
     """
-    if refines is not None and (what.endswith(".tla") or _is_file(what)):
+    story = what is None and refines is None and seed == 1
+    what = what or "raft"
+    is_file = what.endswith(".tla") or _is_file(what)
+    if export is not None and (is_file or refines is not None):
+        raise click.UsageError("--export writes protocols, and takes neither a file nor --refines")
+    if protocol is not None and not (is_file and not what.endswith(".tla")):
+        raise click.UsageError(f"--protocol belongs to a trace; try: comitia explore {protocol}")
+    if refines is not None and is_file:
         raise click.UsageError(f"--refines wants a protocol, and {what} is a file")
     if refines and not refines.endswith(".tla"):
         raise click.UsageError(f"write the protocol first: comitia explore {refines} --refines")
@@ -73,7 +103,17 @@ def command(
     else:
         if config or constants or invariants or properties:
             raise click.UsageError(f"{what} is not a TLA+ specification that could be configured")
-        app = _counterexample_app(what) or _protocol_app(what, seed, refines)
+        if export is not None:
+            _export(export, runtime, *_protocol_data(what, seed, None, story))
+            return
+        app = _counterexample_app(what) or _explorer_app(
+            runtime,
+            *(
+                _trace_data(what, protocol)
+                if is_file
+                else _protocol_data(what, seed, refines, story)
+            ),
+        )
     serve(app, f"{what} is at", port, DEFAULT_PORT, not no_browser)
 
 
@@ -97,36 +137,65 @@ def _counterexample_app(what: str) -> Starlette | None:
         raise click.ClickException(f"{what}: {error}") from error
 
 
-def _protocol_app(what: str, seed: int, refines: str | None) -> Starlette:
-    from comitia.explorer.page import protocols_data
+def _explorer_app(runtime: Path | None, about: dict[str, Any], own: Protocol | None) -> Starlette:
+    from comitia.explorer.runtime import load_runtime
     from comitia.explorer.server import Explorer
 
-    own = None
-    if _is_file(what):
-        about: dict[str, Any] = _read_trace(Path(what))
-    else:
-        own = protocol_named(what)
-        if refines is not None:
-            own = with_refinement(own, refines)
-        about = {**protocols_data(own), "scenario": {"protocol": own.name, "seed": seed}}
-        if ":" in what:  # the module and name from which a generated test imports it
-            path, _, name = what.rpartition(":")
-            about["own"] = [Path(path).stem if path.endswith(".py") else path, name]
-    return Explorer(about, own).app()
+    return Explorer(about, own, lambda: load_runtime(runtime, click.echo)).app()
+
+
+def _export(directory: Path, runtime: Path | None, about: dict[str, Any], own: Protocol) -> None:
+    from comitia.explorer.runtime import RuntimeUnavailable, load_runtime
+    from comitia.explorer.site import export
+
+    index = directory / "index.html"
+    try:
+        if index.exists() and not (directory / "recordings.js").exists():
+            raise click.ClickException(f"{index} belongs to another site; name a new directory")
+        size = export(directory, about, load_runtime(runtime, click.echo), own)
+    except RuntimeUnavailable as error:
+        raise click.ClickException(str(error)) from error
+    except OSError as error:
+        raise click.ClickException(f"{directory} cannot be written: {error.strerror}") from error
+    click.echo(f"{directory} holds the explorer ({size / 1e6:.1f} MB); copy it to any web server.")
+    click.echo(f"try:  python -m http.server --bind 127.0.0.1 -d {shlex.quote(str(directory))}")
+
+
+def _protocol_data(
+    what: str, seed: int, refines: str | None, story: bool
+) -> tuple[dict[str, Any], Protocol]:
+    from comitia.explorer.page import protocols_data
+
+    own = protocol_named(what)
+    if refines is not None:
+        own = with_refinement(own, refines)
+    about = {**protocols_data(own), "scenario": {"protocol": own.name, "seed": seed}}
+    return {**about, **_origin(what), "story": own.name if story else None}, own
+
+
+def _origin(target: str | None) -> dict[str, list[str]]:
+    """Return the module and name from which a copied test and the browser import `target`."""
+    path, colon, name = (target or "").rpartition(":")
+    return {"own": [Path(path).stem if path.endswith(".py") else path, name]} if colon else {}
 
 
 def _is_file(what: str) -> bool:
     return what.endswith((".jsonl", ".json")) or ("/" in what and ":" not in what)
 
 
-def _read_trace(path: Path) -> dict[str, Any]:
+def _trace_data(path: str, target: str | None) -> tuple[dict[str, Any], Protocol | None]:
     from comitia.explorer.page import trace_data
     from comitia.history.trace import TraceError, read_trace
 
     try:
-        with path.open("rb") as file:
-            return trace_data(*read_trace(lines_in(file)))
+        with Path(path).open("rb") as file:
+            header, events = read_trace(lines_in(file))
     except OSError as error:
         raise click.ClickException(f"{path} cannot be read: {error.strerror}") from error
     except (TraceError, TextError) as error:
         raise click.ClickException(f"{path} is not a trace: {error}") from error
+    # The header names the module too, but opening a file must not import what it names.
+    own = protocol_named(target) if target else None
+    if own is not None and own.name != header.protocol:
+        raise click.UsageError(f"{path} records {header.protocol}, and {target} is {own.name}")
+    return {**trace_data(header, events, own), **_origin(target)}, own

@@ -159,6 +159,7 @@ def command(
     property is broken; 2 wrong usage; 3 a limit ended the search first.
     """
     from comitia.check import Counterexample, Limits, WrongModel
+    from comitia.kernel import Protocol
 
     if search == "walk" and states is None and seconds is None:
         raise click.UsageError("walks never end: give --seconds or --states")
@@ -224,7 +225,9 @@ def command(
             if trace is None:
                 trace = _default_trace_path(target)
                 _write_trace(trace, protocol, target, report)
-            print(f"open: comitia explore {shlex.quote(trace)}")
+            own = ":" in protocol and isinstance(load_object(protocol), Protocol)
+            words = ["comitia", "explore", trace, *(["--protocol", protocol] if own else [])]
+            print(f"open: {shlex.join(words)}")
     sys.exit(_exit_code(target, report))
 
 

@@ -447,14 +447,15 @@ def _print_counterexamples(
             form,
             counterexample.header,
             counterexample.events,
+            settings.target,
         )
     if not tally.failed and seed is not None and trace is not None:
         name = f"{protocol.name}-{seed}.{SUFFIXES[form]}"
         path = trace / name if trace.is_dir() else trace
-        _write(path, form, *record(protocol, seed, settings))
+        _write(path, form, *record(protocol, seed, settings), settings.target)
 
 
-def _write(path: Path, form: str, header: Header, events: list[TraceEvent]) -> None:
+def _write(path: Path, form: str, header: Header, events: list[TraceEvent], target: str) -> None:
     from comitia.history.trace import write_trace
     from comitia.history.trace_export import to_mermaid, to_shiviz
 
@@ -470,4 +471,5 @@ def _write(path: Path, form: str, header: Header, events: list[TraceEvent]) -> N
         raise click.ClickException(f"the trace cannot be written: {error}") from error
     click.echo(f"trace:   {path}")
     if form == "jsonl":
-        click.echo(f"open:    comitia explore {shlex.quote(str(path))}")
+        own = ["--protocol", target] if target else []
+        click.echo(f"open:    {shlex.join(['comitia', 'explore', str(path), *own])}")

@@ -1,0 +1,366 @@
+// The state of the explorer's page, and everything that changes it: playback, the user's actions, opening runs.
+import { about, ask, awaitPython, canRun, isEdited, isReady, python } from 'backend'
+import { say } from 'i18n'
+import { fromHash, toHash } from 'share'
+import { Trace } from 'trace'
+
+export const PREFETCH = 120 // how many moments are fetched before they are shown
+export const SPEEDS = [20, 40, 80, 160, 320, 640] // pixels per second along the diagram's time axis
+export const reducedMotion = matchMedia('(prefers-reduced-motion: reduce)').matches // if set, nothing starts playing by itself
+export const embedded = new URLSearchParams(location.search).has('embed') // the page is a figure in another page
+const UNKNOWN_LOOK = { nodes: 3, seeks: [], log: '', era: [], value: ['value'], fields: [], eras: 1 }
+
+// The state of the page, from which everything is rendered.
+export const ui = {
+  live: !about.trace, recording: null, story: null, scenario: about.scenario ?? { protocol: about.protocols[0]?.name ?? '' }, actions: [],
+  lesson: null, task: 0, reached: [], usual: [], guess: null, praised: -1, given: 0,
+  trace: new Trace(), moment: 0, pos: 0, seen: 0, over: false, playing: false, speed: 2,
+  node: 1, picked: null, menu: null, dialog: null, notice: '', ways: [], way: 0, choices: null, verdict: null, specification: null,
+  tab: 'logs', rules: null, unapproved: null, opened: 0,
+}
+
+let listener = () => {}
+export const redraw = () => listener()
+export const onRedraw = callback => { listener = callback }
+export const update = changes => { Object.assign(ui, changes); redraw() }
+
+/** The description of the protocol shown; for a recording of an unknown one, what its trace tells. */
+export function protocol() {
+  const known = about.protocols.find(({ name }) => name === ui.scenario.protocol)
+  if (known) return known
+  const counts = Object.values(ui.trace.lanes).some(lane => lane.some(({ epoch }) => epoch))
+  return { name: ui.scenario.protocol, promises: [], verbs: [], opening: [], look: { ...UNKNOWN_LOOK, epoch: counts ? 'epoch' : '' } }
+}
+
+// Requests.
+
+export const question = more => ({ scenario: ui.scenario, actions: ui.actions, ...(ui.lesson ? { lesson: ui.lesson } : {}), ...more })
+
+const fail = error => { ui.playing = false; notify(error.message) }
+
+let queue = Promise.resolve() // requests run one after the other
+export const enqueue = act => (queue = queue.then(act).catch(fail))
+
+function take(answer) {
+  ui.trace.add(answer.events, answer.starts)
+  ui.over = answer.over
+  ui.reached = answer.reached
+}
+
+/** Wrap `act` so that it does nothing if another run has been opened in the meantime. */
+export function here(act) {
+  const shown = ui.opened
+  return () => (shown === ui.opened ? act() : undefined)
+}
+
+let fetching = false
+function prefetch(until) {
+  if (!ui.live || ui.over || fetching || ui.trace.end >= until) return
+  const trace = ui.trace, since = trace.end
+  if (!canRun(question({ moment: until, since }), since + 1)) { // waiting in the queue would hold up what recordings can show
+    if (!ui.playing || ui.moment < since || python.awaited) return
+    if (embedded && !python.wanted) ui.playing = false
+    else awaitPython().catch(fail)
+    return
+  }
+  fetching = true
+  enqueue(here(async () => {
+    if (trace !== ui.trace) return
+    try {
+      const answer = await ask('run', question({ moment: until + PREFETCH, since: trace.end }), { needed: trace.end + 1 })
+      if (trace === ui.trace) take(answer)
+    } catch (error) {
+      if (error.endless) ui.over = true
+      throw error
+    }
+    redraw()
+  })).then(() => { fetching = false })
+}
+
+let detailsTimer = 0
+/** Fetch what only a paused page shows: the next events, the verdict and the rules that have just acted. */
+export function fetchDetails() {
+  clearTimeout(detailsTimer)
+  if (!ui.live || ui.playing || ui.story || !isReady(ui.scenario)) return
+  detailsTimer = setTimeout(() => enqueue(here(async () => {
+    const { moment, trace } = ui, asked = question({ moment })
+    const { choices, verdict, specification } = await ask('next', asked)
+    const rules = ui.tab === 'python' ? (await ask('rules', asked)).rules : null
+    if (moment === ui.moment && trace === ui.trace && !ui.playing) update({ choices, verdict, specification, rules })
+  })), 60)
+}
+python.onChange = () => { fetchDetails(); redraw() }
+
+// Playback.
+
+/** The moment at which the current task's goal is reached, or null if that is not known yet. */
+const goalMoment = () => (ui.lesson && ui.reached[ui.task] !== undefined ? ui.trace.moment[ui.reached[ui.task]] : null)
+
+/** Has the run gone on so long since the last action that it will probably miss the goal? */
+export function astray() {
+  if (!ui.lesson || ui.praised >= ui.task || ui.usual.length === 0 || goalMoment() !== null) return false
+  const began = ui.task ? ui.trace.moment[ui.reached[ui.task - 1]] : ui.usual[0]
+  const last = Number.parseInt(ui.actions.at(-1) ?? 0)
+  const limit = Math.max(60, 3 * (ui.usual[ui.task + 1] - ui.usual[ui.task]))
+  return (ui.over && ui.moment === ui.trace.end && ui.moment > began) || ui.moment > Math.max(began, last) + limit
+}
+
+export function show(moment, { keep = false } = {}) {
+  ui.moment = Math.max(0, Math.min(moment, ui.trace.end))
+  ui.seen = Math.max(ui.seen, ui.moment)
+  if (goalMoment() !== null && ui.moment >= goalMoment()) ui.praised = Math.max(ui.praised, ui.task)
+  if (!keep) ui.pos = ui.trace.xs[ui.moment] ?? 0
+  if (ui.trace.end < ui.moment + 40) prefetch(ui.moment + 40)
+  if (!ui.playing) { fetchDetails(); scheduleUrlUpdate() }
+  redraw()
+}
+
+/** Pause, and show `moment`. */
+export function seek(moment) {
+  ui.playing = false
+  show(moment)
+}
+
+let urlTimer = 0
+function scheduleUrlUpdate() {
+  clearTimeout(urlTimer)
+  if (ui.live) urlTimer = setTimeout(updateUrl, 200)
+}
+
+let address = location.href // the URL of the run shown; if the location differs, another run is about to open
+export function updateUrl() {
+  clearTimeout(urlTimer)
+  if (location.href !== address || !ui.live) return
+  history.replaceState(null, '', toHash(ui))
+  address = location.href
+}
+
+let before = 0
+function frame(now) {
+  if (!ui.playing) return
+  const passed = Math.min(0.1, (now - before) / 1000)
+  before = now
+  const end = ui.trace.xs[ui.trace.end] ?? 0
+  ui.pos = Math.min(end, ui.pos + passed * SPEEDS[ui.speed])
+  const moment = ui.trace.near(ui.pos)
+  const ended = ui.pos >= end && (ui.over || !ui.live)
+  const goal = goalMoment()
+  if (goal !== null && ui.praised < ui.task && moment >= goal) {
+    ui.playing = false // pause, so that the reader can read the explanation
+    show(goal)
+    return
+  }
+  const violation = ui.trace.violation?.moment
+  if (!ui.lesson && ui.moment < violation && violation <= moment) {
+    ui.playing = false
+    show(violation)
+    return
+  }
+  if (ended) ui.playing = false
+  show(moment, { keep: !ended })
+  if (ui.playing) requestAnimationFrame(frame)
+}
+
+export function play(on = !ui.playing) {
+  ui.playing = on
+  if (on) {
+    if (ui.moment >= ui.trace.end && (ui.over || !ui.live)) Object.assign(ui, { moment: 0, pos: 0 })
+    before = performance.now()
+    requestAnimationFrame(frame)
+  } else show(ui.moment)
+  redraw()
+}
+
+export function step(by) {
+  ui.playing = false
+  enqueue(here(async () => {
+    const wanted = ui.moment + by, trace = ui.trace
+    if (ui.live && !ui.over && wanted > trace.end) {
+      const answer = await ask('run', question({ moment: wanted + PREFETCH, since: trace.end }), { needed: wanted })
+      if (trace !== ui.trace) return
+      take(answer)
+    }
+    show(wanted)
+  }))
+}
+
+// The user's actions.
+
+export function act(text) {
+  ui.menu = null
+  if (!text) { step(1); return }
+  const playing = ui.playing
+  ui.playing = false
+  enqueue(here(async () => {
+    const { moment: at, opened } = ui
+    const actions = [...ui.actions.filter(done => Number.parseInt(done) < at), `${at} ${text}`]
+    const answer = await ask('run', { ...question({ moment: at + PREFETCH, since: at }), actions }, { needed: at + 1 })
+    if (opened !== ui.opened) return
+    if (ui.seen > at + 1) saveBranch()
+    ui.actions = actions
+    ui.trace = ui.trace.until(at)
+    ui.picked = null
+    ui.seen = at
+    take(answer)
+    lessonFollows(at)
+    show(at + 1)
+    if (playing) play(true)
+  }))
+}
+
+function saveBranch() {
+  ui.ways[ui.way] = { actions: ui.actions, trace: ui.trace, moment: ui.moment, seen: ui.seen, over: ui.over, reached: ui.reached }
+  ui.way = ui.ways.length
+}
+
+export function switchBranch(way) {
+  ui.ways[ui.way] = { actions: ui.actions, trace: ui.trace, moment: ui.moment, seen: ui.seen, over: ui.over, reached: ui.reached }
+  Object.assign(ui, ui.ways[way], { way, picked: null, playing: false })
+  lessonFollows(ui.moment)
+  show(ui.moment)
+}
+
+/** After a change of branch, go back to the first task whose goal was not reached by `moment`. */
+function lessonFollows(moment) {
+  if (!ui.lesson) return
+  const reached = ui.reached.filter(event => ui.trace.moment[event] <= moment).length
+  if (reached < ui.task) Object.assign(ui, { task: reached, guess: null })
+  ui.praised = Math.min(ui.praised, reached - 1)
+}
+
+/** Leave what the page shows.  If `further` is set, it gets an entry in the browser's history. */
+function leave(further) {
+  clearTimeout(urlTimer)
+  ui.opened++
+  if (further) {
+    updateUrl()
+    history.pushState(null, '', location.href)
+  }
+  Object.assign(ui, { playing: false, story: null, lesson: null, picked: null, menu: null, dialog: null, ways: [], way: 0, choices: null, verdict: null, specification: null, rules: null, node: 1 })
+}
+
+const solutions = new Map()
+async function solution(lesson) {
+  if (!solutions.has(lesson)) solutions.set(lesson, await ask('lesson', { lesson }))
+  return solutions.get(lesson)
+}
+
+/** The edits that the reader has written or approved since the page was loaded. */
+const approved = new Set()
+export const approve = edits => approved.add(JSON.stringify(edits))
+
+/** Open a live run.  Edits that the reader has not approved are shown in a dialog, and left out. */
+export function open(wanted, { playing = false, further = true } = {}) {
+  if (isEdited(wanted.scenario) && !approved.has(JSON.stringify(wanted.scenario.edits))) {
+    open({ scenario: { ...wanted.scenario, edits: {} } }, { further })
+    update({ dialog: 'approve', unapproved: wanted })
+    return
+  }
+  if (ui.story) ui.trace = new Trace()
+  leave(further)
+  const tasks = about.lessons?.find(lesson => lesson.name === wanted.lesson)?.tasks.length ?? 1
+  const task = Math.min(wanted.task ?? 0, tasks - 1)
+  Object.assign(ui, { live: true, recording: null, scenario: { seed: 1, ...wanted.scenario }, actions: wanted.actions ?? [], lesson: wanted.lesson ?? null, task, reached: [], usual: [], guess: null, praised: task - 1, given: 0 })
+  if (!wanted.moment && !ui.lesson && !ui.actions.length && protocol().opening.length) { // the protocol is idle until a client acts
+    const { begins, opening } = protocol()
+    Object.assign(ui, { actions: begins && ui.scenario.nodes ? [`0 begin ${ui.scenario.nodes}`] : opening, given: 1 })
+  }
+  const shown = ui.opened
+  enqueue(here(async () => {
+    const moment = ui.given || (wanted.moment ?? 0)
+    let answer
+    try {
+      if (ui.lesson) ui.usual = (await solution(ui.lesson)).moments
+      answer = await ask('run', question({ moment: moment + PREFETCH }), { needed: moment })
+    } catch (error) { // an edited or outdated link: fall back to the default scenario
+      if (wanted.scenario === about.scenario || shown !== ui.opened) throw error
+      notify(error.message)
+      open({ scenario: about.scenario }, { further: false })
+      return
+    }
+    if (shown !== ui.opened) return
+    Object.assign(ui, { trace: new Trace(), seen: 0 })
+    take(answer)
+    document.title = say('title', { protocol: protocol().name })
+    show(moment)
+    if (playing) play(true)
+    if (document.activeElement !== document.body && !ui.dialog && ui.tab !== 'python') setTimeout(() => document.querySelector('.go')?.focus({ preventScroll: true }), 50) // Space plays
+  }))
+}
+
+/** Open a lesson at the beginning of `task`; if `shown` is set, play the task's solution. */
+export function learn(name, { task = 0, shown = false, further = true } = {}) {
+  const guess = ui.guess
+  enqueue(async () => {
+    const { actions, moments } = await solution(name), { scenario } = about.lessons.find(lesson => lesson.name === name)
+    const until = moments[shown ? task + 1 : task]
+    ui.tab = 'logs'
+    open({ scenario, actions: actions.filter(done => Number.parseInt(done) < until), moment: moments[task], lesson: name, task }, { playing: shown, further })
+    if (shown) ui.guess = guess
+  })
+}
+
+export const leaveLesson = () => { scheduleUrlUpdate(); update({ lesson: null, dialog: null }) }
+
+/** Show screen number `screen`, counted from 0, of the story `name`. */
+export function tell(name, screen = 0, { further = !ui.story } = {}) {
+  const count = about.stories.find(story => story.name === name).scenes.flatMap(scene => scene.screens).length
+  leave(further)
+  ui.live = true
+  ui.story = { name, screen: Math.max(0, Math.min(screen, count - 1)) }
+  document.title = say('title', { protocol: name })
+  updateUrl()
+  redraw()
+}
+
+/** Show a recorded trace, at its violation if it has one. */
+export function showRecording(recording) {
+  leave(false)
+  const trace = new Trace(Math.max(1.2, Math.min(6, 40 / recording.starts.length))).add(recording.events, recording.starts)
+  if (recording.header.source === 'simulator') trace.settle()
+  Object.assign(ui, { live: false, recording, trace, actions: [], over: true, seen: trace.end, tab: 'messages', scenario: { ...ui.scenario, protocol: recording.header.protocol } })
+  document.title = say('title', { protocol: ui.scenario.protocol })
+  show(trace.violation?.moment ?? 0)
+}
+
+/** Switch from the recorded trace to a live run that has reached the same moment. */
+export function continueLive() {
+  enqueue(here(async () => {
+    const { alike, ...wanted } = await ask('follow', { moment: ui.moment }, { edited: isEdited(ui.scenario) })
+    about.scenario ??= wanted.scenario
+    open(wanted, { further: false })
+    if (!alike) notify(say('follow.differs'))
+  }))
+}
+
+/** Show what the address names; without a fragment, the page's own beginning. */
+export function route({ playing = false } = {}) {
+  address = location.href
+  const link = fromHash(location.hash) ?? { story: about.story, scenario: about.scenario }
+  if (about.stories.some(({ name }) => name === link.story)) tell(link.story, link.screen, { further: false })
+  else if (!link.scenario.protocol && about.lessons.some(({ name }) => name === link.lesson)) learn(link.lesson, { further: false })
+  else open(link.scenario.protocol ? link : { scenario: about.scenario }, { playing: playing && !link.moment, further: false })
+  if (link.version && link.version !== about.version) notify(say('link.version', { theirs: link.version, ours: about.version }))
+}
+
+export function cut(links) {
+  const gone = new Set(ui.trace.at(ui.moment).cut)
+  const verb = links.every(([a, b]) => gone.has(`${a}>${b}`)) ? 'heal' : 'cut'
+  const both = links.every(([a, b]) => links.some(([c, d]) => a === d && b === c))
+  const pairs = both ? links.filter(([a, b]) => a < b) : links
+  // Keep the action short: group the nodes that are cut off from the same peers.
+  const here = [...new Set(pairs.map(([a]) => a))]
+  const there = new Map(here.map(a => [a, pairs.filter(([b]) => b === a).map(([, b]) => b).join(',')]))
+  const groups = new Map()
+  for (const [a, rest] of there) groups.set(rest, [...(groups.get(rest) ?? []), a])
+  const sides = [...groups].map(([rest, side]) => `${side.join(',')} ${rest}`)
+  act(`${verb === 'cut' && !both ? 'oneway' : verb} ${sides.join(' ')}`)
+}
+
+let noticeTimer = 0
+export function notify(text) {
+  ui.notice = text
+  clearTimeout(noticeTimer)
+  noticeTimer = setTimeout(() => { ui.notice = ''; redraw() }, Math.max(5000, 80 * text.length))
+  redraw()
+}

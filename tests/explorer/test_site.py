@@ -1,0 +1,211 @@
+"""The exported site in a real browser, on a plain file server and under a path prefix.
+
+Most tests share one tab, because loading Python costs more than they do.
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from browser import PATIENCE_MS, browser, explorer, tab
+from click.testing import CliRunner
+from file_server import serving
+
+from comitia import protocols
+from comitia.cli import main
+from comitia.explorer.api import ExplorerApi
+from comitia.explorer.lesson import Lesson
+from comitia.explorer.lessons import LESSONS, named
+from comitia.explorer.runtime import MSGSPEC, PYODIDE
+from comitia.explorer.stories import STORIES
+from comitia.explorer.story import Story
+
+__all__ = ["browser", "tab"]
+expect = pytest.importorskip("playwright.sync_api").expect
+Reader = pytest.importorskip("reader").Reader
+pytestmark = [pytest.mark.slow, pytest.mark.peer("chromium")]
+
+RUNTIME = Path(__file__).parents[2] / "build/runtime"
+LOAD_PATIENCE_MS = 240_000
+ASK = "async ([path, question]) => (await import('backend')).ask(path, question)"
+VOTE = "raft&set.pre_vote=false&set.check_quorum=false&set.reads=index&at=3"
+"""A moment at which a server answers RequestVote."""
+
+
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    if not all((RUNTIME / archive.name).exists() for archive in (PYODIDE, MSGSPEC)):
+        pytest.skip(
+            "build/runtime lacks the archives that install_browser_runtime in .ci/setup gets"
+        )
+    site = tmp_path_factory.mktemp("www") / "class/week-3"
+    result = CliRunner().invoke(main, ["explore", "--export", str(site), "--runtime", str(RUNTIME)])
+    assert result.exit_code == 0, result.output
+    return site
+
+
+@pytest.fixture(scope="module")
+def site(directory: Path) -> Iterator[str]:
+    with serving(directory.parents[1]) as url:
+        yield f"{url}class/week-3/"
+
+
+@pytest.fixture(scope="module")
+def shared_tab(browser: Any, site: str) -> Iterator[tuple[Any, list[str]]]:
+    context = browser.new_context(locale="en-GB", has_touch=True, reduced_motion="reduce")
+    context.set_default_timeout(PATIENCE_MS)
+    page, complaints = context.new_page(), list[str]()
+    page.on("pageerror", lambda error: complaints.append(str(error)))
+    page.on("console", lambda said: complaints.append(said.text))
+    own = (site, "data:")
+    context.on("request", lambda it: it.url.startswith(own) or complaints.append(it.url))
+    page.goto(f"{site}#raft")
+    page.locator(".next li").first.wait_for(timeout=LOAD_PATIENCE_MS)
+    for _ in range(3):
+        page.keyboard.press("+")
+    yield page, complaints
+    context.close()
+
+
+@pytest.fixture
+def loaded(shared_tab: tuple[Any, list[str]]) -> Iterator[Any]:
+    """The tab with Python.  An error, or a request beyond the site, fails the test."""
+    page, complaints = shared_tab
+    complaints.clear()
+    yield page
+    assert complaints == []
+
+
+def matrix(*short: tuple[str, str, str], of: tuple[Any, ...]) -> list[Any]:
+    """Return every device and language for each of `of`; only `short` runs outside campaigns."""
+    return [
+        pytest.param(
+            each,
+            device,
+            language,
+            id=f"{each.name}-{device}-{language}",
+            marks=() if (each.name, device, language) in short else pytest.mark.campaign,
+        )
+        for device in ("mouse", "keyboard", "touch")
+        for language in ("en", "zh")
+        for each in of
+    ]
+
+
+def test_the_site_is_small_and_names_its_licences(directory: Path) -> None:
+    files = [path for path in directory.rglob("*") if path.is_file()]
+    assert sum(len(gzip.compress(path.read_bytes(), 6)) for path in files) < 8_000_000
+    licences = (directory / "runtime/licenses.txt").read_text()
+    assert all(name in licences for name in ("Pyodide", "msgspec", "sortedcontainers", "Preact"))
+
+
+def test_the_browser_computes_the_same_traces_as_native_python(loaded: Any) -> None:
+    scenarios: list[dict[str, Any]] = [{"protocol": name, "seed": 2} for name in protocols.names()]
+    scenarios += [{"protocol": "pbft", "liars": 1}, {"protocol": "raft", "loss": 20}]
+    for scenario in scenarios:
+        verbs = {"commit": ["0 begin 3"], "byzantine": [], "redlock": [], "two_generals": []}
+        actions = verbs.get(scenario["protocol"], ["0 write 1"])
+        question = {"scenario": scenario, "actions": actions, "moment": 150}
+        # JavaScript has only floats, so both sides go through them.
+        native = json.loads(ExplorerApi().answer("run", json.dumps(question)), parse_int=float)
+        assert len(native["events"]) > 5
+        assert loaded.evaluate(ASK, ["run", question]) == native, scenario
+
+
+@pytest.mark.parametrize(
+    ("story", "device", "language"),
+    matrix(("raft", "touch", "zh"), ("paxos", "keyboard", "en"), of=STORIES),
+)
+def test_a_story_leads_to_the_laboratory(
+    loaded: Any, story: Story, device: str, language: str
+) -> None:
+    Reader(loaded, device, language).play_story(story)
+
+
+@pytest.mark.parametrize(
+    ("lesson", "device", "language"),
+    matrix(("raft-figure-8", "mouse", "en"), ("pbft-two-liars", "touch", "zh"), of=LESSONS),
+)
+def test_a_lesson_is_solved_by_hand_within_one_window(
+    loaded: Any, lesson: Lesson, device: str, language: str
+) -> None:
+    Reader(loaded, device, language).play_lesson(lesson)
+
+
+def edit_the_vote(tab: Any, old: str, new: str) -> None:
+    expect(tab.locator(".scrub")).to_have_value("3")
+    tab.get_by_role("tab", name="Python").click()
+    field = tab.locator("textarea")
+    expect(field).to_have_value(re.compile("def on_request_vote"))
+    field.fill(field.input_value().replace(old, new))
+    tab.get_by_role("button", name="Run my version").click()
+
+
+def test_an_edited_rule_breaks_an_invariant_and_its_link_asks_first(loaded: Any, tab: Any) -> None:
+    Reader(loaded, "mouse", "en").go(VOTE)
+    edit_the_vote(loaded, "self.voted_for in (None, src) and ", "(")
+    expect(loaded.locator(".editor footer")).to_contain_text("Election.on_request_vote, line")
+    edit_the_vote(loaded, "granted = (", "granted = ")
+    loaded.get_by_role("button", name="Try random faults").click()
+    expect(loaded.locator(".said.bad")).to_contain_text("An invariant is violated")
+    loaded.get_by_role("button", name="Go on from here").click()
+    loaded.wait_for_url(re.compile("edits=.*&do="))
+    loaded.locator(".language").select_option("zh")
+    assert not re.search("[a-z]{3}", loaded.locator(".promises p").inner_text())
+
+    tab.route("**/runtime/worker.js", lambda route: None)  # this tab needs no Python
+    tab.goto(loaded.url)
+    expect(tab.get_by_role("dialog")).to_contain_text("granted = self.is_up_to_date(")
+    tab.get_by_role("button", name="Keep the original").click()
+    assert tab.evaluate("async () => (await import('run')).ui.scenario.edits") == {}
+
+
+def test_from_a_disk_the_story_and_the_solutions_play_and_the_rest_is_explained(
+    tab: Any, directory: Path
+) -> None:
+    tab.goto((directory / "index.html").as_uri())
+    tab.get_by_role("button", name="Continue").click()
+    expect(tab.locator(".client.ok")).to_have_count(1)
+    reader = Reader(tab, "mouse", "en")
+    reader.go("lesson=paxos-choice")
+    for task in named("paxos-choice").tasks:
+        expect(tab.locator(".task p")).to_have_text(task.says.en)
+        reader.press(".lesson .show")
+        expect(tab.locator(".because p")).to_have_text(task.because.en)
+        reader.press(".because .main")
+    expect(tab.locator(".lesson h2")).to_have_text("Two at once")
+    tab.keyboard.press("x")
+    expect(tab.locator(".notice")).to_contain_text("put this folder on a web server")
+
+
+def test_a_figure_in_another_page_plays_and_loads_python_only_when_touched(
+    tab: Any, site: str
+) -> None:
+    workers: list[Any] = []
+    tab.route("**/runtime/worker.js", workers.append)
+    tab.goto(f"{site}?embed#zab")
+    expect(tab.locator(".node.leads")).to_have_count(1)
+    assert not workers and not tab.locator(".bar").count()
+    with tab.expect_request("**/runtime/worker.js"):
+        tab.locator(".go").click()
+
+
+@pytest.mark.campaign
+def test_beside_the_server_an_endless_edit_is_stopped_and_the_next_one_runs(
+    tab: Any, directory: Path
+) -> None:
+    with explorer("raft", "--runtime", str(RUNTIME)) as address:
+        tab.goto(f"{address}#{VOTE}")
+        footer = tab.locator(".editor footer")
+        edit_the_vote(tab, "    if granted:", "    while True:")
+        expect(footer).to_contain_text("Does it loop for ever?", timeout=LOAD_PATIENCE_MS)
+        edit_the_vote(tab, "    while True:", "    assert not granted\n    if granted:")
+        expect(footer).to_contain_text("raised AssertionError", timeout=LOAD_PATIENCE_MS)
+        tab.get_by_role("button", name="Restore the original").click()
+        expect(tab.locator(".promises .bad")).to_have_count(0)
