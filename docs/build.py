@@ -1,13 +1,15 @@
 """Build the documentation site: these pages, and references generated from the code.
 
-    .venv/bin/pip install -e '.[docs]' && .venv/bin/python docs/build.py
+    .venv/bin/pip install -e '.[docs]' && .venv/bin/python docs/build.py [--runtime DIRECTORY]
 
-The site is then in build/site.  A broken link ends the build with an error.
+The site is then in build/site.  A broken link ends the build with an error.  With `--runtime`, as
+in `comitia explore`, the site contains the explorer, and each protocol runs on its page.
 """
 
 from __future__ import annotations
 
 import ast
+import html
 import inspect
 import posixpath
 import re
@@ -22,17 +24,27 @@ from pathlib import Path
 
 import click
 
+from comitia import protocols
 from comitia.cli import TASKS, main
+from comitia.explorer.page import PAGES
 from comitia.node import config as settings
 
 DOCS = Path(__file__).parent
 ROOT = DOCS.parent
 CONFIGURATION = ROOT / "zensical.toml"
+LIVE = "live"
+"""The directory of the exported explorer in the site."""
+FRAME = (
+    '<iframe src="{address}" title="Explorer" loading="lazy" '
+    'style="width: 100%; height: 560px; border: 0; border-radius: 12px"></iframe>'
+)
 OUTSIDE = re.compile(r"\[([^\]]+)\]\((\.\./[^)#\s]+)([^)\s]*)\)")
 
 
-def build() -> int:
-    """Gather all pages in one folder and make the site of it.  Return the exit code."""
+@click.command()
+@click.option("--runtime", type=click.Path(exists=True, file_okay=False), metavar="DIRECTORY")
+def build(runtime: str | None) -> None:
+    """Gather all pages in one folder and make the site of it."""
     project = tomllib.loads(CONFIGURATION.read_text())["project"]
     pages = ROOT / project["docs_dir"]
     shutil.rmtree(pages, ignore_errors=True)
@@ -46,8 +58,30 @@ def build() -> int:
         ("metrics", "Metrics", metrics()),
     ):
         write(pages / "reference" / f"{name}.md", title, lines)
+    if runtime is not None:
+        embed_explorer(pages)
     arguments = ["build", "--strict", "--config-file", str(CONFIGURATION)]
-    return subprocess.run([sys.executable, "-m", "zensical", *arguments], check=False).returncode
+    if code := subprocess.run(
+        [sys.executable, "-m", "zensical", *arguments], check=False
+    ).returncode:
+        sys.exit(code)
+    if runtime is not None:
+        main(["explore", "--export", str(ROOT / project["site_dir"] / LIVE), "--runtime", runtime])
+
+
+def embed_explorer(pages: Path) -> None:
+    """Put the running protocol on each protocol's page, and a story on the explorer's."""
+    figures = {PAGES.get(name, name): f"?embed#{name}" for name in protocols.names()}
+    figures |= {"explorer": "?embed&lang=en#story=raft", "explorer.zh": "?embed&lang=zh#story=raft"}
+    for name, address in figures.items():
+        page = pages / f"{name}.md"
+        # A page is served as a directory, so the explorer lies one level above it.
+        frame = FRAME.format(address=html.escape(f"../{LIVE}/{address}"))
+        # The page about locks treats Redlock in one of its sections.
+        heading = r"^## Why a lock without a token.*$" if name == PAGES["redlock"] else r"^# .*$"
+        text, count = re.subn(heading, rf"\g<0>\n\n{frame}", page.read_text(), count=1, flags=re.M)
+        assert count, f"{page.name} has no heading for the explorer"
+        page.write_text(text)
 
 
 def write(page: Path, title: str, lines: Iterable[str]) -> None:
@@ -132,4 +166,4 @@ def metrics() -> Iterator[str]:
 
 
 if __name__ == "__main__":
-    sys.exit(build())
+    build()
