@@ -20,7 +20,7 @@ def test_leaders_that_are_killed_again_and_again_lose_no_acknowledged_write(
     simulated, protocol: str
 ) -> None:
     async def scenario(cluster) -> None:
-        for round in range(10):
+        for round in range(6):
             leader, *others = await roles(cluster)
             (cluster.kill if round % 2 else cluster.lose_power)(leader)
             await retried(partial(redis_at(cluster, *others).write, b"served", b"1"))

@@ -104,6 +104,8 @@ class SimulatedCluster:
 
     def machine(self, id: int) -> Machine:
         """Return the machine of member `id`."""
+        if id not in self.members:
+            raise ValueError(f"no member {id!r}; there are: {', '.join(map(str, self.ids))}")
         return self.members[id].machine
 
     def disk(self, id: int) -> Disk:
@@ -228,7 +230,10 @@ class SimulatedCluster:
         """Stop member `id` cleanly, and wait until its process has ended."""
         process = self.machine(id).process
         self.members[id].stop.set()
+        deadline_s = self.world.now + RECOVERY_TIMEOUT_S
         while process is not None and process.alive:
+            if self.world.now > deadline_s:
+                self.world.fail("recovery", f"n{id} does not stop in {RECOVERY_TIMEOUT_S:.0f} s")
             await asyncio.sleep(POLL_S)
 
     def pause(self, id: int, seconds: float) -> None:

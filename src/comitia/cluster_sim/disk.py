@@ -84,6 +84,7 @@ class Disk:
             inode = self._inodes[found.st_ino] = Inode(_reopen(fd))
         if stat.S_ISDIR(found.st_mode):
             inode.entries = self._entries(inode)
+            self._forget_removed()
         elif inode.written and len(inode.content) == found.st_size:  # a log: copy only what is new
             for offset, size in inode.written:
                 inode.content[offset : offset + size] = os.pread(inode.fd, size, offset)
@@ -91,6 +92,13 @@ class Disk:
             inode.content[:] = _read(inode.fd)
         inode.written.clear()
         return self.sync_s * self._rng.uniform(0.5, 1.5)
+
+    def _forget_removed(self) -> None:
+        """Close the files whose removal is durable; a long run would otherwise run out of them."""
+        listed = {each for inode in self._inodes.values() for each in inode.entries.values()}
+        for number, inode in [*self._inodes.items()]:
+            if inode not in listed and not os.fstat(inode.fd).st_nlink:
+                os.close(self._inodes.pop(number).fd)
 
     def _entries(self, directory: Inode) -> dict[str, Inode]:
         """Return the present entries of `directory`."""

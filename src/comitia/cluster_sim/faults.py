@@ -37,19 +37,21 @@ class FaultKind(NamedTuple):
 
     description: str
     lasts_s: tuple[float, float]
+    weight: int = 1
+    """More for a fault that alone reaches some code, so that seeds draw it more often."""
 
 
 FAULTS = {
     "crash": FaultKind("a process is killed, and starts again", (0, 4)),
     "power-loss": FaultKind("a machine loses power during a sync, and with it writes", (0, 4)),
     "blackout": FaultKind("all machines lose power", (0, 3)),
-    "outage": FaultKind("a majority is down for longer than a lease lasts", (5, 15)),
+    "outage": FaultKind("a majority is down for longer than a lease lasts", (5, 15), 2),
     "restart": FaultKind("a member stops cleanly, and starts again", (0, 2)),
     "pause": FaultKind("one process, or all, stop for a while and then go on", (0.1, 7)),
     "partition": FaultKind("a member is cut off from some others, one way or both", (0.3, 7)),
     "delay": FaultKind("the links of a member are up to 300 times slower", (1, 5)),
     "reset": FaultKind("the connections of a member break again and again", (0.1, 3)),
-    "lost-replies": FaultKind("connections to clients break instead of delivering", (1, 6)),
+    "lost-replies": FaultKind("connections to clients break instead of delivering", (1, 6), 3),
     "slow-disk": FaultKind("each sync of a disk takes up to three seconds", (1, 6)),
     "full-disk": FaultKind("one disk, or all, have no space", (1, 8)),
     "wrong-clock": FaultKind("a wall clock jumps by up to a day, and later back", (1, 8)),

@@ -31,6 +31,11 @@ class ClusterSettings(Settings):
     seconds: int = DEFAULT_SECONDS
     """Faults begin during this much virtual time."""
 
+    @property
+    def timeout_s(self) -> float:
+        """The real time after which a campaign gives up on a seed, even on a busy machine."""
+        return 20.0 * max(self.seconds, DEFAULT_SECONDS)
+
     def as_dict(self) -> dict[str, Any]:
         return super().as_dict() | {"cluster": True, "door": self.door, "seconds": self.seconds}
 
@@ -89,7 +94,8 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
     rng = Random(f"{seed} plan")
     faults = []
     if settings.faults:
-        kinds = rng.sample(settings.faults, min(rng.randint(1, 5), len(settings.faults)))
+        weights = [FAULTS[kind].weight for kind in settings.faults]
+        kinds = rng.choices(settings.faults, weights, k=rng.randint(1, 5))
         for _ in range(max(1, round(settings.seconds * rng.uniform(0.2, 0.6)))):
             kind = rng.choice(kinds)
             at_s, lasts_s = rng.uniform(0, settings.seconds), rng.uniform(*FAULTS[kind].lasts_s)

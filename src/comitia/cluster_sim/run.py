@@ -44,7 +44,9 @@ CLIENT_SHARE = 0.5
 LIMIT_S = 3600.0
 """A run that lasts this much longer than its faults, in virtual time, will never end."""
 PROCESSOR_LIMIT_S = 120.0
-"""A run is stopped after this much real processor time: some callback may never return."""
+"""A run is stopped after this much real processor time, plus a second for each virtual second of
+its faults: some callback may never return.
+"""
 RAM_DISK = Path("/dev/shm")
 LAZY_IMPORTS = (
     "anyio._backends._asyncio", "comitia.node.admin.http_server", "uvicorn.lifespan.off",
@@ -116,7 +118,7 @@ def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> Run
             warnings.simplefilter("ignore", DeprecationWarning)
             child = os.fork()
         if child == 0:
-            _in_child(partial(_run, protocol, plan, scenario, directory), answer.fileno())
+            _in_child(partial(_run, protocol, plan, scenario, directory), answer.fileno(), plan)
         try:
             code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
         except BaseException:
@@ -143,12 +145,12 @@ def _import_everything(protocol: Protocol, door: str | None) -> None:
         check_node(protocol.make(1, (1, 2, 3)))  # it reads the code of the class only once
 
 
-def _in_child(work: Callable[[], RunResult], answer: int) -> NoReturn:
+def _in_child(work: Callable[[], RunResult], answer: int, plan: Plan) -> NoReturn:
     code = 1
     try:
         gc.disable()  # a collection would finalize a dead member's objects in another's turn
         signal.signal(signal.SIGPROF, _stop_busy_run)
-        signal.setitimer(signal.ITIMER_PROF, PROCESSOR_LIMIT_S, 1)
+        signal.setitimer(signal.ITIMER_PROF, PROCESSOR_LIMIT_S + plan.seconds, 1)
         with open(answer, "wb") as file:
             pickle.dump(work(), file)
         code = 0
@@ -161,7 +163,7 @@ def _in_child(work: Callable[[], RunResult], answer: int) -> NoReturn:
 
 
 def _stop_busy_run(number: int, frame: object) -> None:
-    raise RuntimeError(f"the run has used {PROCESSOR_LIMIT_S:.0f} s of processor time")
+    raise RuntimeError("the run has used up its processor time here")
 
 
 _worlds: list[World] = []

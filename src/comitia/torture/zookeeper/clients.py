@@ -195,6 +195,7 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     pool.add(3, CounterClient, nodes)
     pool.add(1, LargeValueClient, nodes, pool.large_bytes)
     add_lock_clients(pool, queueing)
-    pool.add(1, EqualWriteClient, session, session(Random(f"{pool.seed} reader")))
+    for number in range(2):
+        pool.add(1, EqualWriteClient, session, session(Random(f"{pool.seed} reader {number}")))
     pool.add(1, EventWriter, session)
-    pool.add(1, EventListener, session)
+    pool.add(2, EventListener, session)

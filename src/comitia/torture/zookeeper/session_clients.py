@@ -53,6 +53,7 @@ class EqualWriteClient(WorkloadClient[ZooKeeperClient]):
 class EventWriter(WorkloadClient[ZooKeeperClient]):
     """Creates sequential nodes, whose numbers show a listener which events it should get."""
 
+    essential = True
     has_parent = False
 
     async def step(self) -> None:
@@ -82,15 +83,10 @@ class EventListener(WorkloadClient[ZooKeeperClient]):
         number, last = int(path[-DIGITS:]), self._last
         unbroken = self._connections == self.connection.connections
         self._last, self._connections = number, self.connection.connections
-        # A restore forgets the nodes that were created after the backup.
-        if not self.connection.predates_restore and (
-            number <= last or (unbroken and number != last + 1)
-        ):
+        if number <= last or (unbroken and number != last + 1):
             self.results.report("watches", f"the event of node {number} followed that of {last}")
 
     async def step(self) -> None:
-        if self.connection.predates_restore:
-            self.connection.abandon()
         if not self.connection.recursive:
             self._last, self._connections = -1, 0
             await self.connection.watch_recursively(EVENTS)

@@ -109,7 +109,8 @@ def _option(text: str) -> tuple[str, Any]:
     "--timeout",
     type=click.FloatRange(0, min_open=True),
     metavar="SECONDS",
-    help="Report a seed that takes longer than this, and continue.  [default: 60 per 1,000 steps]",
+    help="Report a seed that takes longer than this, and continue.  [default: 60 per 1,000 steps, "
+    "or with --cluster 20 per virtual second]",
 )
 @click.option(
     "--trace",
@@ -194,7 +195,7 @@ def command(
         if seed is not None:
             sys.exit(cluster_simulation.run_one(found, seed, whole))
         campaign = _CampaignRunner(protocol, whole, span, simulate)
-        code = campaign.run_on_workers(on, jobs, out, timeout)
+        code = campaign.run_on_workers(on, jobs, out, timeout or whole.timeout_s)
         cluster_simulation.print_counterexamples(found, whole, campaign.results.tally)
         sys.exit(1 if campaign.results.tally.failed or campaign.results.lost else code)
     if door is not None or seconds is not None:
