@@ -32,6 +32,10 @@ class Level(enum.IntEnum):
     HIGH = 3
 
 
+class Markup(str):
+    pass
+
+
 class Conforming:
     def __conform__(self, protocol: type) -> str:
         return "conformed"
@@ -101,9 +105,9 @@ def test_values_are_bound_and_returned_alike(pair) -> None:
         *(None, 0, True, -(2**63), 2**63 - 1, 2**63, 0.1, -0.0, math.inf, math.nan, "", "a\0b"),
         *("日本語 🎉", "'; DROP TABLE log; --", "\ud800", b"", b"\xff\0", bytearray(b"ab")),
         *(memoryview(b"abcd"), memoryview(b"abcd")[::2], array.array("B", [1, 2]), Color.RED),
-        *(Level.HIGH, Conforming(), object(), [1], 1j),
+        *(Level.HIGH, Markup("b"), Conforming(), object(), [1], 1j),
     ):
-        compare("SELECT ?1, typeof(?1)", (value,))
+        compare(Markup("SELECT ?1, typeof(?1)"), (value,))
         compare("INSERT INTO log VALUES (?) RETURNING entry", (value,))
 
 
@@ -175,7 +179,7 @@ def test_factories_and_converters_make_the_same_rows(pair, monkeypatch) -> None:
 def test_the_functions_of_the_program_give_the_same_results(pair) -> None:
     compare = pair()
     compare(lambda db: db.create_function("Halve", 1, lambda x: 10 // x, deterministic=True))
-    compare(lambda db: db.create_function("odd", -1, lambda *values: list(values)))
+    compare(lambda db: db.create_function(Markup("odd"), -1, lambda *values: list(values)))
     compare(lambda db: db.create_aggregate("total_of", 1, Sum))
     compare(lambda db: db.create_window_function("running", 1, Sum))
     compare(lambda db: db.create_collation("reversed", lambda a, b: (a < b) - (a > b)))

@@ -65,7 +65,7 @@ class Cursor:
     def execute(self, sql: str, parameters: Parameters = (), /) -> Self:
         """Execute one statement, with a sequence or a mapping of `parameters`."""
         connection = self._connection
-        changes_rows = self._prepare(sql)
+        changes_rows = self._prepare(sql := _plain_text(sql, sqlite3.ProgrammingError))
         values = bind(sql, parameters)
         with connection._session as session:
             result = session.execute(sql, values, changes_rows)
@@ -78,7 +78,7 @@ class Cursor:
 
     def executemany(self, sql: str, seq_of_parameters: Iterable[Parameters], /) -> Self:
         """Execute the write `sql` once for each item of `seq_of_parameters`."""
-        changes_rows = self._prepare(sql)
+        changes_rows = self._prepare(sql := _plain_text(sql, sqlite3.ProgrammingError))
         if classify(sql).keyword in ("SELECT", "VALUES", "EXPLAIN"):
             raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
         if changes_rows:
@@ -98,7 +98,7 @@ class Cursor:
         Unless `autocommit` was set, an open transaction is committed first.
         """
         self._check_open()
-        _check_text(sql_script, ValueError)
+        sql_script = _plain_text(sql_script, ValueError)
         with self._connection._session as session:
             session.commit_implicitly()
             for statement in statements(sql_script):
@@ -108,7 +108,6 @@ class Cursor:
     def _prepare(self, sql: str) -> bool:
         """Forget the last result, and return whether `sql` is an INSERT, UPDATE or the like."""
         self._check_open()
-        _check_text(sql, sqlite3.ProgrammingError)
         self._description, self._rowcount, self._rows = None, -1, _NO_ROWS
         return classify(sql).keyword in _DML
 
@@ -173,11 +172,13 @@ class Cursor:
         self._connection._session.check()
 
 
-def _check_text(sql: object, null_error: type[Exception]) -> None:
+def _plain_text(sql: object, null_error: type[Exception]) -> str:
+    """Return `sql` as exactly a str: a frame cannot hold a subclass, like Django's SafeString."""
     if not isinstance(sql, str):
         raise TypeError(f"the statement must be str, not {type(sql).__name__}")
     if "\0" in sql:
         raise null_error("the query contains a null character")
+    return str.__str__(sql)
 
 
 def _batches(sql: str, parameters: Iterator[Parameters]) -> Iterator[list[list[Value]]]:

@@ -44,10 +44,11 @@ class FunctionTable:
         """Add `function`, implemented by `code`; remove it if `code` is None."""
         if not isinstance(function.name, str):
             raise TypeError(f"the name must be str, not {type(function.name).__name__}")
-        function.name.encode()  # a surrogate must fail here, and not in every later statement
+        # What a member would refuse must fail here, and not in every later statement.
+        function.name, function.narg = str.__str__(function.name), operator.index(function.narg)
         if "\0" in function.name:
             raise ValueError("embedded null character")
-        if not -1 <= operator.index(function.narg) <= MAX_ARGUMENTS:
+        if not (-1 <= function.narg <= MAX_ARGUMENTS and 0 < len(function.name.encode()) < 256):
             raise sqlite3.OperationalError("Error creating function")
         key = function.name.lower(), None if function.kind == "collation" else function.narg
         if code is None:
