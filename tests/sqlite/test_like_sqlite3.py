@@ -139,6 +139,14 @@ def test_faulty_statements_raise_alike(pair) -> None:
         compare(sql)
 
 
+def test_a_new_column_s_constraints_are_checked_against_the_rows(pair) -> None:
+    compare = pair(isolation_level=None)
+    compare("INSERT INTO log VALUES (1)")
+    for column in ("a CHECK (a >= 0)", "b DEFAULT 0 CHECK (b > 0)", "c AS (entry) NOT NULL"):
+        compare(lambda db, new=column: db.execute(f"ALTER TABLE log ADD COLUMN {new}").fetchall())
+    compare("SELECT * FROM log")
+
+
 def test_executemany_and_scripts_stop_at_the_same_row(pair) -> None:
     compare = pair()
 
@@ -222,6 +230,7 @@ if sys.version_info >= (3, 12):
 @pytest.mark.parametrize("options", MODES, ids=str)
 def test_random_programs_with_transactions_behave_alike(pair, options: dict) -> None:
     compare, rng = pair(**options), random.Random(str(options))
+    compare(lambda db: db.commit())
     compare("PRAGMA foreign_keys = ON")
 
     def in_block(db) -> None:
@@ -229,6 +238,8 @@ def test_random_programs_with_transactions_behave_alike(pair, options: dict) -> 
             db.execute("INSERT INTO child VALUES (NULL, 2)")
 
     for _ in range(200):
+        if options.get("autocommit") is False:  # `sqlite3` cannot cope without its transaction
+            compare(lambda db: db.in_transaction or db.execute("BEGIN"))
         key, name = rng.randrange(5), rng.choice("abcd")
         conflict = rng.choice(["", "", "OR IGNORE", "OR REPLACE", "OR ROLLBACK", "OR FAIL"])
         insert = f"INSERT {conflict} INTO parent VALUES ({key}, '{name}', 1), (NULL, '{key}', 2)"

@@ -63,6 +63,8 @@ class Authorizer:
         self.mode = Mode.INTERNAL
         self.refusal: HranaError | None = None
         """Why the last statement was refused; SQLite itself says only "not authorized"."""
+        self.alters_table = False
+        """Whether the running write is an ALTER TABLE, which has no query of the client in it."""
 
     def __call__(
         self,
@@ -77,6 +79,8 @@ class Authorizer:
         name = (first or "").lower()
         if action == apsw.SQLITE_ANALYZE and name.startswith(INTERNAL_PREFIX):
             return apsw.SQLITE_IGNORE
+        if self.alters_table and (action, name) == (apsw.SQLITE_READ, "pragma_quick_check"):
+            return apsw.SQLITE_OK  # thus SQLite tests the rows against a new column's constraints
         if action == apsw.SQLITE_RECURSIVE and self.mode is Mode.UNTRIED_WRITE:
             self.refusal = failure(NEEDS_TRIAL, "a recursive write needs a trial run")
         elif reason := self._objection(action, name, second, trigger):

@@ -20,6 +20,7 @@ from comitia.engine.sql.clock import statement_time
 from comitia.engine.sql.errors import failure
 from comitia.engine.sql.messages import MAX_RESULT, Counters, Profile, Statement, encode
 from comitia.wire.hrana import Call, Col, DescribeResult, Error, HranaError, StmtResult, Value
+from comitia.wire.sql_text import keyword
 
 LARGEST_ROWID: Final = 2**63 - 1
 STATEMENT_ERRORS: Final = (apsw.Error, HranaError, KeyError, OverflowError, TypeError, ValueError)
@@ -202,6 +203,7 @@ class Connection:
         before, size = db.total_changes(), 0
         self._reached_largest_rowid = False
         self._authorizer.mode = mode
+        self._authorizer.alters_table = not statement.dml and keyword(sql) == "ALTER"
         cursor = db.cursor()
         try:
             for args in statement.args if statement.many else (statement.args,):
@@ -215,7 +217,7 @@ class Connection:
                 if statement.dml:
                     result.affected_row_count += db.changes()
         finally:
-            self._authorizer.mode = Mode.INTERNAL
+            self._authorizer.mode, self._authorizer.alters_table = Mode.INTERNAL, False
             cursor.close(force=True)
             if self._reached_largest_rowid:  # also replaces a conflict, which might keep the row
                 raise _rowid_refusal()
