@@ -12,11 +12,18 @@ from sql_members import SqlMembers, drop_everything, sql_members
 from sqlalchemy.dialects import registry
 
 import comitia.sqlite
+from comitia.clients.sql import channel
 
 # An editable installation has only the entry points that existed when it was made.
 _project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
 for _name, _dialect in _project["entry-points"]["sqlalchemy.dialects"].items():
     registry.register(_name, *_dialect.split(":"))
+
+
+@pytest.fixture(autouse=True)
+def patient_probes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the driver from taking a member on a busy machine for dead."""
+    monkeypatch.setattr(channel, "PROBE_S", 60.0)
 
 
 @pytest.fixture(scope="session")

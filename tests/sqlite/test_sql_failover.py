@@ -8,6 +8,7 @@ import socket
 import sqlite3
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from sql_members import PATIENT, SqlMembers, sql_members
@@ -163,6 +164,26 @@ def test_one_address_is_enough_to_survive_its_member_and_a_frozen_leader(
             assert ids(db) == [1]
             insert(db, 2)
             assert ids(db) == [1, 2]
+
+
+@pytest.mark.slow
+def test_a_read_that_a_member_s_shutdown_interrupts_is_repeated(tmp_path) -> None:
+    endless = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i > 1 OR first_try())"
+    with sql_members(tmp_path) as members, ThreadPoolExecutor(1) as pool:
+        restarts = []
+
+        def restart() -> None:
+            members.stop()
+            members.serve(1)
+
+        def first_try() -> bool:
+            restarts.append(None if restarts else pool.submit(restart))
+            return len(restarts) == 1
+
+        with contextlib.closing(comitia.sqlite.connect(members.url())) as db:
+            db.create_function("first_try", 0, first_try)
+            assert db.execute(f"{endless} SELECT count(*) FROM n").fetchall() == [(1,)]
+        restarts[0].result()
 
 
 @pytest.mark.slow

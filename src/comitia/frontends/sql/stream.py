@@ -81,12 +81,16 @@ class Stream:
             if self._runner.closed and error.error.code == "SQLITE_INTERRUPT":
                 error.error = failure(UNAVAILABLE, "this member is stopping").error
             code = error.error.code
+            if stopped := self._runner.closed and code == "SQLITE_INTERRUPT":
+                code = UNAVAILABLE  # the member is stopping, and another one can serve the request
             totals["failures" if code in (UNAVAILABLE, OUTCOME_UNKNOWN) else "errors"] += 1
             if code in (UNAVAILABLE, OUTCOME_UNKNOWN) and self._runner.transaction is not None:
                 self._runner.transaction.rollback()
             if code == UNAVAILABLE and self._session.commits != commits:  # it must not be repeated
                 text_of_error = f"only the first statements were executed: {error}"
                 raise failure(OUTCOME_UNKNOWN, text_of_error) from None
+            if stopped:
+                raise failure(UNAVAILABLE, "the member is stopping") from None
             raise
 
     async def _prepare(self) -> None:
