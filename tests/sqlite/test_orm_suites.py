@@ -55,6 +55,11 @@ from sqlalchemy.dialects import registry
 from sqlalchemy.testing.plugin.pytestplugin import *
 
 registry.register("sqlite.comitia", "comitia.sqlite.sqlalchemy", "ComitiaDialect")
+
+def pytest_collection_finish():
+    from sqlalchemy.testing.provision import temp_table_keyword_args
+
+    temp_table_keyword_args.for_db("sqlite")(lambda config, engine: {"prefixes": ["TEMPORARY"]})
 """,
     "features.py": """
 from sqlalchemy.testing import exclusions, requirements
