@@ -297,8 +297,13 @@ def _spawn(
     for name, value in settings.items():
         if value:  # an empty flag would override variables such as COMITIA_OPTIONS
             words += (f"--{name.replace('_', '-')}", value)
+    return spawn([sys.executable, *words], log)
+
+
+def spawn(command: list[str], log: Path) -> subprocess.Popen[bytes]:
+    """Start `command`, and append its output to `log`.  On Linux it ends with this process."""
     with log.open("ab") as file:
-        return _starter(os.getpid()).submit(_run, words, file).result()
+        return _starter(os.getpid()).submit(_run, command, file).result()
 
 
 @functools.cache
@@ -313,8 +318,7 @@ def _starter(process: int) -> ThreadPoolExecutor:
     return ThreadPoolExecutor(1, "starts nodes")
 
 
-def _run(words: list[str], log: BinaryIO) -> subprocess.Popen[bytes]:
-    node = [sys.executable, *words]
+def _run(node: list[str], log: BinaryIO) -> subprocess.Popen[bytes]:
     if sys.platform == "linux":
         node = [sys.executable, "-ISc", _END_WITH_PARENT, str(os.getpid()), *node]
     return subprocess.Popen(

@@ -107,6 +107,10 @@ class ClusterInfo:
         """Whether this member has stopped because of a failure."""
         return self._host.failure.done()
 
+    def fail(self, error: BaseException) -> None:
+        """Stop this member, because a service's background work has raised `error`."""
+        self._host.fail(error)
+
     @property
     def excluded(self) -> bool:
         """Whether this node takes no part in the cluster: it was removed, or not admitted yet."""

@@ -57,7 +57,7 @@ class DescriptorBudget:
         if port not in self.ports:
             self.ports.append(port)
         others = sum(each.max_clients for each in self.ports if each is not port)
-        files = _raise_limit(clients + others + RESERVED)
+        files = raise_limit(clients + others + RESERVED)
         self.limit = max(files - min(RESERVED, files // 2), 1)
         return min(clients, self.limit)
 
@@ -70,7 +70,7 @@ class DescriptorBudget:
         return self.limit - others - port.open_files
 
 
-def _raise_limit(wanted: int) -> int:
+def raise_limit(wanted: int) -> int:
     """Raise the soft limit of open files to `wanted`, as far as possible; return the limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:

@@ -8,7 +8,7 @@ in the member's event loop on every request, so its running time must not grow w
 from __future__ import annotations
 
 from codecs import getincrementaldecoder
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -47,6 +47,8 @@ class Summary(msgspec.Struct, kw_only=True, omit_defaults=True):
     """
     alarms: dict[str, str] = {}
     """The conditions that make the service refuse requests, by name, with advice."""
+    notes: list[str] = []
+    """Lines of text about the service's state, for the dashboard."""
 
 
 class Usage(msgspec.Struct, kw_only=True):
@@ -105,6 +107,19 @@ class Reporter:
     def metrics(self) -> Iterable[Metric]:
         """Return metrics with the names that the emulated system, such as Redis or etcd, uses."""
         return ()
+
+    def events(self) -> Iterable[tuple[int, str]]:
+        """Return the service's own recent events for `comitia events`, as (time in ms, text)."""
+        return ()
+
+    async def respond(
+        self, path: str, query: Mapping[str, str], body: bytes | None
+    ) -> tuple[int, object]:
+        """Return the HTTP status and the JSON value for `/SERVICE/path` of the admin API.
+
+        `body` is None for a GET, which anybody may send.  Only operators may POST.
+        """
+        return 404, {"error": "Not Found"}
 
     def excerpt(self, prefix: bytes) -> Excerpt | None:
         """Return a sample of the service's data for operators: its locks, and keys with `prefix`.

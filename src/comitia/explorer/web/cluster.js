@@ -145,6 +145,7 @@ function Services() {
       <dl>${Object.entries(service.figures).map(([name, value]) => figure(name, amount(name, value)))}
         ${Object.entries(service.totals).filter(([name, total]) => total > 0 || name === 'requests')
           .map(([name]) => figure(name, `${amount(name, rates[service.name]?.[name] ?? 0)}/s`))}</dl>
+      ${service.notes.map(note => html`<p class="quiet">${note}</p>`)}
     <//>`)}</section>`
 }
 

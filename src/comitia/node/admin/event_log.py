@@ -41,7 +41,7 @@ class NodeEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     node: int
     """The reporting node."""
     kind: str
-    """start, stop, leader, members, peer, disk, clock, alarm or state."""
+    """start, stop, leader, members, peer, disk, clock, alarm, state, or the name of a service."""
     text: str
 
 

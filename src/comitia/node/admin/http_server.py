@@ -24,7 +24,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from comitia.kernel import Replica, replace
 from comitia.node.admin.admin_requests import OperationRefused
-from comitia.node.admin.event_log import EventLog
+from comitia.node.admin.event_log import EventLog, NodeEvent
 from comitia.node.admin.fault_tolerance import health
 from comitia.node.admin.json_http import error_response, json_response, read_body, reject_cross_site
 from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
@@ -136,6 +136,7 @@ class AdminApi:
                 Route("/leader", self.leader, methods=["POST"]),
                 Route("/number", self.number, methods=["POST"]),
                 Route("/backup", self.backup, methods=["POST"]),
+                Route("/{service}/{path:path}", self.service, methods=["GET", "POST"]),
             ],
             middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=trusted)],
         )
@@ -173,7 +174,25 @@ class AdminApi:
 
     async def happened(self, request: Request) -> Response:
         """Return the node's event log, oldest event first."""
-        return json_response([] if self.events is None else list(self.events.kept))
+        events = [] if self.events is None else list(self.events.kept)
+        for name, reporter in self._host.application.reporters.items():
+            events += (NodeEvent(at, self._host.id, name, text) for at, text in reporter.events())
+        return json_response(sorted(events, key=lambda event: event.at_ms))
+
+    async def service(self, request: Request) -> Response:
+        """Pass a request to the service that the beginning of its path names."""
+        reporters = self._host.application.reporters
+        if (reporter := reporters.get(request.path_params["service"])) is None:
+            return error_response(*((404, "Not Found") if reporters else (503, "not serving yet")))
+        body = None
+        if request.method == "POST":
+            body = self._refusal(request) or await read_body(request, BODY_BYTES)
+        if isinstance(body, Response):
+            return body
+        code, value = await reporter.respond(
+            request.path_params["path"], request.query_params, body
+        )
+        return json_response(value, code)
 
     async def log(self, request: Request) -> Response:
         """Set the log level."""

@@ -21,12 +21,13 @@ class ServiceSummary(msgspec.Struct, kw_only=True):
     totals: dict[str, int]
     """The sums of the members' counts since they started."""
     alarms: dict[str, str]
+    notes: list[str] = []
 
 
 def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[ServiceSummary]:
     """Return a cluster-wide summary of each service, such as Redis or etcd.
 
-    A service is left out if no member reports a listening address or an alarm for it.
+    A service is left out if no member reports a listening address, an alarm or a note for it.
 
     `found` maps each node's id to its status.  Client statistics are summed over the members.
     Statistics of the replicated data, such as key counts, are not summed: they are taken from
@@ -45,7 +46,8 @@ def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[Servi
             totals.update(summary.totals)
             alarms |= summary.alarms
         addresses = [status.doors[port] for status in members if port in status.doors]
-        if addresses or alarms:
+        notes = next((summary.notes for summary in told if summary.notes), [])
+        if addresses or alarms or notes:
             figures = {**local, **newest.stored}
             result.append(
                 ServiceSummary(
@@ -54,6 +56,7 @@ def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[Servi
                     figures=figures,
                     totals=dict(totals),
                     alarms=alarms,
+                    notes=notes,
                 )
             )
     return result

@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import faulthandler
 import os
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from comitia.cli.support.logs import logs_to_stderr
 from comitia.cli.support.object_loader import protocol_named
-from comitia.node.config import DOORS, TABLES, ConfigError, load, pairs, password_in
+from comitia.node.config import DOORS, TABLES, Config, ConfigError, load, pairs, password_in
 from comitia.node.listener_security_check import Unprotected, check_protected
 from comitia.ops.local_cluster import OUTDATED
 from comitia.system import gc as collector
 from comitia.system.event_loop import run
+
+if TYPE_CHECKING:
+    from comitia.kernel import Protocol
+    from comitia.service.server import Server
 
 
 def _further_frontends() -> list[str]:
@@ -139,9 +144,6 @@ def command(path: Path | None, **flags: Any) -> None:
     """
     with collector.paused():
         from comitia.frontends.registry import keeps_log, server_factory
-        from comitia.machines.file_owner import FileError
-        from comitia.node.storage.identity import OutdatedDisk
-        from comitia.service.member_process import run as serve
 
     if not __debug__:
         raise click.UsageError("python -O removes the checks this program relies on; run without")
@@ -163,9 +165,19 @@ def command(path: Path | None, **flags: Any) -> None:
         # Byzantine protocols have no such option: no member may answer a read alone.
         config.options.setdefault("reads", config.reads)
     logs_to_stderr(config)
+    run_member(config, made, front)
+
+
+def run_member(config: Config, protocol: Protocol, front: Callable[[], Server]) -> None:
+    """Run a member until it is stopped; if it cannot start, raise a ClickException with advice."""
+    with collector.paused():
+        from comitia.machines.file_owner import FileError
+        from comitia.node.storage.identity import OutdatedDisk
+        from comitia.service.member_process import run as serve
+
     faulthandler.enable(2)  # log a traceback if C code crashes, as it may without memory
     try:
-        run(serve(config, made, front))
+        run(serve(config, protocol, front))
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
     except OutdatedDisk as error:
