@@ -1,0 +1,15 @@
+"""Failover for MySQL and MariaDB that loses no acknowledged write: `comitia mysql`.
+
+The *primary* takes writes, and *replicas* copy them.  A write counts once a replica of the *ack
+set* has received it.  *Controllers* are the members of a Comitia cluster that watch the servers;
+their log holds the `Topology`, and their leader acts on the servers.
+
+    planning/      a pure function from the topology and observations to the next actions
+    model/         model servers, on which the simulator and the model checker run that function
+    servers/       connections to real servers, and the statements of each dialect
+    machine.py     the replicated state
+    controller.py  the loop that observes, plans, commits and acts
+    service.py     a controller as a cluster member, with its HTTP API and metrics
+    proxy.py       the TCP proxy through which applications follow the primary
+    local/         servers and controllers on this machine, for `comitia mysql up` and tests
+"""

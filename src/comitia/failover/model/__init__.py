@@ -1,0 +1,1 @@
+"""Model servers, and the simulator and the model checker that run the planner against them."""

@@ -1,0 +1,281 @@
+"""Model servers that replicate, acknowledge, crash and obey statements, as immutable values.
+
+They have the habits of the real ones that lose data: a restart forgets the relay log, MariaDB
+discards it when a thread starts while neither runs, and turning semi-synchronous replication off
+acknowledges every waiting commit.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+from comitia.failover.planning import actions
+from comitia.failover.planning.observation import Observation, SemiSync
+from comitia.failover.planning.position import GtidRange, Position
+from comitia.failover.planning.topology import Topology
+
+Transaction = tuple[str, int]
+Log = tuple[Transaction, ...]
+Statement = tuple[Any, ...]
+
+
+class Server(NamedTuple):
+    """One database server."""
+
+    name: str
+    up: bool = True
+    boot: int = 1
+    crash: int = 0
+    read_only: bool = True
+    log: Log = ()
+    """The binary log."""
+    waiting: int = 0
+    """How many transactions at the end of the log wait for an acknowledgement."""
+    written: int = 0
+    relay: Log = ()
+    source: str = ""
+    receiving: bool = False
+    applying: bool = False
+    acknowledges: bool = False
+    semi_sync: SemiSync = "off"
+    admitted: frozenset[str] = frozenset()
+
+
+@lru_cache(4096)
+def position(log: Log) -> Position:
+    """Return the set of the transactions in `log`."""
+    return Position.of(GtidRange(origin, number, number) for origin, number in log)
+
+
+class World(NamedTuple):
+    """The servers, the network between them, and what their clients were told."""
+
+    servers: tuple[Server, ...]
+    mariadb: bool
+    cuts: frozenset[frozenset[str]] = frozenset()
+    acknowledged: frozenset[Transaction] = frozenset()
+
+    @classmethod
+    def replicating(cls, count: int, mariadb: bool) -> World:
+        """Return `count` servers that replicate asynchronously from the first, db1."""
+        names = [f"db{number}" for number in range(1, count + 1)]
+        first = Server(names[0], read_only=False, admitted=frozenset(names[1:]))
+        rest = [Server(n, source=names[0], receiving=True, applying=True) for n in names[1:]]
+        return cls((first, *rest), mariadb)
+
+    def server(self, name: str) -> Server:
+        """Return the server called `name`."""
+        return self.servers[int(name[2:]) - 1]
+
+    def changed(self, name: str, **changes: Any) -> World:
+        """Return the world in which the server `name` has `changes`."""
+        at, servers = int(name[2:]) - 1, self.servers
+        servers = (*servers[:at], servers[at]._replace(**changes), *servers[at + 1 :])
+        return World(servers, self.mariadb, self.cuts, self.acknowledged)
+
+    def reaches(self, one: str, other: str) -> bool:
+        """Return whether the network connects two servers, or a server and `controller`."""
+        return not self.cuts or frozenset((one, other)) not in self.cuts
+
+    def connected(self, replica: Server) -> bool:
+        """Return whether `replica` has a working connection to its source."""
+        if not (replica.up and replica.receiving):
+            return False
+        source = self.server(replica.source)
+        held = replica.log + replica.relay
+        return (
+            source.up
+            and replica.name in source.admitted
+            and self.reaches(replica.name, source.name)
+            and source.log[: len(held)] == held
+        )
+
+    def acknowledgers(self, name: str) -> list[Server]:
+        """Return the replicas that acknowledge the writes of `name`."""
+        return [
+            s for s in self.servers if s.source == name and s.acknowledges and self.connected(s)
+        ]
+
+    # -- what happens by itself --
+
+    def write(self, name: str) -> World:
+        """Let a client commit a transaction on `name`."""
+        server = self.server(name)
+        after = self.changed(
+            name,
+            log=(*server.log, (name, server.written + 1)),
+            written=server.written + 1,
+            waiting=server.waiting + 1,
+        )
+        # Only the writes that Comitia promises to keep count as acknowledged.
+        return after if server.semi_sync == "strict" else after.changed(name, waiting=0)
+
+    def receive(self, name: str) -> World:
+        """Let the connected replica `name` receive, and perhaps acknowledge, one transaction."""
+        replica = self.server(name)
+        source = self.server(replica.source)
+        count, world = len(replica.log) + len(replica.relay), self
+        if count < len(source.log):
+            world, count = self.changed(name, relay=(*replica.relay, source.log[count])), count + 1
+        if replica.acknowledges and len(source.log) - count < source.waiting:
+            return world._release(source.name, len(source.log) - count)
+        return world
+
+    def _release(self, name: str, left: int) -> World:
+        """Answer the clients of all but the last `left` waiting commits."""
+        log, waiting = self.server(name).log, self.server(name).waiting
+        answered = self.acknowledged.union(log[len(log) - waiting : len(log) - left])
+        return self.changed(name, waiting=left)._replace(acknowledged=answered)
+
+    def apply(self, name: str) -> World:
+        """Let the replica `name` apply its relay log."""
+        server = self.server(name)
+        return self.changed(name, log=server.log + server.relay, relay=())
+
+    def kill(self, name: str, unflushed: int = 0) -> World:
+        """Kill `name`.  MariaDB's recovery drops the waiting commits, and also `unflushed` others
+        whose commit record was not on disk yet.
+        """
+        server = self.server(name)
+        dropped = server.waiting + unflushed if self.mariadb else 0
+        return self.changed(
+            name,
+            up=False,
+            crash=server.crash + self.mariadb,
+            log=server.log[: max(0, len(server.log) - dropped)],
+            read_only=True,
+            waiting=0,
+            relay=(),
+            receiving=False,
+            applying=False,
+            acknowledges=False,
+            semi_sync="off",
+        )
+
+    def start(self, name: str) -> World:
+        """Start `name` again."""
+        return self.changed(name, up=True, boot=self.server(name).boot + 1)
+
+    # -- the controller's side --
+
+    def observe(self, name: str, heartbeats: int = 0) -> Observation:
+        """Return what a probe of `name` finds."""
+        server = self.server(name)
+        return _observation(server, self.connected(server), self.mariadb, heartbeats)
+
+    def execute(self, name: str, statement: Statement) -> World | None:
+        """Execute one statement on `name`; return None if it fails."""
+        server = self.server(name)
+        match statement:
+            case ("start", thread):
+                idle = self.mariadb and not (server.receiving or server.applying)
+                return self.changed(name, relay=() if idle else server.relay, **{thread: True})
+            case ("set", "read_only", True) if server.waiting:
+                return None
+            case ("set", "semi_sync", "off" | "lenient" as mode):
+                return self._release(name, 0).changed(name, semi_sync=mode)
+            case ("set", field, value):
+                return self.changed(name, **{field: value})
+            case ("source", source):
+                return self.changed(name, source=source, relay=())
+            case ("admit", replica):
+                return self.changed(name, admitted=server.admitted | {replica})
+            case ("evict", replica):
+                return self.changed(name, admitted=server.admitted - {replica})
+            case ("end commits",):
+                return self.changed(name, waiting=0)
+            case ("restart",):
+                return self.kill(name).start(name)
+            case ("clone", donor):
+                source = self.server(donor)
+                if not (source.up and self.reaches(name, donor)):
+                    return None
+                log = source.log[: len(source.log) - source.waiting]
+                return self.kill(name).start(name).changed(name, log=log, source="")
+        raise AssertionError(statement)
+
+    # -- the invariants --
+
+    def missing(self, topology: Topology) -> frozenset[Transaction]:
+        """Return the acknowledged writes that the published primary lacks, if it is writable."""
+        if not topology.serving or self.server(topology.serving).read_only:
+            return frozenset()
+        return self.acknowledged.difference(self.server(topology.serving).log)
+
+    def acknowledging_primaries(self) -> list[str]:
+        """Return the servers that can acknowledge a write now."""
+        return [
+            each.name
+            for each in self.servers
+            if each.up
+            and (each.waiting or not each.read_only)
+            and (each.semi_sync != "strict" or self.acknowledgers(each.name))
+        ]
+
+
+@lru_cache(4096)
+def _observation(server: Server, connected: bool, mariadb: bool, heartbeats: int) -> Observation:
+    executed = server.log[: len(server.log) - server.waiting]
+    return Observation(
+        boot=server.boot,
+        read_only=server.read_only,
+        executed=position(executed),
+        logged=position(server.log),
+        received=position(tuple(t for t in server.log + server.relay if t[0] != server.name)),
+        written=position(tuple(t for t in executed if t[0] == server.name)),
+        crash=server.crash,
+        truncates=mariadb,
+        clones=not mariadb,
+        source=server.source,
+        managed=True,
+        receiving=server.receiving,
+        connected=connected,
+        applying=server.applying,
+        discards=mariadb and bool(server.relay) and not (server.receiving or server.applying),
+        heartbeats=heartbeats if connected else 0,
+        acknowledges=server.acknowledges,
+        semi_sync=server.semi_sync,
+        waiting=server.waiting,
+        admitted=server.admitted,
+    )
+
+
+def statements(action: actions.Action) -> list[Statement]:
+    """Return the statements of `action`, in the order in which the dialects send theirs."""
+    stop_receiver, stop_applier = ("set", "receiving", False), ("set", "applying", False)
+    match action:
+        case actions.Fence(_, start_applier):
+            return [("start", "applying"), stop_receiver] if start_applier else [stop_receiver]
+        case actions.Demote(_, _, force):
+            return [*([("end commits",)] if force else []), ("set", "read_only", True)]
+        case actions.Promote(_, replicas):
+            return [
+                stop_receiver,
+                stop_applier,
+                ("source", ""),
+                ("set", "acknowledges", False),
+                ("set", "admitted", frozenset(replicas)),
+                ("set", "semi_sync", "strict"),
+                ("set", "read_only", False),
+            ]
+        case actions.Follow(_, source, acknowledge, repoint):
+            return [
+                ("set", "semi_sync", "off"),
+                *([stop_receiver, stop_applier, ("source", source)] if repoint else []),
+                ("start", "applying"),
+                stop_receiver,
+                ("set", "acknowledges", acknowledge),
+                ("start", "receiving"),
+            ]
+        case actions.Admit(_, replica):
+            return [("admit", replica)]
+        case actions.Evict(_, replica):
+            return [("evict", replica)]
+        case actions.Arm(_, strict):
+            return [("set", "semi_sync", "strict" if strict else "lenient")]
+        case actions.Restart():
+            return [("restart",)]
+        case actions.Rebuild(_, donor):
+            return [("clone", donor)]
+    raise AssertionError(action)

@@ -1,0 +1,225 @@
+"""The steps by which the primary changes: a failover, and a planned switch."""
+
+from __future__ import annotations
+
+from functools import reduce
+from operator import or_
+from typing import Any
+
+from msgspec.structs import replace
+
+from comitia.failover.planning.actions import Action, Demote, Fence, Plan
+from comitia.failover.planning.observation import Observation
+from comitia.failover.planning.position import Position
+from comitia.failover.planning.situation import Situation
+from comitia.failover.planning.topology import Change, Stage
+
+PATIENCE_MS = 1000
+"""A shorter wait for the replicas is normal, and raises no alarm."""
+
+
+class Changes(Situation):
+    """Plans the stages of a change that precede the choice of the new primary."""
+
+    def begin(self, stage: Stage, text: str, target: str = "", **changes: Any) -> Plan:
+        """Return the decision that opens a new epoch.  It precedes every statement of a change."""
+        epoch = self.topology.epoch + 1
+        lose_writes = changes.pop("lose_writes", False)
+        change = Change(
+            stage=stage, since_ms=self.survey.now_ms, target=target, lose_writes=lose_writes
+        )
+        return self.decide(
+            f"epoch {epoch}: {text}", "begin", epoch=epoch, change=change, successor="", **changes
+        )
+
+    def advanced(self, change: Change, stage: Stage) -> Change:
+        """Return `change` at the beginning of `stage`."""
+        return replace(change, stage=stage, since_ms=self.survey.now_ms)
+
+    # -- failover --
+
+    def missing_witness(self) -> str:
+        """Return why the ack set cannot tell which writes were acknowledged; empty if it can.
+
+        One acknowledgement suffices for a write, so any member may be the only one that has it.
+        And a member that is out of reach may still be acknowledging.
+        """
+        if not self.topology.protected:
+            return f"{self.topology.primary} has acknowledged writes without waiting for a replica"
+        for member in self.topology.ack_set:
+            found = self.seen.get(member.name)
+            if found is None:
+                return f"{member.name} does not answer, and may have writes that no other has"
+            if found.boot != member.boot:
+                return f"{member.name} has restarted, and may have lost writes that no other has"
+        return ""
+
+    def primary_can_testify(self) -> bool:
+        """Return whether the old primary can tell what it has acknowledged, instead."""
+        return self.primary is not None and self.intact(self.primary)
+
+    def fence(self, change: Change) -> Plan:
+        """Stop all acknowledgements, and only then record what the next primary must have."""
+        topology, actions = self.topology, self._fences()
+        if change.lose_writes:
+            target = self.seen.get(change.target)
+            if target is None or actions:
+                return Plan(actions=actions, obstacle=f"waiting for {change.target}")
+            return self._fenced(change, [target.received], "the replicas in reach")
+        missing = self.missing_witness()
+        if not missing:
+            reports = [self.seen[name] for name in topology.members]
+            # A member that reports before it has stopped may acknowledge one more write.
+            if any(each.receiving for each in reports):
+                return Plan(actions=actions)
+            return self._fenced(change, [each.received for each in reports], "the ack set")
+        if not any(map(self._lost, topology.members)) and topology.protected:
+            return Plan(actions=actions)  # the missing member is only busy with its own fence
+        if self.primary is None or not self.primary_can_testify():
+            return Plan(actions=actions, obstacle=missing)
+        if self.primary.read_only and not self.primary.waiting:
+            return self._fenced(change, [self.primary.logged], topology.primary)
+        return Plan(actions=(*actions, Demote(topology.primary, force=True)))
+
+    def _lost(self, name: str) -> bool:
+        found = self.seen.get(name)
+        boots = {member.name: member.boot for member in self.topology.ack_set}
+        return self.unobservable(name) or (found is not None and found.boot != boots[name])
+
+    def _fences(self) -> tuple[Action, ...]:
+        actions: list[Action] = []
+        for name, found in self.replicas.items():
+            start = bool(found.source) and not (found.applying or found.discards or found.error)
+            if found.receiving or start:
+                actions.append(Fence(name, start))
+        return tuple(actions)
+
+    def _fenced(self, change: Change, reports: list[Position], who: str) -> Plan:
+        floor = tuple(dict.fromkeys((*self.topology.floor, *reports)))
+        return self.decide(
+            f"{self.topology.primary} can acknowledge nothing more; {who} reported "
+            f"{reduce(or_, reports, Position())}",
+            "fence",
+            change=self.advanced(change, "drain"),
+            floor=floor,
+        )
+
+    def candidates(self, target: str = "") -> list[str]:
+        """Return the servers that a failover may promote once they have all writes."""
+        old = self.topology.primary
+        return [
+            name
+            for name, found in self.seen.items()
+            if not self.flaw(name)
+            and (name == target or self.same_site(name, old))
+            and (name != old or (found.read_only and not found.waiting))
+        ]
+
+    def drain(self, change: Change) -> Plan:
+        """Wait until a candidate has applied everything that may have been acknowledged."""
+        topology, actions = self.topology, self._fences()
+        if change.lose_writes:
+            holders = [change.target] if change.target in self.seen else []
+        else:
+            holders = [n for n in self.candidates(change.target) if self._holds(self.seen[n])]
+        wanted = change.target or self.policy.prefer
+        ready = [name for name in holders if self._ready(self.seen[name], change)]
+        if ready:
+            best = max(ready, key=lambda name: self._rank(name, wanted))
+            successor = wanted if wanted not in (best, topology.primary) else ""
+            return self.choose(change, best, "drain", successor)
+        if holders:
+            lag_s = min(self.seen[name].lag_s for name in holders)
+            obstacle = f"{' and '.join(holders)} must apply what has arrived: {lag_s} s of writes"
+        else:
+            obstacle = "no server in reach that may be promoted has every acknowledged write"
+            if self.primary is not None and (self.primary.waiting or not self.primary.read_only):
+                actions = (*actions, Demote(topology.primary, force=True))
+        brief = self.survey.now_ms - change.since_ms < PATIENCE_MS
+        return Plan(actions=actions, obstacle="" if brief else obstacle)
+
+    def _holds(self, found: Observation) -> bool:
+        return all(map((found.executed | found.received).covers, self.topology.floor))
+
+    def _ready(self, found: Observation, change: Change) -> bool:
+        if found.receiving:
+            return False
+        if change.lose_writes:
+            return found.drained or not found.applying
+        return found.drained
+
+    def _rank(self, name: str, wanted: str) -> tuple[object, ...]:
+        found = self.seen[name]
+        # Replicas that have more than the new primary would have to be rebuilt, and those with an
+        # older version could not follow it.
+        followers = sum(found.executed.covers(each.received) for each in self.replicas.values())
+        oldest = tuple(-part for part in found.version)
+        return followers, name == wanted, oldest, name != self.topology.primary
+
+    def choose(self, change: Change, name: str, step: str, successor: str = "") -> Plan:
+        """Return the decision that makes `name` the primary of this epoch."""
+        topology, found = self.topology, self.seen[name]
+        # After a forced promotion, what the old primary has beyond the new one may be the only copy
+        # of acknowledged writes.
+        rebuildable = set() if change.lose_writes else {*topology.rebuildable, topology.primary}
+        return self.decide(
+            f"{name} has applied {found.executed} and "
+            + ("stays the primary" if name == topology.primary else f"replaces {topology.primary}"),
+            step,
+            primary=name,
+            boot=found.boot,
+            crash=found.crash,
+            ack_set=self.ack_set_for(name),
+            floor=(found.logged,),
+            protected=True,
+            change=self.advanced(change, "promote"),
+            rebuildable=tuple(sorted(rebuildable - {name})),
+            successor=successor,
+        )
+
+    # -- planned switch --
+
+    def switch_obstacle(self, target: str) -> str:
+        """Return why a planned switch to `target` cannot begin; empty if it can."""
+        topology = self.topology
+        if self.primary is None or self.primary.boot != topology.boot:
+            return f"the primary {topology.primary} does not answer, or has restarted"
+        if target not in self.seen:
+            return f"{target} does not answer"
+        if flaw := self.flaw(target):
+            return f"{target} cannot be the primary: {flaw}"
+        if not self.follows(target):
+            return f"{target} does not replicate from {topology.primary}"
+        new = self.seen[target]
+        if new.lag_s * 2000 > self.policy.switch_ms:
+            return f"{target} is {new.lag_s} s behind"
+        if self.policy.alone == "wait" and not any(
+            name != target
+            and not self.flaw(name)
+            and found.version >= new.version
+            and self.same_site(name, target)
+            for name, found in self.seen.items()
+        ):
+            return f"no server could acknowledge the writes of {target}"
+        return ""
+
+    def demote(self, change: Change) -> Plan:
+        """Make the primary read-only, and wait until the target has applied all its writes.
+
+        The replicas stay with the old primary meanwhile, because its last commits need them.
+        """
+        old, target = self.topology.primary, self.seen.get(change.target)
+        actions: tuple[Action, ...] = ()
+        if self.primary is None:
+            obstacle = f"{old} does not answer"
+        elif not self.primary.read_only or self.primary.waiting:
+            obstacle, actions = f"{old} does not become read-only", (Demote(old),)
+        elif target is None or not target.executed.covers(self.primary.logged):
+            obstacle = f"{change.target} has not applied the last writes of {old}"
+        else:
+            return self.choose(change, change.target, "demote")
+        if self.survey.now_ms - change.since_ms < self.policy.switch_ms:
+            return Plan(actions=actions)
+        return self.decide(
+            f"the switch is undone: {obstacle}", "undo", change=self.advanced(change, "promote")
+        )

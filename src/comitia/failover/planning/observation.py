@@ -1,0 +1,175 @@
+"""What the leading controller sees of the servers, and what it concludes from their silence."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Literal
+
+import msgspec
+
+from comitia.failover.planning.position import Position
+from comitia.failover.planning.topology import Policy
+
+SemiSync = Literal["off", "lenient", "strict"]
+"""Whether a server's commits wait for a replica: never, while one is connected, or always."""
+
+
+class Observation(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of one server.  A probe reads the positions after everything else, so they include
+    all that the server did before it was in that state.
+    """
+
+    boot: int
+    """Identifies the server's process: the time of its start."""
+    read_only: bool
+    executed: Position
+    logged: Position
+    """What it has executed, and the commits that still wait for an acknowledgement."""
+    received: Position
+    """What it has got from other servers, whether it has applied that or not."""
+    written: Position
+    """The part of `executed` that clients wrote on this very server."""
+    version: tuple[int, ...] = ()
+    crash: int = 0
+    """Grows with each crash after which the server may have truncated its binary log."""
+    truncates: bool = False
+    """Whether a crash makes it drop the commits that wait for an acknowledgement."""
+    clones: bool = False
+    """Whether it can replace its data by a copy of another server's."""
+    damaged: bool = False
+    """Whether such a copy has been interrupted, which leaves its data incomplete."""
+    unfit: str = ""
+    """The setting that keeps it from being a primary or acknowledging writes."""
+
+    source: str = ""
+    """The server that it replicates from."""
+    managed: bool = False
+    """Whether it logs in there with the account that the controllers gave it."""
+    receiving: bool = False
+    """Whether its I/O thread runs, even if that is only trying to connect."""
+    connected: bool = False
+    applying: bool = False
+    """Whether its SQL thread runs."""
+    discards: bool = False
+    """Whether starting either thread would discard its relay log."""
+    heartbeats: int = 0
+    acknowledges: bool = False
+    lapsed: bool = False
+    """Whether it is set to acknowledge, but its present connection does not."""
+    error: str = ""
+    """Why a replication thread has stopped by itself."""
+    connect_error: str = ""
+    lag_s: int = 0
+
+    semi_sync: SemiSync = "off"
+    waiting: int = 0
+    """The number of commits that wait for an acknowledgement."""
+    admitted: frozenset[str] = frozenset()
+    """The replicas whose accounts are unlocked here, or still have a connection."""
+    strangers: bool = False
+    """Whether a replica that the controllers do not manage acknowledges its writes."""
+
+    @property
+    def drained(self) -> bool:
+        """Whether it has applied everything that it has received."""
+        return self.executed.covers(self.received)
+
+
+class Survey(msgspec.Struct, frozen=True, kw_only=True):
+    """The planner's input about the servers at one moment.
+
+    A server that appears nowhere is unknown, which does not mean dead.
+    """
+
+    now_ms: int
+    seen: Mapping[str, Observation]
+    """Recent observations, each made after the last action on its server had ended."""
+    down: frozenset[str] = frozenset()
+    """The servers that refuse connections."""
+    silent: frozenset[str] = frozenset()
+    """The servers that have not answered for `Policy.silence_ms`."""
+    failing: frozenset[str] = frozenset()
+    """The servers that have long answered probes only with errors, as with a full disk."""
+    deaf: frozenset[str] = frozenset()
+    """The replicas that have not heard from their source for that long."""
+    confirmed: bool = True
+    """Whether a majority of the controllers cannot reach the primary."""
+    stuck: bool = False
+    """Whether the primary has not committed the controller's write for `Policy.stuck_ms`."""
+
+
+@dataclass
+class _Contact:
+    answered_ms: int
+    heard_ms: int
+    observed_ms: int
+    observation: Observation | None = None
+    outdated: bool = False
+    refused: bool = False
+    deaf: bool = False
+
+
+class Tracker:
+    """Turns the results of probes, and the time between them, into a `Survey`."""
+
+    def __init__(self, policy: Policy, now_ms: int) -> None:
+        self._silence_ms = policy.silence_ms
+        self._contacts = {name: _Contact(now_ms, now_ms, now_ms) for name in policy.servers}
+
+    def observed(self, name: str, found: Observation, now_ms: int) -> None:
+        """Record the result of a probe."""
+        contact = self._contacts[name]
+        last = contact.observation
+        if (
+            last is None
+            or (last.source, last.receiving) != (found.source, found.receiving)
+            or (
+                found.connected
+                and (last.heartbeats, last.received) != (found.heartbeats, found.received)
+            )
+        ):
+            contact.heard_ms = now_ms
+        # Measured between two answers, so a pause of this controller makes no replica deaf.
+        contact.deaf = now_ms - contact.heard_ms >= self._silence_ms
+        contact.observation, contact.answered_ms, contact.observed_ms = found, now_ms, now_ms
+        contact.outdated = contact.refused = False
+
+    def acting(self, name: str) -> None:
+        """Record that an action begins on `name`, which outdates its observation."""
+        self._contacts[name].outdated = True
+
+    def failed(self, name: str, refused: bool) -> None:
+        """Record that the connection to `name` has failed."""
+        contact = self._contacts[name]
+        contact.outdated, contact.refused = True, refused
+
+    def answered(self, name: str, now_ms: int) -> None:
+        """Record that `name` lives: it has ended an action, or refused a login or a probe."""
+        self.failed(name, refused=False)
+        self._contacts[name].answered_ms = now_ms
+
+    def survey(self, now_ms: int, confirmed: bool, stuck: bool) -> Survey:
+        """Return what is known at `now_ms`."""
+        seen, down, silent, failing, deaf = {}, [], [], [], []
+        for name, contact in self._contacts.items():
+            if contact.refused:
+                down.append(name)
+            elif now_ms - contact.answered_ms >= self._silence_ms:
+                silent.append(name)
+            elif contact.answered_ms - contact.observed_ms >= 4 * self._silence_ms:
+                failing.append(name)
+            elif contact.observation is not None and not contact.outdated:
+                seen[name] = contact.observation
+                if contact.deaf:
+                    deaf.append(name)
+        return Survey(
+            now_ms=now_ms,
+            seen=seen,
+            down=frozenset(down),
+            silent=frozenset(silent),
+            failing=frozenset(failing),
+            deaf=frozenset(deaf),
+            confirmed=confirmed,
+            stuck=stuck,
+        )

@@ -1,0 +1,234 @@
+"""The planner's entry points: the next plan, and the answers to an operator's requests."""
+
+from __future__ import annotations
+
+from comitia.errors import Error
+from comitia.failover.planning.actions import Demote, Plan
+from comitia.failover.planning.changes import Changes
+from comitia.failover.planning.observation import Observation
+from comitia.failover.planning.topology import CAUSES, Cause, Change
+from comitia.failover.planning.upkeep import Upkeep
+
+REPOINT_MS = 10_000
+"""After this time a change ends even if a replica does not follow; the upkeep keeps trying."""
+
+
+class Refused(Error):
+    """An operator's request cannot be granted; the text says why."""
+
+
+class Planner(Changes, Upkeep):
+    """A pure function of the topology, a survey and the policy.  It remembers nothing, so a new
+    leader of the controllers continues wherever the old one stopped.
+    """
+
+    def plan(self) -> Plan:
+        """Return what the leading controller does next."""
+        topology, change, primary = self.topology, self.topology.change, self.primary
+        if not topology.primary:
+            return self._adopt()
+        restarted = primary is not None and primary.boot != topology.boot
+        if restarted and primary is not None and not primary.read_only:
+            return self._came_back_writable()
+        if change is not None and change.stage == "fence":
+            return self.fence(change)
+        if change is not None and change.stage == "drain":
+            return self.drain(change)
+        if cause := self.cause():
+            plan = self._fail_over(cause)
+            if plan.decision or cause != "stuck":
+                return plan
+        if change is not None and change.stage == "demote":
+            return self.demote(change)
+        if primary is None:
+            return self._fail_over(cause) if cause else Plan(obstacle=self._doubt())
+        if change is None and topology.paused:
+            return Plan()
+        plan = self.maintain(primary)
+        if plan.decision is None and change is not None:
+            return self._finish(change, primary) or plan
+        if plan == Plan() and topology.successor and not self.switch_obstacle(topology.successor):
+            return self.switch(topology.successor)
+        if cause and plan.decision is None:
+            return Plan(actions=plan.actions, obstacle=self._fail_over(cause).obstacle)
+        return plan
+
+    def _adopt(self) -> Plan:
+        if missing := [name for name in self.policy.servers if name not in self.seen]:
+            return Plan(obstacle=f"the first start needs all servers, also {', '.join(missing)}")
+        roots = [name for name, found in self.seen.items() if not found.source]
+        if len(roots) > 1:
+            roots = [name for name in roots if not self.seen[name].read_only] or roots
+        if len(roots) != 1:
+            return Plan(
+                obstacle="exactly one server must be writable and replicate from no other; "
+                + (f"{' and '.join(roots)} have no source" if roots else "all have a source")
+            )
+        found = self.seen[roots[0]]
+        if found.read_only:
+            return Plan(obstacle=f"{roots[0]} is read-only; if it is the primary, make it writable")
+        return self.decide(
+            f"epoch 1: {roots[0]} is the primary",
+            epoch=1,
+            primary=roots[0],
+            boot=found.boot,
+            crash=found.crash,
+            floor=(found.logged,),
+        )
+
+    def _came_back_writable(self) -> Plan:
+        name = self.topology.primary
+        if self.topology.protected:
+            text = f"{name} has restarted without read_only, and may have taken writes alone"
+            return self.decide(text, protected=False)
+        return Plan(actions=(Demote(name, force=True),))
+
+    # -- detection --
+
+    def cause(self) -> Cause | None:
+        """Return why the primary must be replaced; None if it works, or may work."""
+        topology, survey, name = self.topology, self.survey, self.topology.primary
+        if self.primary is not None and self.primary.boot != topology.boot:
+            return "restarted"
+        if not self.unreachable(name):
+            return "stuck" if survey.stuck and topology.change is None else None
+        if name not in self.policy.servers or not survey.confirmed or self._listeners():
+            return None
+        if name in survey.down:
+            return "down"
+        # No replica vouches for a new primary yet, and its promotion keeps it busy.
+        change, patience_ms = topology.change, 4 * self.policy.silence_ms
+        if change and change.stage != "demote" and survey.now_ms - change.since_ms < patience_ms:
+            return None
+        return "silent"
+
+    def _listeners(self) -> list[str]:
+        primary = self.topology.primary
+        return [
+            n for n, found in self.replicas.items() if found.source == primary and self.hears(n)
+        ]
+
+    def _doubt(self) -> str:
+        name = self.topology.primary
+        if name not in self.policy.servers:
+            return f"the primary {name} is not among this controller's servers"
+        if not self.unreachable(name):
+            return ""
+        listeners = self._listeners()
+        others = f"{' and '.join(listeners)} can" if listeners else "most controllers can"
+        return f"no failover: the leading controller cannot reach {name}, but {others}"
+
+    def failover_obstacle(self) -> str:
+        """Return why a failover would lose writes or find no new primary; empty if it would not."""
+        if (missing := self.missing_witness()) and not self.primary_can_testify():
+            return missing
+        return "" if self.candidates() else "no server in reach may be promoted"
+
+    def _fail_over(self, cause: Cause) -> Plan:
+        topology, now_ms = self.topology, self.survey.now_ms
+        what = f"{topology.primary} {CAUSES[cause]}"
+        failovers = dict(topology.failovers)
+        left_ms = failovers[cause] + self.policy.cooldown_ms - now_ms if cause in failovers else 0
+        if topology.paused:
+            obstacle = "failover is paused: comitia mysql resume"
+        elif left_ms > 0 and self.policy.cooldown_ms and topology.change is None:
+            obstacle = (
+                f"the last failover had the same cause; wait {left_ms // 1000 + 1} s, "
+                "or allow another now: comitia mysql resume"
+            )
+        elif cause == "stuck":  # without its replicas, another primary would be stuck too
+            obstacle = self.missing_witness() or self.failover_obstacle()
+            if not topology.ack_set:
+                obstacle = "no replica can acknowledge them"
+        else:
+            obstacle = self.failover_obstacle()
+        if obstacle:
+            return Plan(obstacle=f"{what}; no failover: {obstacle}")
+        failovers[cause] = now_ms
+        return self.begin("fence", f"failover, because {what}", failovers=tuple(failovers.items()))
+
+    def _finish(self, change: Change, primary: Observation) -> Plan | None:
+        topology = self.topology
+        if change.stage == "promote":
+            if primary.read_only or primary.source:
+                return None
+            text = f"{topology.primary} takes writes"
+            return self.decide(text, "promote", change=self.advanced(change, "repoint"))
+        late = [name for name in topology.members if not self.acknowledging(name)]
+        if late and self.survey.now_ms - change.since_ms < REPOINT_MS:
+            return None
+        following = [name for name in topology.members if name not in late]
+        text = f"the writes of {topology.primary} are acknowledged by "
+        return self.decide(text + (" and ".join(following) or "no replica"), "repoint", change=None)
+
+    # -- operators' requests; each raises Refused --
+
+    def switch(self, target: str) -> Plan:
+        """Begin a planned switch to `target`."""
+        self._require_replica(target)
+        if self.topology.change is not None:
+            raise Refused("the primary is changing already")
+        if obstacle := self.switch_obstacle(target):
+            raise Refused(obstacle)
+        return self.begin("demote", f"switch from {self.topology.primary} to {target}", target)
+
+    def promote(self, target: str, lose_writes: bool) -> Plan:
+        """Begin a failover to `target`, even if the controllers would not by themselves."""
+        self._require_known(target)
+        old = self.topology.primary
+        if target not in self.seen:
+            raise Refused(f"{target} does not answer")
+        if self.primary is not None and self.topology.change is None and not self.cause():
+            raise Refused(f"the primary {old} works; comitia mysql switch changes it without loss")
+        if lose_writes:
+            text = f"an operator promotes {target}, and accepts that writes are lost"
+            if risk := self.risk(target):
+                text += f" ({risk})"
+            return self.begin("fence", text, target, lose_writes=True)
+        if flaw := self.flaw(target):
+            raise Refused(f"{target} cannot be the primary: {flaw}")
+        if risk := self.risk(target):
+            raise Refused(f"{risk}.  To accept that, add --lose-writes")
+        return self.begin("fence", f"an operator replaces {old} by {target}", target)
+
+    def risk(self, target: str) -> str:
+        """Return which acknowledged writes may be lost if `target` is promoted now."""
+        found = self.seen[target]
+        if self.primary_can_testify():
+            return ""
+        reason = self.missing_witness()
+        if not reason and not any(self._holds(self.seen[n]) for n in self.candidates(target)):
+            reason = "no server in reach has everything that the primary had"
+        return reason and (
+            f"{reason}: writes after {found.executed | found.received} may be missing on {target}, "
+            f"and {self.topology.primary} may still acknowledge more if it is running"
+        )
+
+    def pause(self) -> Plan:
+        """Leave the servers alone, except to complete a change of the primary."""
+        return self.decide("an operator has paused the controllers", paused=True)
+
+    def resume(self) -> Plan:
+        """End a pause, and allow the next automatic failover at once."""
+        return self.decide("an operator has resumed the controllers", paused=False, failovers=())
+
+    def rebuild(self, target: str) -> Plan:
+        """Allow the data of the diverged replica `target` to be replaced."""
+        self._require_replica(target)
+        if target not in self.seen or not self.diverged(target):
+            raise Refused(f"{target} does not answer, or has nothing that the primary lacks")
+        if not (self.seen[target].clones or self.policy.hook):
+            raise Refused(f"{target} cannot clone, and the controllers have no --hook")
+        rebuildable = tuple(sorted({*self.topology.rebuildable, target}))
+        return self.decide(f"an operator gives up the data of {target}", rebuildable=rebuildable)
+
+    def _require_known(self, name: str) -> None:
+        if name not in self.policy.servers:
+            raise Refused(f"there is no server {name!r}, only {', '.join(self.policy.servers)}")
+        if not self.topology.primary:
+            raise Refused("the controllers have not adopted the servers yet")
+
+    def _require_replica(self, name: str) -> None:
+        self._require_known(name)
+        if name == self.topology.primary:
+            raise Refused(f"{name} is the primary")
