@@ -24,7 +24,7 @@ SUMMARY_WIDTH = 63
 """The longest summary of a subcommand that fits beside its name in 80 columns."""
 
 TASKS = {
-    "Run": ("up", "serve", "config", "tls", "gateway", "keys"),
+    "Run": ("up", "serve", "config", "tls", "gateway", "keys", "mysql"),
     "Operate": (
         "status",
         "top",

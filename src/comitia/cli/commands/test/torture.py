@@ -30,6 +30,11 @@ from comitia.torture.workloads import WORKLOADS
     help="The service that the clients use.",
 )
 @click.option(
+    "--servers",
+    type=click.Choice(["mariadb", "mysql"]),
+    help="Break such servers under `comitia mysql watch` instead.",
+)
+@click.option(
     "--minutes",
     default=2.0,
     show_default=True,
@@ -71,6 +76,7 @@ from comitia.torture.workloads import WORKLOADS
 def command(
     protocol: str,
     door: str,
+    servers: str | None,
     minutes: float,
     nodes: int,
     options: str,
@@ -107,6 +113,12 @@ def command(
     from comitia.torture.runner import TorturePlan, TortureReport, torture
 
     names = () if faults == "all" else tuple(faults.split(","))
+    if servers is not None:
+        from comitia.cli.support.mysql_torture import torture_servers
+
+        if program:
+            raise click.UsageError("--servers has its own clients, and takes no program")
+        torture_servers(servers, 60 * minutes, seed, names, at_leader, slack, data, output)
     check_faults(names, door)
     if program and "restore" in names:
         raise click.UsageError("restore would lose what the program writes after the backup")

@@ -1,0 +1,16 @@
+"""`comitia mysql`: failover for MySQL and MariaDB."""
+
+from __future__ import annotations
+
+import click
+
+from comitia.cli.commands.run.mysql import operate, serve
+
+
+@click.group(epilog="Example: comitia mysql up")
+def command() -> None:
+    """Replace a failed MySQL or MariaDB primary, losing no write."""
+
+
+for _each in (*serve.COMMANDS, *operate.COMMANDS):
+    command.add_command(_each)

@@ -1,0 +1,170 @@
+"""The subcommands of `comitia mysql` that look at the servers, or ask the controllers to act."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from comitia.cli.support.confirm import confirm, yes_option
+from comitia.cli.support.mysql_options import parse_login, parse_servers, server_options
+from comitia.cli.support.node_options import node_option, output_option
+
+if TYPE_CHECKING:
+    from comitia.failover.client import Controllers
+
+CHANGE_S = 60.0
+dry_run_option = click.option("--dry-run", is_flag=True, help="Only say what would be done.")
+
+
+def _controllers(nodes: tuple[str, ...]) -> Controllers:
+    from comitia.failover.client import Controllers
+
+    return Controllers(nodes)
+
+
+@click.command(epilog="Example: comitia mysql check --server db1 --server db2 --user ha")
+@server_options
+def check(
+    servers: tuple[str, ...], user: str, server_password_file: str | None, server_ca: Path | None
+) -> None:
+    """Name the settings that the servers lack; change nothing.
+
+    The exit code is 1 if something prevents a failover without loss.
+    """
+    addresses = parse_servers(servers)
+    from comitia.failover.servers.inspection import check_servers
+
+    found = check_servers(addresses, parse_login(user, server_password_file, server_ca))
+    for name, findings in found.items():
+        if not findings:
+            click.echo(f"✔ {name}")
+        for finding in findings:
+            click.echo(f"{'✘' if finding.blocking else '!'} {name}: {finding.text}")
+            if finding.fix:
+                where = "run" if finding.fix.endswith(";") else "add to [mysqld]"
+                click.echo(f"    {where}: {finding.fix}")
+    every = [each for findings in found.values() for each in findings]
+    if not all(each.blocking for each in every):
+        click.echo("! matters from a server's next start on, and is reported until then")
+    sys.exit(any(each.blocking for each in every))
+
+
+@click.command(epilog="Example: comitia mysql status")
+@node_option
+@output_option
+def status(nodes: tuple[str, ...], output: str) -> None:
+    """Show the servers, and what would block a failover.
+
+    The exit code is 1 if there is an alarm.
+    """
+    import msgspec
+
+    report = _controllers(nodes).report()
+    if output == "json":
+        click.echo(msgspec.json.encode(report))
+        sys.exit(bool(report.alarms))
+    topology = report.topology
+    state = "PROTECTED" if topology.protected and not report.alarms else ", ".join(report.alarms)
+    if topology.change is not None:
+        state = f"CHANGING ({topology.change.stage})"
+    click.echo(f"{report.name} · epoch {topology.epoch} · {state or 'STARTING'}")
+    rows = [("SERVER", "ADDRESS", "ROLE", "LAG", "POSITION")]
+    for each in report.servers:
+        lag = f"{each.lag_s} s" if each.role in ("acknowledges", "copies") else "-"
+        rows.append((each.name, each.address, each.role, lag, each.position))
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        click.echo(" " + " ".join(map(str.ljust, row, widths)).rstrip())
+    for name, text in report.alarms.items():
+        if name != "SERVER":
+            click.echo(f"✘ {text}")
+    for each in report.servers:
+        for mark, texts in (("✘", each.troubles), ("!", each.advice)):
+            for text in texts:
+                click.echo(f"{mark} {each.name}: {text}")
+    for text in report.intentions:
+        click.echo(f"would {text}")
+    sys.exit(bool(report.alarms))
+
+
+def _change(controllers: Controllers, verb: str, server: str, **fields: bool) -> None:
+    """Request a change of the primary, and print its steps when it has ended."""
+    text = controllers.request(verb, server=server, **fields)
+    if fields["dry_run"]:
+        click.echo(f"would begin {text}")
+        return
+    report = controllers.await_change(CHANGE_S)
+    texts = [event.text for event in report.events]
+    for event in report.events[texts.index(text) if text in texts else 0 :]:
+        click.echo(str(event))
+    topology = report.topology
+    if topology.change is not None:
+        reason = report.alarms.get("BLOCKED", "see comitia mysql status")
+        raise click.ClickException(f"the change is still in progress: {reason}")
+    if topology.successor == server:
+        click.echo(f"{server} lacked writes, and takes over as soon as it has caught up")
+    elif topology.primary != server:
+        raise click.ClickException(f"the primary is {topology.primary}, not {server}")
+
+
+@click.command(epilog="Example: comitia mysql switch db2")
+@click.argument("server")
+@dry_run_option
+@node_option
+def switch(server: str, dry_run: bool, nodes: tuple[str, ...]) -> None:
+    """Make SERVER the primary, while the present one works."""
+    _change(_controllers(nodes), "switch", server, dry_run=dry_run)
+
+
+@click.command(epilog="Example: comitia mysql promote db3 --lose-writes")
+@click.argument("server")
+@click.option("--lose-writes", is_flag=True, help="Even if it may lack acknowledged writes.")
+@dry_run_option
+@yes_option
+@node_option
+def promote(
+    server: str, lose_writes: bool, dry_run: bool, yes: bool, nodes: tuple[str, ...]
+) -> None:
+    """Replace a failed primary by SERVER.
+
+    Without --lose-writes, this refuses if an acknowledged write might be lost, and says which.
+    """
+    controllers = _controllers(nodes)
+    if lose_writes and not dry_run:
+        text = controllers.request("promote", server=server, lose_writes=True, dry_run=True)
+        click.echo(f"{text}\nMake sure that the old primary is off.")
+        confirm(yes)
+    _change(controllers, "promote", server, lose_writes=lose_writes, dry_run=dry_run)
+
+
+@click.command(epilog="Example: comitia mysql rebuild db3")
+@click.argument("server")
+@yes_option
+@node_option
+def rebuild(server: str, yes: bool, nodes: tuple[str, ...]) -> None:
+    """Replace the data of a diverged SERVER by the primary's."""
+    controllers = _controllers(nodes)
+    controllers.request("rebuild", server=server, dry_run=True)
+    click.echo(f"All data of {server} will be deleted.")
+    confirm(yes)
+    click.echo(controllers.request("rebuild", server=server))
+
+
+@click.command(epilog="Example: comitia mysql pause")
+@node_option
+def pause(nodes: tuple[str, ...]) -> None:
+    """Make the controllers leave the servers alone."""
+    click.echo(_controllers(nodes).request("pause"))
+
+
+@click.command(epilog="Example: comitia mysql resume")
+@node_option
+def resume(nodes: tuple[str, ...]) -> None:
+    """End a pause, and allow the next failover at once."""
+    click.echo(_controllers(nodes).request("resume"))
+
+
+COMMANDS = (check, status, switch, promote, rebuild, pause, resume)

@@ -1,0 +1,222 @@
+"""The leading controller's session on one server, which probes it and performs its actions.
+
+Both use one connection, one after the other, so an observation always follows the last action.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+
+from comitia.failover.hook import HookFailed, run_hook
+from comitia.failover.link import Link
+from comitia.failover.planning.actions import Action, Rebuild, Restart
+from comitia.failover.planning.observation import Observation, Tracker
+from comitia.failover.servers.connection import ConnectionLost, ServerError
+from comitia.failover.servers.dialect import Dialect, Finding
+from comitia.failover.servers.inspection import dialect_of
+from comitia.failover.settings import Settings
+from comitia.system.logging import Logger
+
+PROBE_S, HURRIED_PROBE_S = 0.2, 0.015
+HURRY_S = 0.5
+"""How long probes are frequent after something has happened."""
+CHECK_S, REJECTED_S = 10.0, 0.5
+ACTION_TIMEOUT_S = 70.0
+"""STOP REPLICA waits up to a minute for a transaction that has arrived in part."""
+MIN_BACKOFF_S, MAX_BACKOFF_S, FORGET_S = 0.05, 5.0, 60.0
+
+log = Logger("comitia.mysql")
+
+
+def monotonic_ms() -> int:
+    """Return the time by which a `Tracker` measures silence."""
+    return time.monotonic_ns() // 1_000_000
+
+
+class Agent:
+    """Keeps a session on the server `name`, and reports to a `Tracker`."""
+
+    def __init__(
+        self,
+        name: str,
+        settings: Settings,
+        tracker: Tracker,
+        confirm: Callable[[], Awaitable[None]],
+        report: Callable[[bool], None],
+    ) -> None:
+        """`confirm` returns only if this controller still leads.  `report` is called after each
+        probe, with whether the server has just been lost.
+        """
+        self.name, self._settings, self._tracker = name, settings, tracker
+        self._confirm, self._report = confirm, report
+        self.findings: list[Finding] = []
+        self.trouble = ""
+        """Why the server cannot be observed."""
+        self.failure = ""
+        """Why the last action has failed."""
+        self.accounts: list[str] = []
+        """Who was connected when an action last had to be repeated although it had succeeded."""
+        self._repeated = 0
+        self.reserved_port = 0
+        self.last_action: Action | None = None
+        self._next_action: Action | None = None
+        self._acted_s = self._hurry_until_s = 0.0
+        self._wakeup = asyncio.Event()
+
+    @property
+    def busy(self) -> bool:
+        """Whether an action is running."""
+        return self._next_action is not None
+
+    @property
+    def overruled(self) -> int:
+        """How often the last action has lately been repeated although it succeeds."""
+        recent = time.monotonic() - self._acted_s < FORGET_S
+        return self._repeated if recent and not self.failure else 0
+
+    def hurry(self) -> None:
+        """Probe at once, and frequently for a moment."""
+        self._hurry_until_s = time.monotonic() + HURRY_S
+        self._wakeup.set()
+
+    def submit(self, action: Action) -> None:
+        """Perform `action` next, unless it has just been tried: repetitions back off."""
+        since_s = time.monotonic() - self._acted_s
+        if action != self.last_action or since_s > FORGET_S:
+            self._repeated = 0
+        elif since_s < min(MIN_BACKOFF_S * 2 ** min(self._repeated, 10), MAX_BACKOFF_S):
+            return
+        else:
+            self._repeated += 1
+        self.last_action = self._next_action = action
+        self._tracker.acting(self.name)
+        self._wakeup.set()
+
+    async def run(self) -> None:
+        """Keep a session open until this task is cancelled."""
+        settings = self._settings
+        while True:
+            had_session = rejected = False
+            try:
+                address = settings.servers[self.name]
+                async with Link(address, settings.login, self.reserved_port) as link:
+                    dialect = await link.call(dialect_of, link.connection, settings.servers)
+                    self.reserved_port = dialect.reserved_port()
+                    if not settings.dry_run:
+                        await link.call(dialect.take_control)
+                        # In this order: a later leader claims the log before it takes the lock,
+                        # so either the claim is seen here, or that leader ends this session.
+                        await self._confirm()
+                    had_session = True
+                    await self._serve(link, dialect)
+            except ConnectionLost as error:
+                self._tracker.failed(self.name, error.refused)
+                trouble = str(error)
+            except ServerError as error:
+                self._tracker.answered(self.name, monotonic_ms())
+                trouble, rejected = str(error), True
+            self._next_action = None  # it was planned for the process that this session knew
+            if not self.trouble:
+                log.warning("lost a server", server=self.name, reason=trouble)
+            self._report(not self.trouble)
+            self.trouble = trouble
+            if rejected:
+                await asyncio.sleep(REJECTED_S)
+            elif not had_session:
+                await asyncio.sleep(self._pause_s())
+
+    def _pause_s(self) -> float:
+        return HURRIED_PROBE_S if time.monotonic() < self._hurry_until_s else PROBE_S
+
+    async def _serve(self, link: Link, dialect: Dialect) -> None:
+        checked_s = time.monotonic()
+        while True:
+            if time.monotonic() - checked_s > CHECK_S:
+                await link.call(dialect.check)
+                checked_s = time.monotonic()
+            found = await link.call(dialect.observe, self.name)
+            self.findings, self.trouble = dialect.findings, ""
+            if self._next_action is None:  # else it was submitted meanwhile, and outdates this
+                self._tracker.observed(self.name, found, monotonic_ms())
+                self._report(False)
+                await link.idle(self._pause_s(), self._wakeup)
+            if (action := self._next_action) is not None:
+                await self._perform(link, dialect, action, found)
+                self._tracker.answered(self.name, monotonic_ms())
+                self._next_action = None
+
+    async def _perform(
+        self, link: Link, dialect: Dialect, action: Action, found: Observation
+    ) -> None:
+        started_s = time.monotonic()
+        try:
+            if self.overruled:
+                self.accounts = await link.call(dialect.accounts)
+            if isinstance(action, Restart):
+                await run_hook(self._settings, "restart", self.name)
+            elif isinstance(action, Rebuild) and not found.clones:
+                await run_hook(self._settings, "rebuild", self.name, action.donor)
+            else:
+                timeout_s = None if isinstance(action, Rebuild) else ACTION_TIMEOUT_S
+                await link.call(dialect.perform, action, found, timeout_s=timeout_s)
+        except (ServerError, HookFailed) as error:
+            self.failure = f"cannot {action}: {error}"
+            log.warning("an action has failed", action=str(action), reason=str(error))
+        else:
+            self.failure = ""
+            log.info("done", action=str(action), ms=round(1000 * (time.monotonic() - started_s)))
+        finally:
+            self._acted_s = time.monotonic()
+            self._hurry_until_s = self._acted_s + (0 if self._repeated else HURRY_S)
+
+
+class WriteProbe:
+    """Commits a row on the primary every second, to notice a server that answers but cannot write,
+    as with a full disk.
+    """
+
+    INTERVAL_S = 1.0
+    _NO_TABLE = (1049, 1146)
+    _NOT_ALLOWED = (1040, 1044, 1045, 1142, 1203, 1226, 1227)
+    """Errors about the controller's account or connection, which say nothing about the disk."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self.succeeded_ms = monotonic_ms()
+        self.failure = ""
+
+    async def run(self, name: str) -> None:
+        """Probe the server `name` until this task is cancelled."""
+        while True:
+            try:
+                async with Link(self._settings.servers[name], self._settings.login) as link:
+                    while True:
+                        await link.call(self._write, link, timeout_s=None)
+                        self.succeeded_ms, self.failure = monotonic_ms(), ""
+                        await asyncio.sleep(self.INTERVAL_S)
+            except (ConnectionLost, ServerError) as error:
+                self.failure = str(error)
+                if isinstance(error, ServerError) and error.code in self._NOT_ALLOWED:
+                    self.succeeded_ms = monotonic_ms()
+            await asyncio.sleep(self.INTERVAL_S)
+
+    def _write(self, link: Link) -> None:
+        db = link.connection
+        try:
+            # The controllers' account may write on a read-only server, so the statement asks.
+            db.run(
+                "REPLACE INTO comitia.heartbeat (id, written) "
+                "SELECT 1, NOW(6) FROM DUAL WHERE @@read_only = 0"
+            )
+        except ServerError as error:
+            if db.value("SELECT @@read_only"):
+                return
+            if error.code not in self._NO_TABLE:
+                raise
+            db.run(
+                "CREATE DATABASE IF NOT EXISTS comitia",
+                "CREATE TABLE IF NOT EXISTS comitia.heartbeat "
+                "(id INT PRIMARY KEY, written DATETIME(6)) ENGINE = InnoDB",
+            )

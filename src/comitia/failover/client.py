@@ -1,0 +1,75 @@
+"""The client of the controllers' HTTP API."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+import msgspec
+
+from comitia.clients.admin import STATUS_TIMEOUT_S, call
+from comitia.failover.report import Report
+from comitia.ops.cluster_status import DEFAULT_NODES, ClusterUnreachable, poll_nodes
+from comitia.ops.errors import OperationError
+
+ELECTION_S = 5.0
+POLL_S = 0.05
+NOT_LEADER = 421
+
+
+class Controllers:
+    """Sends requests to the leading controller.  Its methods raise OperationError."""
+
+    def __init__(self, nodes: tuple[str, ...]) -> None:
+        """`nodes` are the HTTP addresses of some controllers; the others are discovered."""
+        self._nodes = list(nodes or DEFAULT_NODES)
+
+    def report(self) -> Report:
+        """Return the state of the servers."""
+        return msgspec.convert(self._call("status"), Report)
+
+    def request(self, verb: str, **fields: object) -> str:
+        """Send an operator's request; return the text of the decision."""
+        return str(self._call("requests", {"verb": verb, **fields})["text"])
+
+    def await_change(self, timeout_s: float) -> Report:
+        """Return the report once the primary has changed, or after `timeout_s`."""
+        deadline_s = time.monotonic() + timeout_s
+        while (report := self.report()).topology.change and time.monotonic() < deadline_s:
+            time.sleep(POLL_S)
+        return report
+
+    def _call(self, path: str, body: object = None) -> Any:
+        deadline_s = time.monotonic() + ELECTION_S
+        if body is not None:
+            self._call("status")  # finds the leader, since a request must not be sent twice
+        while True:
+            for at in list(self._nodes):
+                try:
+                    method, timeout_s = ("POST", 10.0) if body else ("GET", STATUS_TIMEOUT_S)
+                    code, answer = call(method, at, f"/mysql/-/{path}", body, timeout_s)
+                except OSError as error:
+                    if body is not None:
+                        raise OperationError(f"{at}: {error}; the outcome is unknown") from error
+                    continue
+                if code == 200:
+                    self._nodes.sort(key=lambda each: each != at)
+                    return answer
+                if code == 404:
+                    raise OperationError(f"{at} is no controller of MySQL servers")
+                if code not in (NOT_LEADER, 503):
+                    raise OperationError(str(answer.get("error", code)))
+            self._discover()
+            if time.monotonic() > deadline_s:
+                raise ClusterUnreachable("the controllers have no leader: see comitia status")
+            time.sleep(POLL_S)
+
+    def _discover(self) -> None:
+        try:
+            found = poll_nodes(self._nodes).where.values()
+        except ConnectionError as error:
+            raise ClusterUnreachable(
+                f"no controller answers: {error}\nstart some with `comitia mysql up`, or name one "
+                "with --node HOST:PORT (its HTTP address)"
+            ) from error
+        self._nodes = list(dict.fromkeys((*found, *self._nodes)))

@@ -1,0 +1,151 @@
+"""The controllers' state machine: the topology, its recent history, and the controllers' votes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from hashlib import blake2b
+
+import msgspec
+
+from comitia.failover.planning.actions import Decision
+from comitia.failover.planning.topology import Topology
+from comitia.machines.reply import Failure, Reply
+from comitia.machines.state_machine import Command, Millis, OnReplies
+
+HISTORY = 200
+
+
+class Claim(msgspec.Struct, frozen=True, tag=True):
+    """A new leader takes over: no decision that was planned before this entry takes effect."""
+
+
+class Commit(msgspec.Struct, frozen=True, tag=True):
+    """A decision, which takes effect only if the state still has `version`."""
+
+    version: int
+    decision: Decision
+
+
+class Vote(msgspec.Struct, frozen=True, tag=True):
+    """A controller reports the primary that it cannot reach; empty when it reaches it again."""
+
+    controller: int
+    unreachable: str
+
+
+Entry = Claim | Commit | Vote
+_decode = msgspec.json.Decoder(Entry).decode
+
+
+def command_of(entry: Entry) -> Command:
+    """Return the command that carries `entry`."""
+    return [b"MYSQL", msgspec.json.encode(entry)]
+
+
+class Event(msgspec.Struct, frozen=True, kw_only=True):
+    """A decision in the history."""
+
+    at_ms: int
+    text: str
+    step: str = ""
+    duration_ms: int = 0
+    """The time since the previous step of the same change."""
+
+    def __str__(self) -> str:
+        timed = self.step not in ("", "begin")
+        return f"{self.text} [{self.step}: {self.duration_ms} ms]" if timed else self.text
+
+
+class State(msgspec.Struct, kw_only=True):
+    """Everything that the controllers replicate."""
+
+    version: int = 0
+    claim: int = 0
+    """The version at which the present leader took over."""
+    topology: Topology = Topology()
+    route_ms: int = 0
+    """When `Topology.serving` last changed.  It always grows, so proxies order routes by it."""
+    step_ms: int = 0
+    votes: dict[int, str] = {}
+    history: list[Event] = []
+
+
+class TopologyMachine:
+    """Executes `Entry` commands; each replies with the new version, or 0 if it had no effect."""
+
+    supported_level = level = 1
+
+    def __init__(self) -> None:
+        self.state = State()
+        self.on_change: Callable[[], None] = lambda: None
+
+    def apply(
+        self,
+        commands: Sequence[Command],
+        time_ms: Millis = 0,
+        origin: int = 0,
+        told: OnReplies | None = None,
+    ) -> list[Reply]:
+        replies = [self._execute(command, time_ms) for command in commands]
+        self.on_change()
+        if told is not None:
+            told(replies)
+        return replies
+
+    def _execute(self, command: Command, time_ms: Millis) -> Reply:
+        state = self.state
+        try:
+            entry = _decode(command[-1])
+        except msgspec.MsgspecError as error:
+            return Failure(f"ERR this is a controller of MySQL servers: {error}")
+        if isinstance(entry, Vote):
+            state.votes[entry.controller] = entry.unreachable
+            return state.version
+        if isinstance(entry, Commit) and entry.version != state.version:
+            return 0
+        state.version += 1
+        if isinstance(entry, Claim):
+            state.claim = state.version
+        else:
+            self._record(entry.decision, time_ms)
+        return state.version
+
+    def _record(self, decision: Decision, time_ms: Millis) -> None:
+        state = self.state
+        if decision.topology.serving != state.topology.serving:
+            state.route_ms = max(time_ms, state.route_ms + 1)
+        state.topology = decision.topology
+        duration_ms = max(0, time_ms - state.step_ms) if decision.step not in ("", "begin") else 0
+        if decision.step:
+            state.step_ms = time_ms
+        event = Event(
+            at_ms=time_ms, text=decision.text, step=decision.step, duration_ms=duration_ms
+        )
+        state.history = [*state.history[1 - HISTORY :], event]
+
+    def read(
+        self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
+    ) -> list[Reply]:
+        replies: list[Reply] = [self.state.claim for _ in commands]
+        if told is not None:
+            told(replies)
+        return replies
+
+    def due(self, now_ms: Millis) -> bool:
+        return False
+
+    def facts(self) -> Mapping[str, str]:
+        return {}
+
+    def forget(self, origin: int) -> None:
+        self.state.votes.pop(origin, None)
+
+    def digest(self) -> bytes:
+        return blake2b(b"".join(self.snapshot()), digest_size=32).digest()
+
+    def snapshot(self) -> Iterator[bytes]:
+        return iter([msgspec.json.encode(self.state)])
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        self.state = msgspec.json.decode(b"".join(chunks), type=State)
+        self.on_change()

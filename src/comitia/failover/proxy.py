@@ -1,0 +1,167 @@
+"""A TCP proxy that connects applications to the primary.
+
+It copies bytes without reading them, so TLS and every kind of login work from end to end.  It
+follows the controllers' decisions and never `read_only`, and it never waits for the controllers:
+an outdated route is safe, because a replaced primary can acknowledge nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from typing import cast
+
+import msgspec
+
+from comitia.system.addresses import Address
+
+HOLD_S = 10.0
+"""How long a new connection waits for a primary before it gets an error."""
+RETRY_S = 0.05
+MAX_CLIENTS = 10_000
+_TOO_MANY_CONNECTIONS, _CANNOT_CONNECT = 1040, 1429
+
+
+class Route(msgspec.Struct, frozen=True, kw_only=True):
+    """Where applications connect."""
+
+    since_ms: int = 0
+    """When the controllers decided this; a later route always has a larger number."""
+    primary: str = ""
+    """The server's name; empty while the primary changes."""
+    address: str = ""
+
+
+def error_packet(code: int, text: str) -> bytes:
+    """Return the packet with which a server refuses a client instead of greeting it."""
+    payload = b"\xff" + code.to_bytes(2, "little") + text.encode()
+    return len(payload).to_bytes(3, "little") + b"\0" + payload
+
+
+class _End(asyncio.Protocol):
+    """One socket of a proxied connection.  It reads only as fast as the other one can write."""
+
+    transport: asyncio.Transport
+
+    def __init__(self, other: _End | None = None) -> None:
+        self.other = other
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        if self.other is not None:
+            self.other.other = self
+
+    def data_received(self, data: bytes) -> None:
+        if self.other is None:
+            self.transport.abort()  # in this protocol the server speaks first
+        elif not self.other.transport.is_closing():
+            self.other.transport.write(data)
+
+    def pause_writing(self) -> None:
+        if self.other is not None and not self.other.transport.is_closing():
+            self.other.transport.pause_reading()
+
+    def resume_writing(self) -> None:
+        if self.other is not None and not self.other.transport.is_closing():
+            self.other.transport.resume_reading()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        if self.other is not None:
+            self.other.transport.close()  # after it has sent what it holds
+
+
+class _Client(_End):
+    def __init__(self, proxy: Proxy) -> None:
+        super().__init__()
+        self._proxy = proxy
+        self.opening: asyncio.Task[None] | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if len(self._proxy.clients) >= self._proxy.max_clients:
+            self.refuse(_TOO_MANY_CONNECTIONS, "Too many connections to Comitia's proxy")
+        else:
+            self._proxy.clients.add(self)
+            self.opening = asyncio.create_task(self._proxy.connect(self))
+
+    def refuse(self, code: int, text: str) -> None:
+        self._proxy.refused += 1
+        self.transport.write(error_packet(code, text))
+        self.transport.close()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        super().connection_lost(error)
+        self._proxy.clients.discard(self)
+        if self.opening is not None:
+            self.opening.cancel()
+
+
+class Proxy:
+    """Forwards connections along the newest route, and closes those along older ones."""
+
+    def __init__(self, max_clients: int = MAX_CLIENTS, hold_s: float = HOLD_S) -> None:
+        self.route = Route()
+        self.max_clients, self._hold_s = max_clients, hold_s
+        self.clients: set[_Client] = set()
+        self.refused = 0
+        self.changed = asyncio.Event()
+        """Is set, and then replaced, when the route changes."""
+        self._attempts: set[asyncio.Timeout] = set()
+        self._server: asyncio.Server | None = None
+
+    async def start(self, listen: socket.socket) -> None:
+        """Accept applications on the bound socket `listen`."""
+        loop = asyncio.get_running_loop()
+        self._server = await loop.create_server(lambda: _Client(self), sock=listen, backlog=1024)
+
+    def follow(self, route: Route) -> None:
+        """Use `route` from now on, unless the present one is newer."""
+        if route.since_ms <= self.route.since_ms:
+            return
+        self.route = route
+        # Pools would keep their connections to the old primary for ever, and wait on a hung one.
+        for client in self.clients:
+            if client.other is not None:
+                client.other.transport.abort()
+                client.transport.abort()
+        for attempt in self._attempts:
+            if not attempt.expired():
+                attempt.reschedule(0)
+        changed, self.changed = self.changed, asyncio.Event()
+        changed.set()
+
+    async def connect(self, client: _Client) -> None:
+        """Connect `client` to the primary, and wait for one if there is none."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + self._hold_s
+        reason = "the controllers name no primary"
+        while loop.time() < deadline and client.other is None:
+            with contextlib.suppress(TimeoutError):  # the route has changed, or the time is over
+                async with asyncio.timeout_at(deadline) as attempt:
+                    self._attempts.add(attempt)
+                    try:
+                        if not (route := self.route).address:
+                            await self.changed.wait()
+                            continue
+                        reason = f"the primary {route.primary} accepts no connection"
+                        await self._open(client, Address.parse(route.address))
+                    finally:
+                        self._attempts.discard(attempt)
+        if client.other is None:
+            client.refuse(_CANNOT_CONNECT, f"Comitia's proxy: {reason}; see comitia mysql status")
+
+    async def _open(self, client: _Client, address: Address) -> None:
+        loop = asyncio.get_running_loop()
+        try:
+            await loop.create_connection(lambda: _End(client), address.host, address.port)
+        except OSError:
+            await asyncio.sleep(RETRY_S)  # the controllers will notice it too
+
+    def close(self) -> None:
+        """Stop listening, and close every connection."""
+        if self._server is not None:
+            self._server.close()
+        for client in self.clients:
+            client.transport.abort()

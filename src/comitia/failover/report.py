@@ -1,0 +1,100 @@
+"""The leading controller's account of the servers, for `comitia mysql status` and the alerts."""
+
+from __future__ import annotations
+
+import msgspec
+
+from comitia.failover.machine import Event
+from comitia.failover.planning.planner import Planner
+from comitia.failover.planning.topology import Topology
+
+
+class ServerReport(msgspec.Struct, kw_only=True):
+    """The state of one server."""
+
+    name: str
+    address: str
+    role: str = "unknown"
+    """primary, acknowledges, copies, stopped, diverged, unreachable or unknown."""
+    position: str = ""
+    lag_s: int = 0
+    troubles: list[str] = []
+    """What is wrong with it now."""
+    advice: list[str] = []
+    """The settings that it lacks for its next start."""
+
+
+class Report(msgspec.Struct, kw_only=True):
+    """The state of a group of servers."""
+
+    name: str
+    topology: Topology
+    servers: list[ServerReport]
+    alarms: dict[str, str]
+    """What keeps the primary from serving or from being replaced, and which servers need help."""
+    intentions: list[str] = []
+    """In a dry run, what the controller would have done."""
+    events: list[Event] = []
+
+
+def describe(planner: Planner, name: str, address: str) -> ServerReport:
+    """Return the role of the server `name`, and what the planner holds against it."""
+    topology, found = planner.topology, planner.seen.get(name)
+    report = ServerReport(name=name, address=address)
+    if found is None:
+        if planner.unreachable(name):
+            report.role = "unreachable"
+        return report
+    report.position, report.lag_s = str(found.executed), found.lag_s
+    if not topology.primary:
+        return report
+    if flaw := planner.flaw(name):
+        report.troubles.append(flaw)
+    if name == topology.primary:
+        report.role = "primary"
+    elif planner.diverged(name):
+        report.role = "diverged"
+        report.troubles = [_divergence(planner, name)]
+    elif planner.hears(name) and found.applying:
+        member = name in topology.members and planner.acknowledging(name)
+        report.role = "acknowledges" if member else "copies"
+    else:
+        report.role = "stopped"
+        if found.connect_error:
+            report.troubles.append(found.connect_error)
+    return report
+
+
+def _divergence(planner: Planner, name: str) -> str:
+    found = planner.seen[name]
+    text = f"it has transactions that the primary lacks ({found.logged})"
+    if found.waiting and found.truncates:
+        return f"{text}; they wait for an acknowledgement, and `kill -9` of the server drops them"
+    if not (found.clones or planner.policy.hook):
+        return f"{text}; save what you need, and restore it from a backup of the primary"
+    if name in planner.topology.rebuildable:
+        return f"{text}; it is being rebuilt"
+    return f"{text}; save what you need, then: comitia mysql rebuild {name}"
+
+
+def alarms(planner: Planner, obstacle: str, servers: list[ServerReport]) -> dict[str, str]:
+    """Return the alarms, given the `obstacle` of the newest plan."""
+    topology, found = planner.topology, {}
+    if obstacle:
+        found["BLOCKED"] = obstacle
+    elif topology.paused:
+        found["PAUSED"] = "nothing replaces a failed primary until: comitia mysql resume"
+    elif topology.change is None and planner.primary is not None:
+        if not topology.protected:
+            reason = planner.exposure(planner.primary)
+            found["UNPROTECTED"] = f"no failover from {topology.primary}: {reason}"
+        elif all(planner.unreachable(name) for name in topology.members):
+            found["NO_REPLICA"] = "writes wait, because no replica can acknowledge them"
+    troubled = [
+        f"{each.name} is {each.role}" if not each.troubles else f"{each.name}: {each.troubles[0]}"
+        for each in servers
+        if each.troubles or each.role in ("unreachable", "stopped")
+    ]
+    if troubled and topology.change is None:
+        found["SERVER"] = "; ".join(troubled)
+    return found

@@ -1,0 +1,1 @@
+"""Connections to real servers, and the statements that observe and change them."""

@@ -1,0 +1,400 @@
+"""The statements that observe and change a server, as far as MySQL and MariaDB share them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, ClassVar, NamedTuple
+
+import msgspec
+
+from comitia.failover.planning import actions
+from comitia.failover.planning.observation import Observation, SemiSync
+from comitia.failover.planning.position import Position
+from comitia.failover.servers.connection import Connection, Row, ServerError, replication_user
+from comitia.system.addresses import Address
+
+LOCK = "comitia.controller"
+"""The named lock that the leading controller's session holds on every server."""
+FOREVER_MS = (1 << 32) - 1
+"""The longest timeout of semi-synchronous replication: 49 days."""
+HEARTBEAT_S = 0.25
+UNKNOWN_THREAD, ACCESS_DENIED, LOCK_WAIT_TIMEOUT = 1094, 1045, 1205
+_SERVER_THREADS = ("system user", "event_scheduler")
+
+
+class Finding(msgspec.Struct, frozen=True):
+    """A setting that is missing, and how to supply it."""
+
+    text: str
+    fix: str
+    """The line to add to the server's configuration, or the statement to run."""
+    blocking: bool = True
+    """False for what only matters at the server's next start."""
+
+
+class Positions(NamedTuple):
+    """The sets of transactions in an `Observation`."""
+
+    executed: Position
+    logged: Position
+    received: Position
+    written: Position
+
+
+class Dialect:
+    """A controller's session on one server.  Its methods raise ServerError and ConnectionLost."""
+
+    SOURCE: ClassVar[str]
+    REPLICA: ClassVar[str]
+    """The dialect's words for the two roles, as they occur in statements and variables."""
+    REPLICA_STATUS: ClassVar[str]
+    STATUS_TABLE: ClassVar[str]
+    UNLOCKED_ACCOUNTS: ClassVar[str]
+    PRIVILEGES: ClassVar[tuple[str, ...]]
+    """What the controllers' account needs on `*.*`."""
+    READABLE: ClassVar[tuple[str, ...]]
+    """The tables that it must be able to read."""
+
+    def __init__(self, connection: Connection, servers: Mapping[str, Address]) -> None:
+        self.db, self.servers = connection, servers
+        self._replicas = {replication_user(name): name for name in servers}
+        self._source = f"rpl_semi_sync_{self.SOURCE}"
+        self._replica = f"rpl_semi_sync_{self.REPLICA}"
+        self._wait_no_replica = f"{self._source}_wait_no_{self.REPLICA}"
+        self.variables: dict[str, str] = {}
+        self.findings: list[Finding] = []
+        self._admission: tuple[object, tuple[frozenset[str], bool]] | None = None
+        self._id = connection.value("SELECT CONNECTION_ID()")
+        # Both values come from the start of this statement, so the difference is exact.
+        self.boot = int(
+            connection.value(
+                f"SELECT UNIX_TIMESTAMP() - variable_value FROM {self.STATUS_TABLE} "
+                "WHERE variable_name = 'Uptime'"
+            )
+        )
+        self.check()
+
+    def take_control(self) -> None:
+        """End the session of any earlier leader of the controllers, with its running statement."""
+        db = self.db
+        # Accounts are local to each server; in the binary log they would be errant transactions.
+        db.run("SET SESSION sql_log_bin = 0, lock_wait_timeout = 1")
+        if holder := db.value("SELECT IS_USED_LOCK(%s)", LOCK):
+            self._kill(holder)
+        if db.value("SELECT GET_LOCK(%s, 5)", LOCK) != 1:
+            raise ServerError(0, "the session of another controller does not end")
+
+    # -- observing --
+
+    def check(self) -> None:
+        """Read the server's settings, and renew `findings`."""
+        rows = self.db.rows("SHOW GLOBAL VARIABLES")
+        self.variables = {row["Variable_name"]: row["Value"] for row in rows}
+        self._admission = None
+        self.findings = [*self._check_privileges(), *self._check_settings()]
+
+    def _check_privileges(self) -> Iterator[Finding]:
+        grants = [str(*row.values()) for row in self.db.rows("SHOW GRANTS")]
+        everywhere = " ".join(each for each in grants if " ON *.* " in each)
+        held = everywhere.replace("GRANT ", ",").replace(" ON *.* ", ",").replace(", ", ",")
+        missing = [each for each in self.PRIVILEGES if f",{each}," not in held]
+        if "ALL PRIVILEGES" in everywhere:
+            missing = []
+        if missing or "WITH GRANT OPTION" not in everywhere:
+            yield Finding(
+                f"{self.db.login.user} lacks {', '.join(missing) or 'GRANT OPTION'}",
+                f"GRANT {', '.join(missing) or 'USAGE'} ON *.* TO {self.db.login.user} "
+                "WITH GRANT OPTION;",
+            )
+
+    def _check_settings(self) -> Iterator[Finding]:
+        if self.variables["log_bin"] != "ON":
+            yield Finding("it has no binary log", "log_bin = binlog")
+        yield from self._require("sync_binlog", "1", "a crash may lose the end of its binary log")
+        yield from self._require(
+            "innodb_flush_log_at_trx_commit", "1", "a crash may lose commits that its log has"
+        )
+
+    def _require(self, name: str, value: str, why: str, blocking: bool = True) -> Iterator[Finding]:
+        if self.variables.get(name) != value:
+            text = f"{name} is {self.variables.get(name)}: {why}"
+            yield Finding(text, f"{name} = {value}", blocking)
+
+    def _semi_sync_settings(self) -> Row:
+        names = ("enabled", "timeout", "wait_point")
+        columns = [f"@@{self._source}_{name} AS {name}" for name in names]
+        return self.db.rows(
+            f"SELECT @@read_only AS read_only, @@{self._wait_no_replica} AS always, "
+            f"@@{self._replica}_enabled AS acknowledges, {', '.join(columns)}"
+        )[0]
+
+    def observe(self, name: str) -> Observation:
+        """Return the state of this server, which is called `name`."""
+        settings = self._semi_sync_settings()
+        rows = self.db.rows("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'")
+        status = {row["Variable_name"].lower(): row["Value"] for row in rows}
+        channels = self.db.rows(self.REPLICA_STATUS)
+        admitted, strangers = self._admitted(status) if not channels else (frozenset(), False)
+        channel = self._renamed(channels[0]) if channels else {}
+        if channel and channel["replica_io_running"] == "No":
+            # One row is no snapshot: its position may predate the stop of the thread.
+            again = self.db.rows(self.REPLICA_STATUS)
+            channel = self._renamed(again[0]) if again else {}
+        positions = self._positions(channel)
+        acknowledging = status.get(f"{self._replica}_status") == "ON"
+        found = Observation(
+            boot=self.boot,
+            read_only=bool(settings["read_only"]),
+            **positions._asdict(),
+            version=tuple(int(part) for part in self.variables["version"].split(".")[:2]),
+            unfit=self._unfit(channel, len(channels)),
+            acknowledges=bool(settings["acknowledges"]),
+            semi_sync=self._semi_sync(settings, status),
+            waiting=int(status.get(f"{self._source}_wait_sessions", 0)),
+            admitted=admitted,
+            strangers=strangers,
+        )
+        if channel:
+            replication = self._replication(name, channel)
+            if replication["connected"]:
+                replication["lapsed"] = found.acknowledges and not acknowledging
+                replication["acknowledges"] = found.acknowledges or acknowledging
+            found = msgspec.structs.replace(found, **replication)
+        return self._completed(found, channel)
+
+    @staticmethod
+    def _renamed(row: Row) -> Row:
+        return {
+            name.lower().replace("master", "source").replace("slave", "replica"): value
+            for name, value in row.items()
+        }
+
+    def _semi_sync(self, settings: Row, status: Mapping[str, str]) -> SemiSync:
+        if not settings["enabled"]:
+            return "off"
+        strict = (
+            settings["always"]
+            and settings["timeout"] >= FOREVER_MS
+            and settings["wait_point"] == "AFTER_SYNC"
+            and status[f"{self._source}_status"] == "ON"
+        )
+        return "strict" if strict else "lenient"
+
+    def _admitted(self, status: Mapping[str, str]) -> tuple[frozenset[str], bool]:
+        # The locks first: an account that is locked and then has no session can open none.
+        users = {row["user"] for row in self.db.rows(self.UNLOCKED_ACCOUNTS)}
+        clients = int(status.get(f"{self._source}_clients", 0))
+        # The list of sessions may be long, and what it tells changes only with these two.
+        if self._admission is None or self._admission[0] != (users, clients):
+            sessions = self._sessions()
+            dumps = [row["User"] for row in sessions if row["Command"].startswith("Binlog Dump")]
+            ours = sum(user in self._replicas for user in dumps)
+            connected = {row["User"] for row in sessions if row["User"] in self._replicas}
+            names = frozenset(self._replicas[u] for u in users | connected if u in self._replicas)
+            found = names, len(dumps) > ours < clients
+            # A killed session ends a moment later, so look again until it has.
+            settled = connected <= users and not found[1]
+            self._admission = ((users, clients), found) if settled else None
+            return found
+        return self._admission[1]
+
+    def _sessions(self) -> list[Row]:
+        """Return the other sessions.  information_schema would need space on the disk."""
+        return [row for row in self.db.rows("SHOW PROCESSLIST") if row["Id"] != self._id]
+
+    def _replication(self, name: str, channel: Row) -> dict[str, Any]:
+        address = Address(channel["source_host"], channel["source_port"])
+        receiving = channel["replica_io_running"] != "No"
+        applying = channel["replica_sql_running"] == "Yes"
+        error = ""
+        if not applying and channel["last_sql_errno"]:  # its text may quote users' data
+            error = f"error {channel['last_sql_errno']}, see SHOW REPLICA STATUS"
+        elif not receiving and self._fatal(channel):
+            error = channel["last_io_error"]
+        return {
+            "source": next((n for n, at in self.servers.items() if at == address), str(address)),
+            "managed": channel["source_user"] == replication_user(name)
+            and channel["last_io_errno"] != ACCESS_DENIED,
+            "receiving": receiving,
+            "connected": channel["replica_io_running"] == "Yes",
+            "applying": applying,
+            "error": error,
+            "connect_error": channel["last_io_error"] if receiving else "",
+            "lag_s": channel["seconds_behind_source"] or 0,
+        }
+
+    @staticmethod
+    def _fatal(channel: Row) -> bool:
+        """Return whether the I/O thread's last error is more than a source that went away."""
+        cannot_read_log, cannot_write_relay_log = (1236, 13114), (1595, 13122)
+        return channel["last_io_errno"] in (*cannot_read_log, *cannot_write_relay_log)
+
+    def _unfit(self, channel: Row, channels: int) -> str:
+        if channels > 1:
+            return "it replicates from several sources"
+        if channel.get("sql_delay"):
+            return "its replication is delayed"
+        for name, value in channel.items():
+            if name.startswith("replicate_") and value:
+                return f"it has the replication filter {name}"
+        return next((each.text for each in self.findings if each.blocking), "")
+
+    def _positions(self, channel: Row) -> Positions:
+        raise NotImplementedError
+
+    def _completed(self, found: Observation, channel: Row) -> Observation:
+        """Return `found` with the fields that only this dialect knows."""
+        raise NotImplementedError
+
+    def accounts(self) -> list[str]:
+        """Return the users and hosts of the other clients."""
+        clients = [row for row in self._sessions() if row["Command"] in ("Sleep", "Query")]
+        return sorted({f"{row['User']}@{row['Host'].rsplit(':', 1)[0]}" for row in clients})[:20]
+
+    def reserved_port(self) -> int:
+        """Return the port that accepts administrators when all connections are in use, or 0."""
+        raise NotImplementedError
+
+    # -- acting --
+
+    def perform(self, action: actions.Action, found: Observation) -> None:
+        """Send the statements of `action`, given the server's last observation."""
+        match action:
+            case actions.Fence():
+                start = [f"START {self.REPLICA} SQL_THREAD"] if action.start_applier else []
+                self.db.run(*start, f"STOP {self.REPLICA} IO_THREAD")
+            case actions.Demote():
+                self._demote(action)
+            case actions.Promote():
+                self._promote(action, found)
+            case actions.Follow():
+                self._follow(action, found)
+            case actions.Admit():
+                self._admit(action.replica)
+            case actions.Evict():
+                self._evict(action.replica)
+            case actions.Arm():
+                self._arm(action.strict)
+            case actions.Rebuild():
+                self._clone(self.servers[action.donor])
+            case _:
+                raise AssertionError(action)
+
+    def _demote(self, action: actions.Demote) -> None:
+        if action.force:
+            self._end_waiting_commits()
+        try:
+            self._set_read_only()
+        except ServerError as error:
+            if error.code != LOCK_WAIT_TIMEOUT:
+                raise
+            self._disconnect_clients(committing=False)  # one holds a lock, or writes for long
+            self._set_read_only()
+        if action.disconnect:
+            self._disconnect_clients(committing=True)
+
+    def _disconnect_clients(self, committing: bool) -> None:
+        for row in self._sessions():
+            state = (row["State"] or "").lower()
+            commits = "semi-sync" in state or state in ("commit", "waiting for handler commit")
+            internal = row["User"] in _SERVER_THREADS or row["Command"].startswith("Binlog Dump")
+            if not internal and row["Command"] != "Daemon" and (committing or not commits):
+                self._kill(row["Id"])
+
+    def _kill(self, session: int) -> None:
+        try:
+            # Never KILL QUERY: a commit that it wakes would be reported as a success.
+            self.db.rows("KILL CONNECTION %s", session)
+        except ServerError as error:
+            if error.code != UNKNOWN_THREAD:
+                raise
+
+    def _promote(self, action: actions.Promote, found: Observation) -> None:
+        db = self.db
+        if found.source:
+            db.run(f"STOP {self.REPLICA}", f"RESET {self.REPLICA} ALL")
+        db.run(f"SET GLOBAL {self._replica}_enabled = 0")
+        self._allow_administration()
+        # An account from an earlier epoch would let a server outside the ack set acknowledge.
+        users = {row["user"] for row in db.rows(self.UNLOCKED_ACCOUNTS)}
+        users.update(map(replication_user, found.admitted))
+        for user in sorted(users):
+            if self._replicas.get(user) not in action.replicas:
+                self._lock_account(user)
+        for replica in action.replicas:
+            self._admit(replica)
+        if found.read_only and found.semi_sync == "lenient":
+            db.run(f"SET GLOBAL {self._source}_enabled = 0")  # it may have stopped waiting
+        self._arm(strict=True)
+        db.run("SET GLOBAL read_only = 0")
+
+    def _follow(self, action: actions.Follow, found: Observation) -> None:
+        db, replica = self.db, self.REPLICA
+        # This would acknowledge waiting commits, but a read-only server has none.
+        db.run(f"SET GLOBAL {self._source}_enabled = 0, GLOBAL {replica}_net_timeout = 5")
+        self._prepare_replica()
+        if action.repoint:
+            if found.source:
+                db.run(f"STOP {replica}")
+            self._change_source(action.server, self.servers[action.source], found)
+        elif not found.applying:
+            db.run(f"START {replica} SQL_THREAD")  # first, or MariaDB would discard its relay log
+        if not action.repoint:
+            db.run(f"STOP {replica} IO_THREAD")
+        db.run(f"SET GLOBAL {self._replica}_enabled = {action.acknowledge:d}", f"START {replica}")
+
+    def _source_options(self, name: str, source: Address) -> dict[str, object]:
+        options: dict[str, object] = {
+            "host": source.host,
+            "port": source.port,
+            "user": replication_user(name),
+            "password": self.db.login.replication_password(name),
+            "connect_retry": 1,
+        }
+        if self.db.login.tls is not None:
+            options |= {"ssl": 1, "ssl_ca": self.variables["ssl_ca"], "ssl_verify_server_cert": 1}
+        return options
+
+    def _admit(self, replica: str) -> None:
+        account = replication_user(replica), "%"
+        password = self.db.login.replication_password(replica)
+        self.db.rows("CREATE USER IF NOT EXISTS %s@%s IDENTIFIED BY %s", *account, password)
+        self.db.rows("GRANT REPLICATION SLAVE ON *.* TO %s@%s", *account)
+        self.db.rows("ALTER USER %s@%s IDENTIFIED BY %s ACCOUNT UNLOCK", *account, password)
+
+    def _evict(self, replica: str) -> None:
+        self._lock_account(replication_user(replica))
+
+    def _lock_account(self, user: str) -> None:
+        self.db.rows("ALTER USER IF EXISTS %s@%s ACCOUNT LOCK", user, "%")
+        for row in self._sessions():
+            if row["User"] == user:
+                self._kill(row["Id"])
+
+    def _arm(self, strict: bool) -> None:
+        source = self._source
+        self.db.run(
+            f"SET GLOBAL {source}_timeout = {FOREVER_MS}, GLOBAL {source}_wait_point = AFTER_SYNC, "
+            f"GLOBAL {self._wait_no_replica} = {strict:d}",
+            *([] if strict else [f"SET GLOBAL {source}_enabled = 0"]),  # wakes waiting commits
+            f"SET GLOBAL {source}_enabled = 1",
+        )
+
+    def _set_read_only(self) -> None:
+        raise NotImplementedError
+
+    def _end_waiting_commits(self) -> None:
+        """End the commits that wait for an acknowledgement, without answering their clients."""
+        raise NotImplementedError
+
+    def _allow_administration(self) -> None:
+        """Prepare a read-only server for changes of its accounts, and for clients."""
+
+    def _prepare_replica(self) -> None:
+        """Set what this dialect's replicas need."""
+
+    def _change_source(self, name: str, source: Address, found: Observation) -> None:
+        raise NotImplementedError
+
+    def _clone(self, donor: Address) -> None:
+        raise NotImplementedError

@@ -1,0 +1,133 @@
+"""The dialect of MariaDB 10.11."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from comitia.failover.planning.observation import Observation
+from comitia.failover.planning.position import Position
+from comitia.failover.servers.connection import Row, ServerError
+from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect, Finding, Positions
+from comitia.system.addresses import Address
+
+RECENT_LOGS = 8
+_NO_EVENT_THERE = 1220
+_HEADER_BYTES, _CHECKSUM_BYTES, _ROTATE_BYTES = 19, 4, 8
+
+
+class MariaDb(Dialect):
+    """A controller's session on a MariaDB server."""
+
+    SOURCE, REPLICA = "master", "slave"
+    REPLICA_STATUS = "SHOW ALL SLAVES STATUS"
+    STATUS_TABLE = "information_schema.global_status"
+    UNLOCKED_ACCOUNTS = (
+        "SELECT user AS user FROM mysql.global_priv WHERE user LIKE 'comitia\\_%' AND host = '%' "
+        "AND JSON_CONTAINS(priv, 'true', '$.account_locked') IS NOT TRUE "
+        "AND user != SUBSTRING_INDEX(CURRENT_USER(), '@', 1)"
+    )
+    PRIVILEGES = (
+        "RELOAD",
+        "PROCESS",
+        "SUPER",
+        "CREATE USER",
+        "REPLICATION SLAVE",
+        "BINLOG MONITOR",
+        "SLAVE MONITOR",
+        "READ_ONLY ADMIN",
+    )
+    READABLE = ("mysql.global_priv",)
+
+    _crash: int | None = None
+
+    def _check_settings(self) -> Iterator[Finding]:
+        yield from super()._check_settings()
+        yield from self._require("log_slave_updates", "ON", "no replica could follow it")
+        yield from self._require("gtid_strict_mode", "ON", "diverged replicas would go unnoticed")
+        if any(self.variables.get(name) for name in ("binlog_do_db", "binlog_ignore_db")):
+            yield Finding("its binary log has filters", "# remove binlog_do_db, binlog_ignore_db")
+        # The server does not show skip_slave_start, so one setting stands for all of the start.
+        role = self.db.rows("SHOW GLOBAL STATUS LIKE 'Rpl_status'")[0]["Value"]
+        if not (prepared := role != "AUTH_MASTER"):
+            text = "after a crash it would keep unacknowledged commits, and could not rejoin"
+            yield Finding(text, "init_rpl_role = SLAVE", False)
+            text = "after a restart it may acknowledge writes by itself"
+            yield Finding(text, "skip_slave_start = ON", False)
+        origin = self.db.value(
+            "SELECT global_value_origin FROM information_schema.system_variables "
+            "WHERE variable_name = 'READ_ONLY'"
+        )
+        # Once a statement has set it, the server no longer tells its value at the start.
+        if not (prepared if origin == "SQL" else self.variables["read_only"] == "ON"):
+            yield Finding("after a restart it may take writes alone", "read_only = ON", False)
+
+    def _positions(self, channel: Row) -> Positions:
+        row = self.db.rows(
+            "SELECT @@gtid_slave_pos AS applied, @@gtid_binlog_state AS logged, @@server_id AS id"
+        )[0]
+        logged = Position.from_mariadb(row["logged"])
+        executed = logged | Position.from_mariadb(row["applied"])
+        return Positions(
+            executed=executed,
+            logged=executed,
+            received=Position.from_mariadb(channel.get("gtid_io_pos", ""), row["applied"]),
+            written=Position.of(r for r in logged.tips() if r.origin.endswith(f"-{row['id']}")),
+        )
+
+    def _completed(self, found: Observation, channel: Row) -> Observation:
+        if self._crash is None and found.read_only and self.variables["log_bin"] == "ON":
+            self._crash = self._last_crash()  # on a writable server it would wait for commits
+        return replace(
+            found,
+            crash=self._crash or 0,
+            truncates=True,
+            discards=bool(channel) and not (found.receiving or found.applying or found.drained),
+            heartbeats=channel.get("replica_received_heartbeats", 0),
+            managed=found.managed and channel["using_gtid"] == "Slave_Pos",
+        )
+
+    def _last_crash(self) -> int:
+        """Return the number of the newest binary log that the server has not closed itself."""
+        logs = self.db.rows("SHOW BINARY LOGS")[-RECENT_LOGS - 1 :]
+        stop = _HEADER_BYTES + _CHECKSUM_BYTES * (self.variables["binlog_checksum"] != "NONE")
+        for log in reversed(logs[:-1]):
+            name, size = log["Log_name"], log["File_size"]
+            endings = {"Stop": stop, "Rotate": stop + _ROTATE_BYTES + len(name)}
+            if not any(self._event_at(name, size - n) == kind for kind, n in endings.items()):
+                return int(name.rpartition(".")[2])
+        return 0
+
+    def _event_at(self, log: str, offset: int) -> str:
+        try:
+            rows = self.db.rows("SHOW BINLOG EVENTS IN %s FROM %s LIMIT 1", log, max(offset, 0))
+        except ServerError as error:
+            if error.code != _NO_EVENT_THERE:
+                raise
+            return ""
+        return str(rows[0]["Event_type"]) if rows else ""
+
+    def reserved_port(self) -> int:
+        return int(self.variables["extra_port"])
+
+    def _set_read_only(self) -> None:
+        self.db.run("SET GLOBAL read_only = 1")
+
+    def _end_waiting_commits(self) -> None:
+        self._disconnect_clients(committing=True)
+
+    def _prepare_replica(self) -> None:
+        # A stopping I/O thread tries this long to tell its source, which may hang.
+        self.db.run("SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1")
+
+    def _change_source(self, name: str, source: Address, found: Observation) -> None:
+        if not found.source:
+            # It was a primary: without this it would ask for everything since it last replicated.
+            self.db.run("SET GLOBAL gtid_slave_pos = @@gtid_current_pos")
+        options = self._source_options(name, source)
+        self.db.rows(
+            f"CHANGE MASTER TO {', '.join(f'master_{option} = %s' for option in options)}, "
+            f"master_use_gtid = slave_pos, master_heartbeat_period = {HEARTBEAT_S}",
+            *options.values(),
+        )

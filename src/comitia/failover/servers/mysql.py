@@ -1,0 +1,173 @@
+"""The dialect of MySQL 8.4."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from comitia.failover.planning import actions
+from comitia.failover.planning.observation import Observation
+from comitia.failover.planning.position import Position
+from comitia.failover.servers.connection import Row, ServerError
+from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect, Finding, Positions
+from comitia.system.addresses import Address
+
+_NO_SUPERVISOR = 3707
+"""A clone is complete, and the server shuts down since nothing tells it that it is restarted."""
+_PLUGINS = {
+    "rpl_semi_sync_source_enabled": ("rpl_semi_sync_source", "semisync_source.so"),
+    "rpl_semi_sync_replica_enabled": ("rpl_semi_sync_replica", "semisync_replica.so"),
+    "clone_valid_donor_list": ("clone", "mysql_clone.so"),
+}
+"""The name and the library of each plugin, by one of its variables."""
+
+
+class MySql(Dialect):
+    """A controller's session on a MySQL server."""
+
+    SOURCE, REPLICA = "source", "replica"
+    REPLICA_STATUS = "SHOW REPLICA STATUS"
+    STATUS_TABLE = "performance_schema.global_status"
+    UNLOCKED_ACCOUNTS = (
+        "SELECT user AS user FROM mysql.user WHERE user LIKE 'comitia\\_%' AND host = '%' "
+        "AND account_locked = 'N' AND user != SUBSTRING_INDEX(CURRENT_USER(), '@', 1)"
+    )
+    PRIVILEGES = (
+        "RELOAD",
+        "SHUTDOWN",
+        "PROCESS",
+        "CREATE USER",
+        "REPLICATION SLAVE",
+        "REPLICATION CLIENT",
+        "BACKUP_ADMIN",
+        "CLONE_ADMIN",
+        "CONNECTION_ADMIN",
+        "REPLICATION_SLAVE_ADMIN",
+        "SYSTEM_USER",
+        "SYSTEM_VARIABLES_ADMIN",
+    )
+    READABLE = ("mysql.user", "performance_schema.*")
+
+    _damaged = _filters = False
+
+    def _check_settings(self) -> Iterator[Finding]:
+        yield from super()._check_settings()
+        yield from self._require("log_replica_updates", "ON", "no replica could follow it")
+        yield from self._require("gtid_mode", "ON", "replicas could not find their position")
+        yield from self._require(
+            "replica_preserve_commit_order", "ON", "its position could have gaps"
+        )
+        for variable, (plugin, library) in _PLUGINS.items():
+            if variable not in self.variables:
+                fix = f"INSTALL PLUGIN {plugin} SONAME '{library}';"
+                yield Finding(f"the plugin {plugin} is missing", fix, plugin != "clone")
+        if "clone_valid_donor_list" in self.variables:
+            states = self.db.rows("SELECT state AS state FROM performance_schema.clone_status")
+            self._damaged = any(row["state"] != "Completed" for row in states)
+        if self.variables["log_bin"] == "ON" and self.variables["read_only"] == "ON":
+            log = self.db.rows("SHOW BINARY LOG STATUS")[0]  # it would wait for running commits
+            self._filters = bool(log["Binlog_Do_DB"] or log["Binlog_Ignore_DB"])
+        if self._filters:
+            yield Finding("its binary log has filters", "# remove binlog_do_db, binlog_ignore_db")
+        rows = self.db.rows("SELECT * FROM performance_schema.persisted_variables")
+        persisted = {row["VARIABLE_NAME"] for row in rows if row["VARIABLE_VALUE"] in ("ON", "1")}
+        prepared = self.variables["skip_replica_start"] == "ON"
+        if not prepared and "skip_replica_start" not in persisted:
+            text = "after a restart it would acknowledge by itself"
+            yield Finding(text, "skip_replica_start = ON", False)
+        origin = self.db.value(
+            "SELECT variable_source FROM performance_schema.variables_info "
+            "WHERE variable_name = 'super_read_only'"
+        )
+        # Once a statement has set it, the server no longer tells its value at the start.
+        closed = prepared if origin == "DYNAMIC" else self.variables["super_read_only"] == "ON"
+        if not closed and "super_read_only" not in persisted:
+            yield Finding("after a restart it may take writes alone", "super_read_only = ON", False)
+
+    def _semi_sync_settings(self) -> Row:
+        if all(name in self.variables for name in _PLUGINS if name.startswith("rpl")):
+            return super()._semi_sync_settings()
+        return self.db.rows("SELECT @@read_only AS read_only, 0 AS acknowledges, 0 AS enabled")[0]
+
+    def _positions(self, channel: Row) -> Positions:
+        # In this order, since a commit moves from the first set to the second.
+        owned = re.sub(r"#\d+", "", self.db.value("SELECT @@GLOBAL.gtid_owned"))
+        executed = Position.from_mysql(self.db.value("SELECT @@GLOBAL.gtid_executed"))
+        uuid = self.variables["server_uuid"]
+        held = executed | Position.from_mysql(channel.get("retrieved_gtid_set", ""))
+        committing = (r for r in Position.from_mysql(owned).ranges if r.origin.startswith(uuid))
+        return Positions(
+            executed=executed,
+            logged=executed | Position.of(committing),
+            received=Position.of(r for r in held.ranges if not r.origin.startswith(uuid)),
+            written=Position.of(r for r in executed.ranges if r.origin.startswith(uuid)),
+        )
+
+    def _completed(self, found: Observation, channel: Row) -> Observation:
+        heartbeats = 0
+        if found.connected:
+            heartbeats = self.db.value(
+                "SELECT MAX(count_received_heartbeats) "
+                "FROM performance_schema.replication_connection_status"
+            )
+        return replace(
+            found,
+            clones="clone_valid_donor_list" in self.variables,
+            damaged=self._damaged,
+            heartbeats=heartbeats or 0,
+            managed=found.managed and bool(channel["auto_position"]),
+        )
+
+    def reserved_port(self) -> int:
+        return int(self.variables["admin_port"]) if self.variables["admin_address"] else 0
+
+    def _demote(self, action: actions.Demote) -> None:
+        super()._demote(action)
+        self.db.run("SET GLOBAL offline_mode = 0")
+
+    def _set_read_only(self) -> None:
+        self.db.run("SET GLOBAL super_read_only = 1")
+
+    def _end_waiting_commits(self) -> None:
+        # KILL closes the client's socket, but only turning the plugin off wakes its commit.  No
+        # new client may commit from then until the server is read-only.
+        self.db.run("SET GLOBAL offline_mode = 1")
+        self._disconnect_clients(committing=True)
+        if "rpl_semi_sync_source_enabled" in self.variables:
+            self.db.run("SET GLOBAL rpl_semi_sync_source_enabled = 0")
+
+    def _allow_administration(self) -> None:
+        self.db.run("SET GLOBAL super_read_only = 0, GLOBAL offline_mode = 0")
+
+    def _prepare_replica(self) -> None:
+        self.db.run("SET GLOBAL super_read_only = 1, GLOBAL offline_mode = 0")
+
+    def _arm(self, strict: bool) -> None:
+        self.db.run("SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 1")
+        super()._arm(strict)
+
+    def _change_source(self, name: str, source: Address, found: Observation) -> None:
+        options = self._source_options(name, source)
+        self.db.rows(
+            f"CHANGE REPLICATION SOURCE TO {', '.join(f'source_{each} = %s' for each in options)}, "
+            f"source_auto_position = 1, source_heartbeat_period = {HEARTBEAT_S}, "
+            "source_retry_count = 1000000, get_source_public_key = 1",
+            *options.values(),
+        )
+
+    def _clone(self, donor: Address) -> None:
+        db, login = self.db, self.db.login
+        db.run("STOP REPLICA", "SET GLOBAL super_read_only = 0")  # read_only still holds
+        db.rows("SET GLOBAL clone_valid_donor_list = %s", f"{donor.host}:{donor.port}")
+        self._damaged = True  # until the next check: a clone begins by deleting all data
+        try:
+            db.rows(
+                "CLONE INSTANCE FROM %s@%s:%s IDENTIFIED BY %s"
+                + (" REQUIRE SSL" if login.tls else ""),
+                *(login.user, donor.host, donor.port, login.password),
+            )
+        except ServerError as error:
+            if error.code != _NO_SUPERVISOR:
+                raise

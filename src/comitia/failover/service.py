@@ -1,0 +1,225 @@
+"""A controller as a cluster member: its proxy, HTTP routes, events and metrics."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Any, Literal
+
+import msgspec
+
+from comitia.failover.controller import Controller, ControllerLog, Leader, LeadershipLost
+from comitia.failover.machine import TopologyMachine
+from comitia.failover.planning.actions import Demote, Plan, Promote
+from comitia.failover.planning.planner import Planner, Refused
+from comitia.failover.proxy import MAX_CLIENTS, Proxy, Route
+from comitia.failover.report import Report, alarms, describe
+from comitia.failover.settings import Settings
+from comitia.service.listener import Listener
+from comitia.service.replicated import ReplicatedService
+from comitia.service.server import Server
+from comitia.system.operator_statistics import Summary
+
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
+
+SERVICE = "mysql"
+LONG_POLL_S = 10.0
+MAX_LONG_POLLS = 100
+"""Further proxies get an answer at once, so that connections remain for operators."""
+RIVAL_REPEATS = 2
+RECENT_EVENTS = 8
+
+
+class Request(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """The body of `POST /mysql/NAME/requests`."""
+
+    verb: Literal["switch", "promote", "rebuild", "pause", "resume"]
+    server: str = ""
+    lose_writes: bool = False
+    dry_run: bool = False
+
+    def plan(self, planner: Planner) -> Plan:
+        """Return the decision that grants this request.  Raises Refused."""
+        match self.verb:
+            case "switch":
+                return planner.switch(self.server)
+            case "promote":
+                return planner.promote(self.server, self.lose_writes)
+            case "rebuild":
+                return planner.rebuild(self.server)
+            case "pause":
+                return planner.pause()
+            case "resume":
+                return planner.resume()
+
+
+def server_factory(settings: Settings, timeout_ms: int) -> Callable[[], Server]:
+    """Return a function that makes the `Server` of a controller."""
+
+    def make() -> Server:
+        machine = TopologyMachine()
+        replicated = ControllerLog(ReplicatedService(machine, "index", timeout_ms), machine)
+        return Server(replicated.service, {SERVICE: ControllerService(settings, replicated)})
+
+    return make
+
+
+class ControllerService(Listener[Any]):
+    """Runs the `Controller` of a member; its port, if it has one, is the proxy."""
+
+    def __init__(self, settings: Settings, replicated: ControllerLog) -> None:
+        super().__init__(replicated.service.intake)
+        self._settings, self._log, self._machine = settings, replicated, replicated.machine
+        self._proxy = Proxy()
+        self._controller: Controller | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._long_polls = 0
+        self._machine.on_change = self._changed
+
+    @property
+    def _leader(self) -> Leader | None:
+        return None if self._controller is None else self._controller.leader
+
+    def start_maintenance(self) -> None:
+        self._controller = Controller(self._settings, self._log, self.cluster)
+        self._task = asyncio.create_task(self._controller.run())
+        self._task.add_done_callback(self._stop_member)
+
+    def _stop_member(self, task: asyncio.Task[None]) -> None:
+        # A leader without its controller would keep the others from watching the servers.
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self.cluster.fail(error)
+
+    async def serve(self, listen: socket.socket) -> None:
+        self._proxy.max_clients = self.possible(2 * MAX_CLIENTS) // 2  # two descriptors each
+        await self._proxy.start(listen)
+
+    async def close(self) -> None:
+        self._proxy.close()
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait([self._task])
+
+    def _changed(self) -> None:
+        state = self._machine.state
+        primary = state.topology.serving
+        address = str(self._settings.servers.get(primary, ""))
+        self._proxy.follow(Route(since_ms=state.route_ms, primary=primary, address=address))
+        if self._leader is not None:
+            self._leader.wakeup.set()
+
+    # -- HTTP --
+
+    async def respond(
+        self, path: str, query: Mapping[str, str], body: bytes | None
+    ) -> tuple[int, object]:
+        name, _, rest = path.partition("/")
+        if name not in (self._settings.name, "-"):
+            return 404, {"error": f"these controllers watch {self._settings.name}, not {name}"}
+        if body is None and rest == "route":
+            return 200, await self._route(query.get("after", ""))
+        if body is None and rest.startswith("primary/"):
+            route = self._proxy.route
+            return 200 if route.primary == rest.partition("/")[2] != "" else 503, route
+        if (rest, body is None) not in (("status", True), ("requests", False)):
+            return 404, {"error": "there are route, primary/SERVER, status and requests"}
+        if (leader := self._leader) is None:
+            return 421, {"error": "this controller does not lead"}
+        if body is None:
+            return 200, self._report(leader)
+        try:
+            request = msgspec.json.decode(body, type=Request)
+            text = await leader.request(request.plan, request.dry_run)
+        except msgspec.MsgspecError as error:
+            return 400, {"error": str(error)}
+        except Refused as error:
+            return 409, {"error": str(error)}
+        except LeadershipLost:
+            return 504, {"error": "the outcome is unknown: see comitia mysql status"}
+        return 200, {"text": text}
+
+    async def _route(self, after: str) -> Route:
+        """Return the route; if the proxy that asks has it already, wait for the next one."""
+        if after == str(self._proxy.route.since_ms) and self._long_polls < MAX_LONG_POLLS:
+            self._long_polls += 1
+            try:
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self._proxy.changed.wait(), LONG_POLL_S)
+            finally:
+                self._long_polls -= 1
+        return self._proxy.route
+
+    # -- what operators see --
+
+    def _report(self, leader: Leader) -> Report:
+        planner, servers = leader.planner(), []
+        for name, agent in leader.agents.items():
+            report = describe(planner, name, str(self._settings.servers[name]))
+            pending = any(action.server == name for action in leader.plan.actions)
+            failure = agent.failure if pending or agent.busy else ""
+            report.troubles += filter(None, (agent.trouble, failure))
+            if name == planner.topology.serving and planner.primary and leader.write_probe.failure:
+                report.troubles.append(f"the write probe fails: {leader.write_probe.failure}")
+            if isinstance(agent.last_action, Promote | Demote) and agent.overruled >= RIVAL_REPEATS:
+                report.troubles.append(
+                    "another program keeps changing read_only; only one may manage these servers. "
+                    f"Connected are: {', '.join(agent.accounts)}"
+                )
+            report.advice = [f"{f.text}: {f.fix}" for f in agent.findings if not f.blocking]
+            servers.append(report)
+        found = alarms(planner, leader.plan.obstacle, servers)
+        if self._settings.dry_run:
+            found["DRY_RUN"] = "the controllers only say what they would do"
+        return Report(
+            name=self._settings.name,
+            topology=planner.topology,
+            servers=servers,
+            alarms=found,
+            intentions=list(leader.intentions),
+            events=self._machine.state.history[-RECENT_EVENTS:],
+        )
+
+    def summary(self) -> Summary:
+        state, leader = self._machine.state, self._leader
+        summary = Summary(
+            local={"clients": len(self._proxy.clients)},
+            stored={"epoch": state.topology.epoch, "ack_set": len(state.topology.ack_set)},
+            totals={"rejected_clients": self._proxy.refused},
+        )
+        if leader is not None:
+            report = self._report(leader)
+            summary.alarms = report.alarms
+            summary.notes = [", ".join(f"{each.name} {each.role}" for each in report.servers)]
+            summary.notes += map(str, reversed(report.events))
+        return summary
+
+    def events(self) -> list[tuple[int, str]]:
+        return [(event.at_ms, str(event)) for event in self._machine.state.history]
+
+    def metrics(self) -> Iterable[Metric]:
+        from prometheus_client.core import GaugeMetricFamily as Gauge
+
+        state = self._machine.state
+        yield Gauge(
+            "comitia_mysql_protected",
+            "1 while every acknowledged write is on a replica",
+            state.topology.protected,
+        )
+        steps = Gauge(
+            "comitia_mysql_step_duration_seconds",
+            "How long each step of a change of the primary took the last time",
+            labels=["step"],
+        )
+        durations = {e.step: e.duration_ms for e in state.history if e.step not in ("", "begin")}
+        for step, duration_ms in durations.items():
+            steps.add_metric([step], duration_ms / 1000)
+        yield steps
+        roles = Gauge("comitia_mysql_server", "1 for a server's role", labels=["server", "role"])
+        lags = Gauge("comitia_mysql_lag_seconds", "How far a replica is behind", labels=["server"])
+        for server in self._report(self._leader).servers if self._leader else ():
+            roles.add_metric([server.name, server.role], 1)
+            lags.add_metric([server.name], server.lag_s)
+        yield from (roles, lags)

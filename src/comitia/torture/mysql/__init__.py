@@ -1,0 +1,1 @@
+"""The torture of MariaDB and MySQL servers under the controllers of `comitia mysql`."""

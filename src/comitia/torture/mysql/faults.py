@@ -1,0 +1,164 @@
+"""The faults that the torture inflicts on servers and controllers."""
+
+from __future__ import annotations
+
+import contextlib
+import resource
+import signal
+import sys
+import time
+from collections.abc import Callable, Iterator
+
+from comitia.clients.admin import status_of
+from comitia.failover.local.controllers import LocalControllers
+from comitia.failover.planning.topology import Topology
+from comitia.ops.errors import OperationError
+from comitia.torture.mysql.clients import TABLE, Writers
+from comitia.torture.mysql.relay import CONTROLLERS, Relays
+
+PARTITIONS = ("isolate", "half-cut", "cut-controllers")
+FAULTS = ("kill", "pause", *PARTITIONS, "lag", "full-disk", "kill-controller", "switch")
+HOLD_S = 2.0
+"""How long a fault lasts from which no failover may follow; silence is noticed sooner."""
+
+
+class Faults:
+    """Each method inflicts one fault on the server `victim`, waits for its effect, and ends it.
+
+    They raise OperationError if the controllers do not react as they should.
+    """
+
+    def __init__(
+        self,
+        controllers: LocalControllers,
+        relays: Relays | None,
+        writers: Writers,
+        timeout_s: float,
+    ) -> None:
+        self._controllers, self._servers = controllers, controllers.servers
+        self._relays, self._writers, self._timeout_s = relays, writers, timeout_s
+        self._before, self._victim = Topology(), ""
+
+    def inflict(self, fault: str, victim: str, topology: Topology) -> None:
+        """Inflict `fault` on healthy servers that have `topology`."""
+        self._before = topology
+        self._victim = topology.primary if fault == "lag" else victim
+        getattr(self, f"_{fault.replace('-', '_')}")(self._victim)
+
+    def wait(self, condition: Callable[[], object], what: str) -> None:
+        """Wait until `condition` holds."""
+        deadline_s = time.monotonic() + self._timeout_s
+        while not condition():
+            for name in set(self._servers.ended()) - {self._victim}:  # by the hook, or a clone
+                self._servers.start(name)
+            if time.monotonic() > deadline_s:
+                alarms = "; ".join(self._controllers.client.report().alarms.values())
+                raise OperationError(f"waited {self._timeout_s:g} s for {what}: {alarms}")
+            time.sleep(0.1)
+
+    def await_writes(self) -> None:
+        """Wait until a few more writes have passed a proxy."""
+        count = len(self._writers.times_s)
+        self.wait(lambda: len(self._writers.times_s) > count + 4, "writes")
+
+    def _await_exclusion(self, victim: str) -> None:
+        def excluded() -> bool:
+            topology = self._controllers.client.report().topology
+            return topology.change is None and victim not in (topology.primary, *topology.members)
+
+        self.wait(excluded, f"the controllers to do without {victim}")
+        self.await_writes()
+
+    def _others(self, *names: str) -> list[str]:
+        return [name for name in self._servers.addresses if name not in names]
+
+    def _kill(self, victim: str) -> None:
+        self._servers.kill(victim)
+        self._await_exclusion(victim)
+
+    def _pause(self, victim: str) -> None:
+        process = self._servers.processes[victim]
+        process.send_signal(signal.SIGSTOP)
+        try:
+            self._await_exclusion(victim)
+        finally:
+            process.send_signal(signal.SIGCONT)
+
+    @contextlib.contextmanager
+    def _cut(self, side: list[str], other_side: list[str]) -> Iterator[None]:
+        assert self._relays is not None
+        self._relays.cut(side, other_side)
+        try:
+            yield
+        finally:
+            self._relays.heal()
+
+    def _isolate(self, victim: str) -> None:
+        with self._cut([victim], [CONTROLLERS, *self._others(victim)]):
+            self._await_exclusion(victim)
+
+    def _half_cut(self, victim: str) -> None:
+        """The primary keeps one replica, and both keep acknowledging the direct clients' writes."""
+        primary = self._before.primary
+        side = [primary, victim if victim != primary else self._others(primary)[0]]
+        with self._cut(side, [CONTROLLERS, *self._others(*side)]):
+            time.sleep(HOLD_S)
+
+    def _cut_controllers(self, victim: str) -> None:
+        with self._cut([victim], [CONTROLLERS]):
+            time.sleep(HOLD_S)
+
+    def _lag(self, victim: str) -> None:
+        """The replicas have received writes that they cannot apply yet, and the primary dies."""
+        with contextlib.ExitStack() as stack:
+            for name in self._others(victim):
+                stack.enter_context(self._servers.connect(name)).run(f"LOCK TABLES {TABLE} READ")
+            self.await_writes()
+            self._servers.kill(victim)
+            time.sleep(0.5)
+        self._await_exclusion(victim)
+
+    def _full_disk(self, victim: str) -> None:
+        """No file of the server can grow or be written to; it is restarted afterwards."""
+        assert sys.platform == "linux"
+        process = self._servers.processes[victim]
+        resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (1, resource.RLIM_INFINITY))
+        resource.prlimit(process.pid, resource.RLIMIT_CORE, (0, 0))
+        try:
+            self._await_exclusion(victim)
+        finally:
+            self._servers.kill(victim)
+
+    def _kill_controller(self, victim: str) -> None:
+        """The leading controller dies while it deals with a killed server."""
+        controllers = self._controllers
+        leader = status_of(controllers.nodes[0]).leader or 1
+        self._servers.kill(victim)
+        time.sleep(len(self._writers.acknowledged) % 16 / 100)
+        controllers.processes[leader].kill()
+        controllers.processes[leader].wait()
+        try:
+            self._await_exclusion(victim)
+        finally:
+            controllers.start(leader)
+        self.wait(lambda: _serves(controllers.nodes[leader - 1]), f"the controller n{leader}")
+
+    def _switch(self, victim: str) -> None:
+        primary = self._before.primary
+        target = victim if victim != primary else self._others(primary)[0]
+
+        def begins() -> bool:
+            try:
+                return bool(self._controllers.client.request("switch", server=target))
+            except OperationError:  # it still lags, or the controllers are electing a leader
+                return self._controllers.client.report().topology.epoch > self._before.epoch
+
+        self.wait(begins, f"the switch to {target}")
+        self._controllers.client.await_change(self._timeout_s)
+
+
+def _serves(node: str) -> bool:
+    try:
+        return bool(status_of(node).services)
+    except OSError:
+        return False

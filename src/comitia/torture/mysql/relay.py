@@ -1,0 +1,95 @@
+"""Relays in front of the servers, which cut single links of the network.
+
+A replica's user name, in its first packet, reveals where a connection comes from.  All others count
+as coming from the controllers.  A cut link holds its bytes back, as TCP does on a broken path.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import threading
+from collections.abc import Iterable, Mapping
+from functools import partial
+
+from comitia.failover.servers.connection import replication_user
+from comitia.system.addresses import Address
+from comitia.system.ports import free_ports
+
+CONTROLLERS = "controllers"
+
+
+class Relays:
+    """Listens on one port for each server, in a thread of its own."""
+
+    def __init__(self, servers: Mapping[str, Address]) -> None:
+        self._servers = servers
+        ports = zip(servers, free_ports(len(servers)), strict=True)
+        self.addresses = {name: Address("127.0.0.1", port) for name, port in ports}
+        self._sockets = {
+            name: socket.create_server((at.host, at.port)) for name, at in self.addresses.items()
+        }
+        self.delay_s = 0.0
+        """How long every packet between two servers takes."""
+        self._cuts: set[frozenset[str]] = set()
+        self._closed = False
+        self._thread = threading.Thread(target=lambda: asyncio.run(self._run()), daemon=True)
+        self._thread.start()
+
+    def cut(self, side: Iterable[str], other_side: Iterable[str]) -> None:
+        """Cut every link between two groups of servers; `CONTROLLERS` may be among them."""
+        others = list(other_side)
+        self._cuts = self._cuts | {frozenset((one, other)) for one in side for other in others}
+
+    def heal(self) -> None:
+        """Restore every link."""
+        self._cuts = set()
+
+    def close(self) -> None:
+        """Stop listening, and break every connection."""
+        self._closed = True
+        self._thread.join()
+
+    async def _run(self) -> None:
+        listeners = [
+            await asyncio.start_server(partial(self._forward, name), sock=each)
+            for name, each in self._sockets.items()
+        ]
+        while not self._closed:
+            await asyncio.sleep(0.2)
+        for listener in listeners:
+            listener.close()
+
+    async def _forward(
+        self, server: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        origin: list[str] = []
+
+        async def pump(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
+            while True:
+                data = await source.read(1 << 16)
+                if source is reader and not origin:
+                    origin.append(self._origin(data))
+                while origin and frozenset((origin[0], server)) in self._cuts:
+                    await asyncio.sleep(0.05)
+                if not data:
+                    raise ConnectionResetError("one end has closed")
+                if self.delay_s and origin and origin[0] != CONTROLLERS:
+                    await asyncio.sleep(self.delay_s)
+                sink.write(data)
+                await sink.drain()
+
+        ends, at = [writer], self._servers[server]
+        try:
+            back, onward = await asyncio.open_connection(at.host, at.port)
+            ends.append(onward)
+            await asyncio.gather(pump(reader, onward), pump(back, writer))
+        except (OSError, asyncio.CancelledError):
+            return  # one end is gone, or the relays are closed
+        finally:
+            for end in ends:
+                end.close()
+
+    def _origin(self, login: bytes) -> str:
+        users = {name: replication_user(name).encode() + b"\0" for name in self._servers}
+        return next((name for name, user in users.items() if user in login), CONTROLLERS)

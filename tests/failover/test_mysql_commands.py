@@ -1,0 +1,70 @@
+"""`comitia mysql` with wrong input, and the controllers' state machine."""
+
+from __future__ import annotations
+
+import pytest
+from click.testing import CliRunner
+
+from comitia.cli import main
+from comitia.failover.machine import Claim, Commit, TopologyMachine, Vote, command_of
+from comitia.failover.planning.actions import Decision
+from comitia.failover.planning.position import Position
+from comitia.failover.planning.topology import Member, Topology
+from comitia.failover.servers.connection import parse_server
+from comitia.system.addresses import Address
+from comitia.system.ports import free_block
+
+WATCH = "mysql watch shop --user ha --server db1"
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (WATCH, "at least one replica"),
+        (f"{WATCH} --server db1:3306", "named twice"),
+        (f"{WATCH} --server db2:port", "is no address"),
+        (f"{WATCH} --server db2,db3", "is no server"),
+        (f"{WATCH} --server db2", "needs a password"),
+        (f"{WATCH} --server db2 --password secret", "No such option"),
+        (f"{WATCH} --server db2 --password-file /missing", "No such file"),
+        (f"{WATCH} --server db2 --prefer db9", "no server 'db9'"),
+        (f"{WATCH} --server db2 --hook /missing", "no program"),
+        ("mysql proxy a/b --controllers a", "want up to 50 letters"),
+    ],
+)
+def test_wrong_input_is_refused_with_its_cause(words, message):
+    result = CliRunner().invoke(main, words.split())
+    assert result.exit_code == 2 and message in result.output
+
+
+def test_up_names_the_package_of_a_missing_server(monkeypatch, tmp_path):
+    monkeypatch.setattr("shutil.which", lambda name, path: None)
+    port = str(free_block([base + i for base in (0, 100, 200, 500) for i in range(3)]))
+    result = CliRunner().invoke(main, ["mysql", "up", "--data", str(tmp_path), "--port", port])
+    assert result.exit_code == 1 and "apt install mariadb-server-core" in result.output
+
+
+def test_a_server_is_a_host_with_an_optional_name_and_port():
+    assert parse_server("db1") == ("db1", Address("db1", 3306))
+    assert parse_server("[::1]") == ("[::1]", Address("::1", 3306))
+    assert parse_server("a=10.0.0.7:3307") == ("a", Address("10.0.0.7", 3307))
+
+
+def test_a_decision_of_an_earlier_leader_has_no_effect():
+    machine = TopologyMachine()
+    late = Commit(1, Decision(Topology(primary="db1"), "late"))
+    entries = (Claim(), Claim(), late, Commit(2, Decision(Topology(primary="db2"), "in time")))
+    assert machine.apply([command_of(each) for each in entries]) == [1, 2, 0, 3]
+    assert machine.state.topology.primary == "db2"
+
+
+def test_a_snapshot_restores_the_topology_and_the_durations_of_steps():
+    machine, restored = TopologyMachine(), TopologyMachine()
+    floor = (Position.from_mariadb("0-1-5"),)
+    topology = Topology(primary="db1", ack_set=(Member("db2", 7),), floor=floor)
+    for version, step in enumerate(("begin", "fence")):
+        machine.apply([command_of(Commit(version, Decision(topology, "a", step)))], 40 * version)
+    machine.apply([command_of(Vote(2, "db1"))])
+    restored.restore(machine.snapshot())
+    assert restored.state == machine.state
+    assert str(restored.state.history[-1]) == "a [fence: 40 ms]"

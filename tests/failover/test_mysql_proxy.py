@@ -1,0 +1,103 @@
+"""The proxy, between sockets of this process."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+
+from comitia.failover.proxy import Proxy, Route
+from comitia.system.ports import free_ports
+
+
+@contextlib.asynccontextmanager
+async def proxied(**options):
+    proxy, listen = Proxy(**options), socket.create_server(("127.0.0.1", 0))
+    await proxy.start(listen)
+    writers = []
+
+    async def connect():
+        reader, writer = await asyncio.open_connection(*listen.getsockname())
+        writers.append(writer)
+        return reader, writer
+
+    try:
+        yield proxy, connect
+    finally:
+        proxy.close()
+        for writer in writers:
+            writer.close()
+
+
+async def route_to(name, since_ms, handle=None):
+    async def greet(reader, writer):
+        writer.write(name.encode())
+        with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.CancelledError):
+            await (handle(writer) if handle else reader.read())
+
+    server = await asyncio.start_server(greet, "127.0.0.1", 0)
+    address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    return Route(since_ms=since_ms, primary=name, address=address)
+
+
+def test_a_new_route_closes_old_connections_and_an_older_route_is_ignored():
+    async def run():
+        async with proxied() as (proxy, connect):
+            first, second = await route_to("db1", 1), await route_to("db2", 2)
+            proxy.follow(first)
+            old, _ = await connect()
+            assert await old.readexactly(3) == b"db1"
+            proxy.follow(second)
+            proxy.follow(first)
+            assert await old.read() == b""
+            assert await (await connect())[0].readexactly(3) == b"db2"
+
+    asyncio.run(run())
+
+
+def test_a_connection_waits_through_a_dead_primary_and_a_change_for_the_next_one():
+    async def run():
+        async with proxied(hold_s=60) as (proxy, connect):
+            proxy.follow(Route(since_ms=1, primary="db1", address=f"127.0.0.1:{free_ports(1)[0]}"))
+            reader, _ = await connect()
+            for route in (Route(since_ms=2), await route_to("db2", 3)):
+                await asyncio.sleep(0.02)
+                proxy.follow(route)
+            assert await reader.readexactly(3) == b"db2"
+
+    asyncio.run(run())
+
+
+def test_without_a_primary_or_a_free_place_a_client_gets_an_error_packet():
+    async def run():
+        async with proxied(hold_s=0.01) as (proxy, connect):
+            packet = await (await connect())[0].read()
+            assert packet[4:7] == b"\xff\x95\x05" and b"no primary" in packet
+            proxy.max_clients = 0
+            assert b"Too many connections" in await (await connect())[0].read()
+
+    asyncio.run(run())
+
+
+def test_a_client_that_does_not_read_stops_the_server_and_still_gets_everything():
+    async def run():
+        sent, blocked = [0], asyncio.Event()
+
+        async def flood(writer):
+            while not blocked.is_set():
+                writer.write(bytes(1 << 20))
+                sent[0] += 1 << 20
+                assert sent[0] < 200 << 20
+                try:
+                    await asyncio.wait_for(writer.drain(), 0.1)
+                except TimeoutError:
+                    blocked.set()
+
+        async with proxied() as (proxy, connect):
+            proxy.follow(await route_to("db1", 1, flood))
+            reader, _ = await connect()
+            await asyncio.wait_for(blocked.wait(), 60)
+            assert all(each.transport.get_write_buffer_size() < 1 << 20 for each in proxy.clients)
+            assert len(await reader.read()) == 3 + sent[0]
+
+    asyncio.run(run())

@@ -1,0 +1,429 @@
+"""The planner's rules, one situation each, on model servers."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from comitia.failover.model.checking import CONTROLLER, perform, planner_for, settle
+from comitia.failover.model.world import World
+from comitia.failover.planning.actions import Demote, Evict, Fence, Follow, Restart
+from comitia.failover.planning.observation import Tracker
+from comitia.failover.planning.planner import Planner, Refused
+from comitia.failover.planning.topology import Policy, Topology
+from comitia.failover.report import alarms, describe
+
+
+class Group:
+    """Protected model servers with the primary db1, and their controller."""
+
+    def __init__(self, count=3, mariadb=True, **policy):
+        self.world = World.replicating(count, mariadb)
+        names = tuple(each.name for each in self.world.servers)
+        self.policy = Policy(servers=names, **{"silence_ms": 0, "hook": True} | policy)
+        self.topology = Topology()
+        self.settle()
+
+    def settle(self):
+        self.world, self.topology = settle(self.world, self.topology, self.policy)
+        assert not self.world.missing(self.topology)
+        assert len(self.world.acknowledging_primaries()) <= 1
+        return self.topology
+
+    def planner(self, observed=None, **survey):
+        """Return the planner, with changes to the observations of some servers."""
+        found = planner_for(self.world, self.topology, self.policy).survey
+        seen = {n: replace(each, **(observed or {}).get(n, {})) for n, each in found.seen.items()}
+        return Planner(self.topology, replace(found, seen=seen, **survey), self.policy)
+
+    def step(self, plan=None):
+        plan = plan or self.planner().plan()
+        if plan.decision:
+            self.topology = plan.decision.topology
+        for action in plan.actions:
+            self.world = perform(self.world, action)
+        return plan
+
+    def write(self, *receivers):
+        self.world = self.world.write(self.topology.primary)
+        for name in receivers:
+            self.world = self.world.receive(name)
+
+    def kill(self, *names):
+        for name in names:
+            self.world = self.world.kill(name)
+
+    def start(self, *names):
+        for name in names:
+            self.world = self.world.start(name)
+
+    def cut(self, side, others):
+        cuts = frozenset(frozenset((one, other)) for one in side for other in others)
+        self.world = self.world._replace(cuts=cuts)
+
+    def change(self, name, **changes):
+        self.world = self.world.changed(name, **changes)
+
+    def alarms(self, observed=None):
+        planner = self.planner(observed)
+        servers = [describe(planner, name, "") for name in self.policy.servers]
+        return alarms(planner, planner.plan().obstacle, servers)
+
+
+@pytest.fixture
+def group():
+    return Group()
+
+
+def test_the_controllers_take_over_asynchronous_replicas(group):
+    assert group.topology.protected and group.topology.members == ("db2", "db3")
+    assert group.alarms() == {}
+
+
+def test_two_writable_servers_without_a_source_are_not_adopted(group):
+    group.topology = Topology()
+    group.change("db2", source="", receiving=False, read_only=False)
+    assert "db1 and db2 have no source" in group.planner().plan().obstacle
+
+
+def test_a_failover_waits_for_replicas_that_are_hours_behind(group):
+    group.write("db2", "db3")
+    group.kill("db1")
+    for _ in range(10):
+        group.step()
+    behind = {name: {"lag_s": 7200} for name in ("db2", "db3")}
+    plan = group.planner(behind, now_ms=5000).plan()
+    assert group.topology.serving == "" and "7200 s" in plan.obstacle
+    assert group.settle().serving in ("db2", "db3")
+
+
+def test_the_replica_that_received_most_wins_over_the_one_that_executed_most(group):
+    group.write("db2", "db3")
+    group.world = group.world.apply("db2")
+    group.write("db3")
+    group.change("db3", applying=False)
+    group.kill("db1")
+    assert group.settle().primary == "db3"
+
+
+def test_the_applier_starts_before_the_receiver_stops(group):
+    group.write("db2")
+    group.change("db2", applying=False)
+    group.kill("db1")
+    group.step()
+    assert Fence("db2", start_applier=True) in group.step().actions
+    assert group.world.server("db2").relay
+
+
+def test_a_relay_log_that_a_start_would_discard_blocks_the_failover(group):
+    group.write("db2")
+    group.change("db2", applying=False, receiving=False)
+    group.kill("db1")
+    assert group.settle().serving == "" and group.world.server("db2").relay
+
+
+@pytest.mark.parametrize(
+    "observed",
+    [
+        {"error": "Duplicate entry", "applying": False},
+        {"unfit": "it has the replication filter replicate_do_db"},
+        {"unfit": "it has no binary log"},
+        {"unfit": "its replication is delayed"},
+        {"version": (-1,)},
+    ],
+    ids=["error", "filter", "no log", "delay", "older"],
+)
+def test_an_unfit_replica_is_reported_and_leaves_the_ack_set_before_any_failure(group, observed):
+    newer = {"db1": {"version": (0,)}, "db3": {"version": (0,)}, "db2": observed}
+    assert "db2" in group.alarms(newer)["SERVER"]
+    for _ in range(2):
+        group.step(group.planner(newer).plan())
+    assert group.topology.members == ("db3",)
+    with pytest.raises(Refused, match="cannot be the primary"):
+        group.planner(newer).switch("db2")
+
+
+def test_the_newest_version_is_promoted_last(group):
+    group.kill("db1")
+    versions = {"db2": {"version": (11, 4)}, "db3": {"version": (10, 11)}}
+    while group.topology.primary == "db1":
+        group.step(group.planner(versions).plan())
+    assert group.topology.primary == "db3"
+
+
+def test_a_replica_with_errant_transactions_is_neither_promoted_nor_erased(group):
+    group.change("db2", log=(("db2", 1),), written=1)
+    assert group.settle().members == ("db3",)
+    assert "comitia mysql rebuild db2" in group.alarms()["SERVER"]
+    group.kill("db1")
+    assert group.settle().primary == "db3" and group.world.server("db2").log
+    group.step(group.planner().rebuild("db2"))
+    assert "db2" in group.settle().members
+
+
+def test_repointing_is_repeated_until_it_works():
+    group = Group(count=7)
+    group.kill("db1")
+    while group.topology.serving in ("", "db1"):
+        group.step()
+    for _ in range(20):  # every attempt to repoint fails
+        plan = group.planner().plan()
+        done = tuple(each for each in plan.actions if not isinstance(each, Follow))
+        group.step(replace(plan, actions=done))
+    assert sum(isinstance(each, Follow) for each in group.planner().plan().actions) == 5
+    primary = group.settle().primary
+    assert sum(each.source == primary for each in group.world.servers) == 5
+
+
+def test_a_controller_that_starts_at_any_step_finishes_the_same_epoch():
+    for steps in range(12):
+        group = Group()
+        group.write("db2")
+        group.kill("db1")
+        for _ in range(steps):
+            group.step()
+        assert group.settle().epoch == 2
+        assert [each.name for each in group.world.servers if not each.read_only] == ["db2"]
+
+
+def test_a_switch_confirms_that_the_old_primary_is_read_only_and_moves_the_siblings_last(group):
+    group.write()
+    group.step(group.planner().switch("db2"))
+    for _ in range(3):  # the waiting commit keeps the primary from becoming read-only
+        assert group.step().actions == (Demote("db1"),)
+    assert group.settle().primary == "db2" and group.world.acknowledged
+
+
+def test_a_switch_that_takes_too_long_is_undone(group):
+    group.write("db2", "db3")
+    group.step(group.planner().switch("db2"))
+    group.step()
+    assert "undone" in group.step(group.planner(now_ms=10_000).plan()).decision.text
+    assert group.settle().serving == "db1" and not group.world.server("db1").read_only
+
+
+def test_a_copying_replica_replaces_the_dead_members_of_the_ack_set():
+    group = Group(count=4)
+    group.kill("db2", "db3")
+    group.write()
+    assert group.settle().members == ("db4",) and group.world.acknowledged
+
+
+def test_after_a_replica_has_left_the_other_one_suffices_for_a_failover(group):
+    group.kill("db2")
+    group.settle()
+    group.kill("db1")
+    assert group.settle().primary == "db3"
+
+
+def test_replicas_do_not_wait_for_acknowledgements(group):
+    group.change("db3", semi_sync="strict")
+    group.step(group.planner().switch("db2"))
+    group.settle()
+    assert [each.semi_sync for each in group.world.servers] == ["off", "strict", "off"]
+
+
+def test_without_replicas_writes_wait(group):
+    group.kill("db2", "db3")
+    group.write()
+    group.settle()
+    assert not group.world.acknowledged and "NO_REPLICA" in group.alarms()
+    assert "no failover" in group.planner(stuck=True).plan().obstacle
+
+
+def test_a_primary_that_accepts_writes_alone_is_not_replaced():
+    group = Group(alone="accept")
+    group.kill("db2", "db3")
+    assert not group.settle().protected and group.world.server("db1").semi_sync == "lenient"
+    group.kill("db1")
+    group.start("db2", "db3")
+    assert group.settle().primary == "db1" and "without waiting" in group.alarms()["BLOCKED"]
+
+
+def test_replicas_notice_a_host_that_is_gone_by_its_missing_heartbeats(group):
+    policy = replace(group.policy, silence_ms=1000)
+    tracker = Tracker(policy, 0)
+
+    def cause(now_ms, heartbeats):
+        for name in ("db2", "db3"):
+            tracker.observed(name, group.world.observe(name, heartbeats), now_ms)
+        return Planner(group.topology, tracker.survey(now_ms, True, False), policy).cause()
+
+    assert [cause(0, 1), cause(1500, 2), cause(2400, 2)] == [None, None, None]
+    assert cause(2500, 2) == "silent"
+
+
+def test_a_slow_answer_or_a_refused_login_is_a_sign_of_life(group):
+    policy = replace(group.policy, silence_ms=1000)
+    tracker = Tracker(policy, 0)
+    assert Planner(group.topology, tracker.survey(999, True, False), policy).cause() is None
+    tracker.answered("db1", 5000)
+    assert Planner(group.topology, tracker.survey(5500, True, False), policy).cause() is None
+    tracker.failed("db1", refused=True)
+    assert Planner(group.topology, tracker.survey(5501, True, False), policy).cause() == "down"
+
+
+def test_a_replica_that_answers_only_with_errors_leaves_the_ack_set(group):
+    policy = replace(group.policy, silence_ms=1000)
+    tracker = Tracker(policy, 0)
+    for name in ("db1", "db3"):
+        tracker.observed(name, group.world.observe(name), 4000)
+    tracker.answered("db2", 4000)
+    plan = Planner(group.topology, tracker.survey(4000, True, False), policy).plan()
+    assert plan.actions == (Evict("db1", "db2"),)
+
+
+def test_nothing_happens_if_only_the_controllers_are_cut_off(group):
+    group.cut(["db1"], [CONTROLLER])
+    assert group.settle().epoch == 1
+    assert "cannot reach db1, but db2 and db3 can" in group.alarms()["BLOCKED"]
+
+
+def test_one_controller_alone_does_not_declare_the_primary_dead(group):
+    group.kill("db1")
+    assert "most controllers can" in group.planner(confirmed=False).plan().obstacle
+
+
+def test_an_isolated_primary_acknowledges_nothing_and_delays_no_step(group):
+    group.cut(["db1"], [CONTROLLER, "db2", "db3"])
+    assert group.settle().serving == "db2"
+    group.world = group.world.write("db1")
+    group.settle()
+    assert not group.world.acknowledged
+    group.cut([], [])
+    assert Restart("db1") in group.planner().plan().actions
+    assert "db1" in group.settle().members
+
+
+def test_a_primary_that_keeps_one_replica_is_not_replaced(group):
+    group.cut(["db1", "db2"], [CONTROLLER, "db3"])
+    group.write("db2")
+    assert group.settle().epoch == 1 and "db2 does not answer" in group.alarms()["BLOCKED"]
+
+
+def test_after_the_loss_of_two_servers_an_operator_must_accept_the_loss_of_writes(group):
+    group.write("db2")
+    group.world = group.world.apply("db2")
+    group.kill("db1", "db2")
+    assert group.settle().epoch == 1
+    with pytest.raises(Refused, match="writes after nothing may be missing on db3"):
+        group.planner().promote("db3", lose_writes=False)
+    group.step(group.planner().promote("db3", lose_writes=True))
+    group.world = group.world._replace(acknowledged=frozenset())
+    group.start("db1", "db2")
+    assert group.settle().serving == "db3"
+    assert group.world.server("db1").log and group.world.server("db2").log
+
+
+def test_a_primary_that_commits_nothing_is_replaced(group):
+    assert "commits no writes" in group.step(group.planner(stuck=True).plan()).decision.text
+    assert group.settle().primary == "db2"
+
+
+def test_a_primary_that_comes_back_writable_is_closed_and_decides_the_failover():
+    group = Group(mariadb=False)
+    group.kill("db1")
+    group.start("db1")
+    group.change("db1", read_only=False)
+    group.write()
+    assert "without read_only" in group.step().decision.text
+    assert group.step().actions == (Demote("db1", force=True),)
+    assert ("db1", 1) in group.world.server(group.settle().serving).log
+
+
+@pytest.mark.parametrize("mariadb", [True, False], ids=["mariadb", "mysql"])
+def test_the_old_primary_rejoins_without_its_unacknowledged_write(mariadb):
+    group = Group(mariadb=mariadb)
+    group.write()
+    group.kill("db1")
+    group.settle()
+    group.start("db1")
+    assert "db1" in group.settle().members and not group.world.server("db1").log
+
+
+def test_a_dead_primary_is_replaced_although_it_was_read_only(group):
+    group.change("db1", read_only=True)
+    group.kill("db1")
+    assert group.settle().primary == "db2"
+
+
+def test_only_the_same_cause_blocks_another_failover_and_the_status_says_so(group):
+    group.kill("db1")
+    group.settle()
+    group.start("db1")
+    group.settle()
+    group.kill("db2")
+    assert group.settle().epoch == 2 and "same cause" in group.alarms()["BLOCKED"]
+    assert group.planner(down=frozenset({"db2"})).plan().decision is not None
+    assert group.planner(now_ms=3_600_000).plan().decision is not None
+    group.step(group.planner().resume())
+    assert group.settle().epoch == 3
+
+
+def test_paused_controllers_leave_the_servers_alone(group):
+    group.step(group.planner().pause())
+    group.change("db2", applying=False)
+    group.kill("db1")
+    assert group.settle().epoch == 1 and "paused" in group.alarms()["BLOCKED"]
+    assert not group.world.server("db2").applying
+
+
+def test_an_unreachable_server_outside_the_ack_set_blocks_nobody():
+    group = Group(count=4)
+    group.write("db4")
+    group.kill("db1", "db4")
+    assert group.settle().serving == "db2"
+
+
+def test_writes_that_no_replica_received_do_not_block_a_failover(group):
+    for _ in range(3):
+        group.write()
+    group.kill("db1")
+    assert group.settle().serving == "db2"
+
+
+def test_a_replica_that_has_stopped_is_started_again(group):
+    group.change("db2", receiving=False, applying=False)
+    group.settle()
+    assert group.planner().acknowledging("db2")
+
+
+def test_the_preferred_replica_takes_over_once_it_has_caught_up():
+    group = Group(prefer="db3")
+    group.write("db2")
+    group.kill("db1")
+    assert group.settle().primary == "db3" and group.world.server("db3").log
+
+
+def test_the_replica_of_a_dead_replica_moves_up():
+    group = Group(count=4)
+    group.change("db3", admitted=frozenset({"db4"}))
+    group.change("db4", source="db3")
+    assert "db4" not in group.settle().members and group.world.server("db4").source == "db3"
+    group.kill("db3")
+    group.settle()
+    assert group.world.server("db4").source == "db1"
+
+
+def test_the_other_data_centre_is_promoted_only_by_hand():
+    group = Group(count=4, site=("db1", "db2"))
+    assert group.topology.members == ("db2",)
+    group.kill("db1", "db2")
+    assert group.settle().primary == "db1"
+    group.step(group.planner().promote("db3", lose_writes=True))
+    assert (group.settle().primary, group.topology.members) == ("db3", ("db4",))
+
+
+def test_a_stranger_that_acknowledges_ends_the_protection(group):
+    assert (
+        "not among the servers" in group.planner({"db1": {"strangers": True}}).plan().decision.text
+    )
+
+
+def test_after_a_restart_of_all_servers_mysql_continues_but_a_crashed_mariadb_does_not():
+    for mariadb in (False, True):
+        group = Group(mariadb=mariadb)
+        group.write("db2")
+        group.kill(*group.policy.servers)
+        group.start(*group.policy.servers)
+        assert group.settle().epoch == (1 if mariadb else 2)

@@ -1,0 +1,335 @@
+"""The controllers on real servers: what the model cannot show about the servers' behaviour."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import shutil
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from database_servers import NAMES, PATIENCE_S, Deployment, comitia, example
+from timeouts import wait, wait_for_port
+
+from comitia.failover.local.servers import APPLICATION, find_program, grants
+from comitia.failover.planning.actions import Admit, Evict
+from comitia.failover.servers.connection import Connection, ConnectionLost, Login
+from comitia.failover.servers.inspection import check_servers, dialect_of
+from comitia.ops.errors import OperationError
+from comitia.system.addresses import Address
+from comitia.system.ports import free_ports
+
+numbers = itertools.count(1)
+
+
+@contextlib.contextmanager
+def deployed(kind, directory, template, *flags):
+    with contextlib.closing(Deployment(kind, directory, template, flags)) as found:
+        found.servers.start_all()
+        found.controllers.start_all()
+        found.sql(found.healthy()[0], "CREATE TABLE shop.t (id INT PRIMARY KEY)")
+        yield found
+
+
+@pytest.fixture(scope="module")
+def running(kind, template, tmp_path_factory):
+    with deployed(kind, tmp_path_factory.mktemp("shared"), template) as found:
+        yield found
+
+
+@pytest.fixture
+def spoilt(kind, template, tmp_path):
+    """Servers that the test need not leave healthy, and that accept writes alone."""
+    with deployed(kind, tmp_path, template, "--alone=accept") as found:
+        yield found
+
+
+@pytest.fixture
+def db(running):
+    running.client.request("resume")
+    running.healthy()
+    return running
+
+
+def write(db):
+    with db.connect() as connection:
+        connection.rows("INSERT INTO shop.t VALUES (%s)", number := next(numbers))
+    return number
+
+
+def has(db, name, number):
+    return bool(db.sql(name, f"SELECT 1 FROM shop.t WHERE id = {number}"))
+
+
+def replaced(db, old):
+    found = db.until(lambda r: r.topology.serving not in ("", old), "a new primary")
+    return found.topology.serving
+
+
+def get(db, path):
+    try:
+        with urllib.request.urlopen(f"http://{db.controllers.nodes[0]}{path}") as answer:
+            return answer.status, answer.read().decode()
+    except urllib.error.HTTPError as error:
+        return error.code, ""
+
+
+def test_received_writes_survive_stopped_appliers_and_the_old_primary_rejoins(db):
+    primary, *replicas = db.healthy()
+    db.client.request("pause")
+    for name in replicas:
+        db.sql(name, "STOP REPLICA SQL_THREAD")
+    written = [write(db) for _ in range(5)]
+    db.servers.kill(primary)
+    db.until(lambda r: "paused" in r.alarms.get("BLOCKED", ""), "the reason")
+    db.client.request("resume")
+    new = replaced(db, primary)
+    assert all(has(db, new, number) for number in written)
+    db.healthy()
+    number = write(db)
+    wait(lambda: has(db, primary, number), "the old primary to follow")
+    texts = [event["text"] for event in json.loads(get(db, "/events")[1])]
+    assert all(
+        any(f"[{step}: " in text for text in texts) for step in ("fence", "drain", "promote")
+    )
+    assert 'comitia_mysql_step_duration_seconds{step="fence"}' in get(db, "/metrics")[1]
+
+
+def test_an_unacknowledged_write_does_not_come_back_with_the_old_primary(db):
+    primary, *replicas = db.healthy()
+    db.client.request("pause")
+    wait(lambda: db.client.report().topology.paused, "the pause")
+    for name in replicas:
+        db.sql(name, "STOP REPLICA IO_THREAD")
+    number = next(numbers)
+    with ThreadPoolExecutor() as threads:
+        writing = threads.submit(db.sql, primary, f"INSERT INTO shop.t VALUES ({number})")
+        waiting = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%wait_sessions'"
+        wait(lambda: db.sql(primary, waiting)[0]["Value"] != "0", "the commit to wait")
+        db.servers.kill(primary)
+        assert isinstance(writing.exception(), ConnectionLost)
+    db.client.request("resume")
+    replaced(db, primary)
+    db.healthy()
+    assert not any(has(db, name, number) for name in NAMES)
+
+
+def test_the_primary_moves_back_and_forth_twice_despite_an_open_transaction(db):
+    first, second, _ = db.healthy()
+    for target in (second, first, second, first):
+        number, primary = write(db), db.healthy()[0]
+        with Connection(db.servers.addresses[primary], APPLICATION, PATIENCE_S) as blocking:
+            blocking.run("SET autocommit = 0", "LOCK TABLES shop.t WRITE")
+            blocking.run("INSERT INTO shop.t VALUES (0)")
+            db.switch(target)
+            with pytest.raises(ConnectionLost):
+                blocking.run("COMMIT")
+        assert has(db, target, number) and not has(db, target, 0)
+        codes = [get(db, f"/mysql/shop/primary/{name}")[0] for name in (primary, target)]
+        assert codes == [503, 200]
+
+
+def test_writes_continue_without_one_replica_and_wait_without_both(db):
+    _, one, other = db.healthy()
+    db.servers.kill(one)
+    db.until(lambda r: r.topology.members == (other,), "the ack set to shrink")
+    write(db)
+    db.servers.kill(other)
+    with ThreadPoolExecutor() as threads:
+        writing = threads.submit(write, db)
+        db.until(lambda r: "NO_REPLICA" in r.alarms, "the alarm")
+        assert not writing.done()
+        db.healthy()
+        wait(lambda: has(db, one, writing.result()), "the write")
+
+
+def test_after_the_loss_of_two_servers_promote_says_what_may_be_missing(db):
+    primary, dead, left = db.healthy()
+    db.client.request("pause")
+    db.servers.kill(primary)
+    db.servers.kill(dead)
+    db.client.request("resume")
+    db.until(lambda r: f"{dead} does not answer" in r.alarms.get("BLOCKED", ""), "the reason")
+    node = f"--node={db.controllers.nodes[0]}"
+    refused = comitia("mysql", "promote", left, node)
+    assert refused.returncode == 1 and f"may be missing on {left}" in refused.stderr
+    forced = comitia("mysql", "promote", left, "--lose-writes", "--yes", node)
+    assert forced.returncode == 0 and f"{left} takes writes" in forced.stdout
+    assert db.healthy()[0] == left
+
+
+def test_too_many_connections_cause_no_failover(db):
+    primary, epoch = db.healthy()[0], db.client.report().topology.epoch
+    with db.servers.connect(primary) as admin, contextlib.ExitStack() as stack:
+        stack.callback(admin.run, "SET GLOBAL max_connections = 151")
+        for _ in range(15):
+            stack.enter_context(Connection(db.servers.addresses[primary], APPLICATION))
+        admin.run("SET GLOBAL max_connections = 10")
+        for row in admin.rows("SHOW PROCESSLIST"):
+            if row["User"] == "ha":
+                admin.rows("KILL %s", row["Id"])
+        db.until(lambda r: "Too many connections" in r.alarms.get("SERVER", ""), "the alarm")
+    db.healthy()
+    assert db.client.report().topology.epoch == epoch
+
+
+def test_another_program_that_changes_read_only_is_named(db):
+    primary = db.healthy()[0]
+    with db.servers.connect(primary) as rival:
+
+        def named():
+            rival.run("SET GLOBAL read_only = 1")
+            return "admin@127.0.0.1" in db.client.report().alarms.get("SERVER", "")
+
+        wait(named, "the alarm", PATIENCE_S)
+    wait(lambda: not db.sql(primary, "SELECT @@read_only AS r")[0]["r"], "the correction")
+    db.switch(next(name for name in NAMES if name != primary))  # the alarm would last a minute
+
+
+def test_a_replica_with_a_filter_or_a_delay_leaves_the_ack_set(db, kind):
+    _, name, other = db.healthy()
+    delay = "MASTER TO master" if kind == "mariadb" else "REPLICATION SOURCE TO source"
+    filters = {
+        "mariadb": ("SET GLOBAL replicate_ignore_db = 'x'", "SET GLOBAL replicate_ignore_db = ''"),
+        "mysql": tuple(f"CHANGE REPLICATION FILTER replicate_ignore_db = ({x})" for x in ("x", "")),
+    }[kind]
+
+    def configure(statement):
+        db.client.request("pause")
+        db.sql(name, "STOP REPLICA", statement, "START REPLICA")
+        db.client.request("resume")
+
+    for reason, (on, off) in {
+        "filter": filters,
+        "delayed": (f"CHANGE {delay}_delay = 1", f"CHANGE {delay}_delay = 0"),
+    }.items():
+        configure(on)
+        db.until(lambda r: r.topology.members == (other,), "the ack set to shrink")
+        db.until(lambda r: r.servers[NAMES.index(name)].role == "copies", "the replica to copy")
+        with pytest.raises(OperationError, match=reason):
+            db.client.request("switch", server=name)
+        assert reason in check_servers(db.servers.addresses, db.servers.login)[name][0].text
+        configure(off)
+        db.healthy()
+
+
+def test_a_new_leader_ends_the_session_of_the_old_one(db):
+    name = db.healthy()[1]
+    with Connection(db.servers.addresses[name], db.servers.login, PATIENCE_S) as old:
+        dialect_of(old, db.servers.addresses).take_control()
+
+        def ended():
+            with contextlib.suppress(ConnectionLost):
+                return old.run("DO 0")
+            return True
+
+        wait(ended, "the running controller to take the server back")
+
+
+def test_odd_names_and_passwords_are_quoted(db, kind):
+    primary, password = db.healthy()[0], "a'b\\c\"d %s ü密"
+    with db.servers.connect(primary) as admin:
+        admin.rows("CREATE USER %s IDENTIFIED BY %s", "o'dd", password)
+        admin.run(*grants(kind, "'o''dd'"))
+    odd = "x'; DROP DATABASE shop; -- \\%s"
+    with Connection(db.servers.addresses[primary], Login("o'dd", password), PATIENCE_S) as session:
+        dialect = dialect_of(session, {odd: Address("127.0.0.1", 1)})
+        assert not dialect.findings
+        session.run("SET sql_log_bin = 0")
+        dialect.perform(Admit(primary, odd), dialect.observe(primary))
+        assert dialect.observe(primary).admitted == {odd}
+        dialect.perform(Evict(primary, odd), dialect.observe(primary))
+        assert not dialect.observe(primary).admitted
+
+
+def test_a_separate_proxy_follows_a_switch_and_outlives_the_controllers(db, kind):
+    _, target, _ = db.healthy()
+    (port,) = free_ports(1)
+    words = f"mysql proxy shop --controllers {db.controllers.nodes[0]} --listen 127.0.0.1:{port}"
+    proxy = subprocess.Popen([sys.executable, "-m", "comitia", *words.split()])
+    client = [find_program(kind, kind), "--no-defaults", "-h127.0.0.1", f"-P{port}", "-uapp", "-N"]
+
+    def ask(query, *flags):
+        command = [*client, "-papp", *flags, "-e", query]
+        return subprocess.run(command, capture_output=True, timeout=PATIENCE_S).stdout
+
+    try:
+        wait_for_port(proxy, port)
+        db.switch(target)
+        expected = b"%d\n" % db.servers.addresses[target].port
+        wait(lambda: ask("SELECT @@port") == expected, "the new route")
+        db.controllers.processes[1].kill()
+        db.controllers.processes[1].wait()
+        assert len(ask("SELECT REPEAT('x', 12000000)")) == 12_000_001
+        assert ask(f"INSERT INTO shop.t VALUES ({next(numbers)}); SELECT @@port") == expected
+        if kind == "mysql":  # its accounts use caching_sha2_password, and it has a certificate
+            assert b"TLS" in ask("SHOW STATUS LIKE 'Ssl_version'", "--ssl-mode=REQUIRED")
+            db.sql(target, "SET sql_log_bin = 0", "FLUSH PRIVILEGES")  # as on a new primary
+            assert (
+                ask("SELECT @@port", "--ssl-mode=DISABLED", "--get-server-public-key") == expected
+            )
+    finally:
+        proxy.kill()
+        proxy.wait()
+        if db.controllers.ended():
+            db.controllers.start(1)
+    db.healthy()
+
+
+@pytest.mark.peer("haproxy")
+def test_haproxy_follows_with_the_configuration_of_its_page(db, tmp_path):
+    primary, target, _ = db.healthy()
+    (port,) = free_ports(1)
+    text = example("mysql-haproxy.md", "haproxy").replace("127.0.0.1:3306", f"127.0.0.1:{port}")
+    text = text.replace("7201", str(db.controllers.ports[1].http))
+    for name, address in db.servers.addresses.items():
+        text = text.replace(f"{name}:3306", str(address))
+    (tmp_path / "haproxy.cfg").write_text(text)
+    haproxy = subprocess.Popen([shutil.which("haproxy"), "-db", "-f", tmp_path / "haproxy.cfg"])
+
+    def leads_to(name):
+        with contextlib.suppress(ConnectionLost), contextlib.ExitStack() as stack:
+            pool = [Connection(Address("127.0.0.1", port), APPLICATION, 60) for _ in range(3)]
+            ports = {stack.enter_context(each).value("SELECT @@port") for each in pool}
+            return ports == {db.servers.addresses[name].port}
+        return False
+
+    try:
+        wait(lambda: leads_to(primary), "HAProxy to find the primary")
+        db.switch(target)
+        wait(lambda: leads_to(target), "HAProxy to follow")
+    finally:
+        haproxy.kill()
+        haproxy.wait()
+
+
+def test_after_an_orderly_shutdown_of_all_servers_the_controllers_continue(db):
+    number = write(db)
+    db.controllers.stop()
+    db.servers.stop()
+    db.servers.start_all()
+    db.controllers.start_all()
+    assert has(db, db.healthy()[0], number)
+
+
+def test_a_replica_with_a_write_of_its_own_is_named_and_never_promoted(spoilt, kind):
+    db = spoilt
+    primary, errant, other = db.healthy()
+    opening = ["SET GLOBAL super_read_only = 0"] if kind == "mysql" else []
+    db.sql(errant, *opening, "INSERT INTO shop.t VALUES (-1)")
+    db.until(lambda r: r.topology.members == (other,), "the ack set to shrink")
+    db.until(lambda r: f"rebuild {errant}" in r.alarms.get("SERVER", ""), "the advice")
+    db.servers.kill(primary)
+    assert replaced(db, primary) == other and has(db, errant, -1)
+    write(db)  # although no replica is left
+    assert not db.client.report().topology.protected
+    if kind == "mysql":
+        wait(lambda: not db.client.report().topology.change, "the end of the change")
+        db.client.request("rebuild", server=errant)
+        db.healthy()
+        assert not has(db, errant, -1)
