@@ -41,8 +41,9 @@ def check_node(environment: Mapping[str, str], id: int) -> Config:
     return config
 
 
-def test_the_unit_is_one_that_systemd_understands(tmp_path: Path) -> None:
-    text = (DEPLOY / "comitia.service").read_text()
+@pytest.mark.parametrize("name", sorted(unit.name for unit in DEPLOY.glob("*.service")))
+def test_the_unit_is_one_that_systemd_understands(name: str, tmp_path: Path) -> None:
+    text = (DEPLOY / name).read_text().replace("\\\n", "")
     (started,) = re.findall(r"^ExecStart=/opt/comitia/bin/comitia (.*)", text, re.M)
     check_command(started.split())
     assert "StartLimitIntervalSec=0" in text.partition("[Service]")[0].splitlines()
