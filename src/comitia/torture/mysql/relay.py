@@ -29,8 +29,6 @@ class Relays:
         self._sockets = {
             name: socket.create_server((at.host, at.port)) for name, at in self.addresses.items()
         }
-        self.delay_s = 0.0
-        """How long every packet between two servers takes."""
         self._cuts: set[frozenset[str]] = set()
         self._closed = False
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()), daemon=True)
@@ -74,8 +72,6 @@ class Relays:
                     await asyncio.sleep(0.05)
                 if not data:
                     raise ConnectionResetError("one end has closed")
-                if self.delay_s and origin and origin[0] != CONTROLLERS:
-                    await asyncio.sleep(self.delay_s)
                 sink.write(data)
                 await sink.drain()
 
