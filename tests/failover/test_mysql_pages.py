@@ -108,18 +108,23 @@ def test_sysbench_runs_through_the_proxy_while_the_primary_changes(kind, templat
         sysbench = (
             f"sysbench oltp_read_write --mysql-host=127.0.0.1 --mysql-port={db.proxy.port} "
             "--mysql-user=app --mysql-password=app --mysql-db=shop --table-size=1000 --threads=2 "
-            "--rate=20 --time=45 --mysql-ignore-errors=1213,1290,2006,2013"
+            "--rate=20 --time=0 --report-interval=1"
         ).split()
         subprocess.run([*sysbench, "prepare"], check=True, capture_output=True)
-        subprocess.run([*sysbench, "--time=2", "run"], check=True, capture_output=True)
-        # That run used prepared statements.  With them, sysbench 1.0 crashes when it reconnects.
-        sysbench.append("--db-ps-mode=disable")
-        with subprocess.Popen([*sysbench, "run"], stdout=subprocess.PIPE, text=True) as run:
-            for _ in range(4):
-                time.sleep(10)
-                db.switch(db.healthy()[1])
-            output = run.communicate()[0]
-        assert run.returncode == 0 and int(re.search(r"reconnects: +(\d+)", output)[1]), output
+        # sysbench 1.0 crashes when it reconnects through MariaDB's library, so each run ends when
+        # the proxy closes its connections.  It uses prepared statements.
+        for _ in range(4):
+            with subprocess.Popen([*sysbench, "run"], stdout=subprocess.PIPE, text=True) as run:
+                try:
+                    assert any(re.search(r"tps: [1-9]", line) for line in run.stdout)
+                    time.sleep(10)
+                    assert run.poll() is None, run.stdout.read()
+                    db.switch(db.healthy()[1])
+                    output = run.communicate(timeout=PATIENCE_S)[0]
+                finally:
+                    run.kill()
+            errors = set(re.findall(r"returned error (\d+)", output))
+            assert errors and errors <= {"1290", "2006", "2013", "2026"}, output
         query = "SELECT COUNT(*), SUM(k), SUM(CRC32(c)) FROM shop.sbtest1"
         wait(lambda: len({str(db.sql(name, query)) for name in NAMES}) == 1, "equal tables")
         assert db.sql("db1", query)[0]["COUNT(*)"] == 1000

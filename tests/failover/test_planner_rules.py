@@ -80,6 +80,18 @@ def test_the_controllers_take_over_asynchronous_replicas(group):
     assert group.alarms() == {}
 
 
+def test_controllers_without_their_data_trust_no_replica_outside_the_new_ack_set():
+    group = Group(count=4)
+    group.change("db4", acknowledges=True)
+    group.topology = Topology()
+    while not group.topology.protected:
+        group.step()
+    acknowledging = [each.name for each in group.world.acknowledgers("db1")]
+    assert acknowledging == list(group.topology.members) == ["db2", "db3"]
+    group.settle()
+    assert group.planner().follows("db4")
+
+
 def test_two_writable_servers_without_a_source_are_not_adopted(group):
     group.topology = Topology()
     group.change("db2", source="", receiving=False, read_only=False)

@@ -66,13 +66,16 @@ class Upkeep(Situation):
         topology, exposure = self.topology, self.exposure(primary)
         if topology.protected and exposure and not primary.read_only:
             return self.decide(f"{topology.primary} is unprotected: {exposure}", protected=False)
-        if not topology.protected and not exposure:
-            return self.decide(
-                f"{topology.primary} is protected: every commit waits for a replica",
-                protected=True,
-                floor=(primary.logged,),
-            )
-        return None
+        if topology.protected or exposure or primary.source:
+            return None
+        # Controllers that have lost their data find replicas that acknowledge outside the ack set.
+        if outsiders := primary.admitted.difference(topology.members):
+            return self._recruit() or Plan(actions=(Evict(topology.primary, min(outsiders)),))
+        return self.decide(
+            f"{topology.primary} is protected: every commit waits for a replica",
+            protected=True,
+            floor=(primary.logged,),
+        )
 
     def _arm(self, primary: Observation) -> Arm | None:
         topology = self.topology
