@@ -285,6 +285,16 @@ def test_a_replica_that_answers_only_with_errors_leaves_the_ack_set(group):
     assert plan.actions == (Evict("db1", "db2"),)
 
 
+def test_a_primary_that_answers_pings_but_hangs_in_probes_and_writes_is_replaced(group):
+    policy = replace(group.policy, silence_ms=1000)
+    tracker = Tracker(policy, 0)
+    for name in ("db2", "db3"):
+        tracker.observed(name, group.world.observe(name), 10_000)
+    assert Planner(group.topology, tracker.survey(10_000, True, True), policy).cause() is None
+    tracker.pinged("db1", 10_000)
+    assert Planner(group.topology, tracker.survey(10_000, True, True), policy).cause() == "stuck"
+
+
 def test_nothing_happens_if_only_the_controllers_are_cut_off(group):
     group.cut(["db1"], [CONTROLLER])
     assert group.settle().epoch == 1

@@ -5,6 +5,7 @@ whether they reach the primary.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
@@ -101,6 +102,7 @@ class Leader:
             for agent in self.agents.values():
                 tasks.create_task(agent.run())
             tasks.create_task(self._while_serving(self.write_probe.run))
+            tasks.create_task(self._while_serving(self._ping))
             if self._settings.hook:
                 tasks.create_task(self._while_serving(self._announce))
             while self._log.service.leads and self._log.machine.state.claim == self._claim:
@@ -195,6 +197,20 @@ class Leader:
                     await asyncio.sleep(TICK_S)
                 if task is not None:
                     task.cancel()
+
+    async def _ping(self, primary: str) -> None:
+        """Tell a primary whose probes hang, as on a full disk, from one that is cut off.
+
+        Its replicas get heartbeats in both cases, but only the first must be replaced.
+        """
+        while True:
+            with contextlib.suppress(ConnectionLost, ServerError):  # its agent reports those
+                async with Link(self._settings.servers[primary], self._settings.login) as link:
+                    while True:
+                        await link.call(link.connection.run, "DO 0")
+                        self._tracker.pinged(primary, monotonic_ms())
+                        await asyncio.sleep(PROBE_S)
+            await asyncio.sleep(PROBE_S)
 
     async def _announce(self, primary: str) -> None:
         while True:

@@ -149,6 +149,10 @@ class Tracker:
         self.failed(name, refused=False)
         self._contacts[name].answered_ms = now_ms
 
+    def pinged(self, name: str, now_ms: int) -> None:
+        """Record that `name` has answered on another connection, even if its probe hangs."""
+        self._contacts[name].answered_ms = now_ms
+
     def survey(self, now_ms: int, confirmed: bool, stuck: bool) -> Survey:
         """Return what is known at `now_ms`."""
         seen, down, silent, failing, deaf = {}, [], [], [], []
