@@ -132,6 +132,7 @@ def test_a_relay_log_that_a_start_would_discard_blocks_the_failover(group):
     group.change("db2", applying=False, receiving=False)
     group.kill("db1")
     assert group.settle().serving == "" and group.world.server("db2").relay
+    assert "has every acknowledged write" in group.planner(now_ms=5000).plan().obstacle
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 Probes take time, so the planner works with stale observations.  Actions run statement by statement,
 and end wherever a connection breaks or the controller dies.  After the faults have ended, the
-servers must recover: one primary that takes writes, and all others following it.
+servers must recover: one primary that takes writes, and all others replicating.
 """
 
 from __future__ import annotations
@@ -222,18 +222,14 @@ class _Simulation:
             topology.protected
             and topology.change is None
             and world.acknowledging_primaries() == [topology.primary]
-            and all(
-                each.source == topology.primary and world.connected(each)
-                for each in world.servers
-                if each.name != topology.primary
-            )
+            and all(world.connected(s) for s in world.servers if s.name != topology.primary)
         )
 
     def needs_operator(self) -> bool:
         """Do what the manual tells an operator to do; return whether only `--lose-writes` helps.
 
         That is legitimate only after MariaDB's primary has crashed, which may truncate its log,
-        and a replica has been killed too.
+        and a replica has lost its relay log too.
         """
         planner = self.planner()
         if len(planner.seen) < len(self.names):

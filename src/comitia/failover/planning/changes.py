@@ -139,7 +139,8 @@ class Changes(Situation):
         return Plan(actions=actions, obstacle="" if brief else obstacle)
 
     def _holds(self, found: Observation) -> bool:
-        return all(map((found.executed | found.received).covers, self.topology.floor))
+        usable = found.executed if found.discards else found.executed | found.received
+        return all(map(usable.covers, self.topology.floor))
 
     def _ready(self, found: Observation, change: Change) -> bool:
         if found.receiving:
