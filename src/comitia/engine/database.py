@@ -189,6 +189,22 @@ class Database:
         os.close(self._fd)
 
 
+def seed_sqlite(seed: bytes) -> None:
+    """Seed SQLite's own random numbers, such as the salts in its write-ahead log.
+
+    A copy may contain that log, so a simulation repeats its bytes only after this call.
+    """
+
+    class SeededVfs(apsw.VFS):
+        def xRandomness(self, numbytes: int) -> bytes:
+            return seed.ljust(numbytes)[:numbytes]
+
+    vfs = SeededVfs("seeded", "", makedefault=True)
+    apsw.randomness(0)  # SQLite forgets its state, and the next call asks the default VFS
+    apsw.randomness(1)
+    vfs.unregister()
+
+
 def _configured(connection: apsw.Connection) -> apsw.Connection:
     connection.set_busy_timeout(BUSY_TIMEOUT_MS)
     connection.pragma("synchronous", "normal")

@@ -24,7 +24,7 @@ from comitia.engine.messages import (
     encode,
     framed,
 )
-from comitia.system import seams
+from comitia.system import random, seams
 from comitia.system.io_thread import CLOSING_S
 
 Receiver = Callable[[ToMember], None]
@@ -160,6 +160,9 @@ class InProcessLink:
         self._engine = Engine(start, lambda each: self._answers.append(encode(each)), None)
         self._closed = False
         if seams.simulator is not None:
+            from comitia.engine.database import seed_sqlite
+
+            seed_sqlite(random.token_bytes(32))
             seams.simulator.at_exit(self.close)
 
     def attach(self, loop: asyncio.AbstractEventLoop) -> None:
