@@ -258,7 +258,9 @@ def await_catch_up(
             if committed is None or now_s - round_began_s <= ROUND_S:
                 return
             target, round_began_s = status.committed, now_s
-        if committed != previous:
+        # The commit index stands still while a snapshot travels, which takes long with files.
+        copying = any(peer.progressing for peer in status.peers if peer.node == id)
+        if committed != previous or copying:
             previous, advanced_s = committed or 0, now_s
         elif now_s - advanced_s > STALLED_S:
             reason = status.troubles.get(f"n{id}", "see its log")
@@ -268,7 +270,8 @@ def await_catch_up(
             )
         if now_s - reported_s > 2:
             reported_s = now_s
-            on_progress(f"n{id} has {committed:,} of {status.committed:,} slots")
+            note = ", and is receiving a snapshot" if copying else ""
+            on_progress(f"n{id} has {committed:,} of {status.committed:,} slots{note}")
         time.sleep(POLL_S)
         status, _ = find_coordinator(nodes, leaving)
 

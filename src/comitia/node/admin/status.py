@@ -43,6 +43,8 @@ class PeerStatus(msgspec.Struct, kw_only=True):
     """A warning if the peer asks clients for another password than this node does."""
     level: int | None = None
     """The feature level that the peer supports, if it has reported one."""
+    progressing: bool = False
+    """Whether a long operation for the peer advances, such as the transfer of a snapshot."""
 
 
 class NodeStatus(msgspec.Struct, kw_only=True):
@@ -147,6 +149,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
                 certificate=expiry_advice(said.certified_s) if said and said.certified_s else None,
                 passwords=_passwords(host, place.id),
                 level=said.knows if said else None,
+                progressing=place.id in connected and _is_progressing(host, place.id),
             )
             for place in links.book.places
             if place.id != host.id and not place.gone
@@ -174,6 +177,13 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         syncs={f"n{host.id}": host.sync_ms}
         | {f"n{id}": links.reports[id].sync_ms for id in connected if id in links.reports},
     )
+
+
+def _is_progressing(host: Host, peer: int) -> bool:
+    """Return whether a snapshot for `peer` is being taken, sent, or restored there."""
+    report = host.links.reports.get(peer)
+    sending = host.transfers.is_sending(peer, within_s=10)
+    return sending or host.file_snapshots.is_taking_for(peer) or bool(report and report.writes)
 
 
 def _passwords(host: Host, peer: int) -> str | None:

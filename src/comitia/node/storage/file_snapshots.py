@@ -48,6 +48,7 @@ class FileSnapshots:
         self._complete: Slot = 0  # the slot of the newest snapshot, if that contains the files
         self._needed_s = self._not_before_s = self._released_s = 0.0
         self._checkpoint_due = False
+        self._taking_for: NodeId | None = None
         self._base_bytes: int | None = None  # the growth of the log when the transfer began
         self._sent, self._sent_s = 0.0, 0.0  # how far the transfer is, and since when
         self._timer: asyncio.TimerHandle | None = None
@@ -66,6 +67,11 @@ class FileSnapshots:
             raise OSError(f"a copy of the files needs {needed:,} bytes, and {free:,} are free")
         log.info("taking a complete snapshot", node=peer)
         host.compaction.begin(complete=True)
+        self._taking_for = peer
+
+    def is_taking_for(self, peer: NodeId) -> bool:
+        """Return whether a complete snapshot for `peer` is being taken."""
+        return peer == self._taking_for and self._host.compaction.running
 
     def request_checkpoint(self) -> None:
         """Take a checkpoint as soon as no other snapshot is being taken."""
@@ -73,6 +79,7 @@ class FileSnapshots:
 
     def note_snapshot(self, slot: Slot, complete: bool) -> None:
         """Record the newest snapshot, which was taken or restored while files were in use."""
+        self._taking_for = None
         self._complete, self._needed_s = slot if complete else 0, time.monotonic()
         self.active = True
 

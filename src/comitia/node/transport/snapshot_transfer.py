@@ -201,6 +201,11 @@ class SnapshotTransfers:
         ]
         return min(fractions, default=None)
 
+    def is_sending(self, to: NodeId, within_s: float) -> bool:
+        """Return whether a transfer to the peer `to` was active within `within_s`."""
+        since_s = asyncio.get_running_loop().time() - within_s
+        return to in self._sending and self._sending[to].progress_s > since_s
+
     def stop_sending(self) -> None:
         """Abort all outgoing transfers; a later `send` begins anew, or where the peer has got."""
         for peer, sending in list(self._sending.items()):
