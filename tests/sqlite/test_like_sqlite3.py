@@ -147,6 +147,14 @@ def test_a_new_column_s_constraints_are_checked_against_the_rows(pair) -> None:
     compare("SELECT * FROM log")
 
 
+def test_pragmas_see_a_table_as_soon_as_it_exists(pair) -> None:
+    compare = pair(isolation_level=None)
+    for index, pragma in enumerate(("index_list", "foreign_key_list")):
+        compare(lambda db, n=f"{pragma}(t{index})": db.execute(f"PRAGMA {n}").fetchall())
+        compare(f"CREATE TABLE t{index} (a UNIQUE REFERENCES parent)")
+        compare(f"PRAGMA {pragma}(t{index})")
+
+
 def test_executemany_and_scripts_stop_at_the_same_row(pair) -> None:
     compare = pair()
 

@@ -26,6 +26,7 @@ LARGEST_ROWID: Final = 2**63 - 1
 STATEMENT_ERRORS: Final = (apsw.Error, HranaError, KeyError, OverflowError, TypeError, ValueError)
 """What apsw raises when a statement, its arguments or its rows are wrong."""
 _PROGRESS_STEPS: Final = 20_000
+_PRAGMA: Final = re.compile("pragma", re.IGNORECASE)
 _RETURNING: Final = re.compile("returning", re.IGNORECASE)
 _SYSTEM_TABLE: Final = re.compile("sqlite_(stat|sequence)", re.IGNORECASE)
 _ANALYZE: Final = re.compile(r"analyze\b", re.IGNORECASE)
@@ -248,6 +249,10 @@ class Connection:
     def query(self, statement: Statement) -> Rows:
         """Begin to execute a read.  Raises `STATEMENT_ERRORS`."""
         self._set_context(statement)
+        if _PRAGMA.search(statement.sql):
+            # PRAGMAs such as index_list trust the schema that the connection has last seen, and
+            # would miss a table that the log has created since.  A query makes SQLite reload it.
+            self.db.execute("SELECT 1 FROM main.sqlite_schema LIMIT 1").fetchall()
         cursor = self.db.cursor()
         cursor.exec_trace = _refuse_write
         self._authorizer.mode = Mode.READ
