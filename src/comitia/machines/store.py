@@ -1,0 +1,96 @@
+"""The interface of a store: ordered byte strings on disk, which a state machine uses as its memory.
+
+A store needs no log of its own.  A member always starts from a checkpoint, or with an empty store,
+and applies the replicated log from there.  `comitia.system.rocksdb` implements the interface.
+
+Every method raises FileError if the disk fails or a file is damaged.  None of them ever reports a
+key as missing that it could not read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+Changes = Mapping[bytes, bytes | None]
+"""New values by key; None deletes the key."""
+
+
+class Checkpoint(NamedTuple):
+    """A durable copy of a store."""
+
+    directory: str
+    receipt: bytes
+    """What `Store.checkpoint` has returned; the store checks the directory against it."""
+
+
+class View(Protocol):
+    """The contents of a store at one moment, which any one thread may read."""
+
+    def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the keys from `begin` to just before `end` in order, with their values.
+
+        A new scan ends the one before it.
+        """
+
+
+class Store(Protocol):
+    """Ordered keys with their values; a read sees all earlier writes."""
+
+    def get(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Return the value of each of `keys`, or None; many at once are cheaper than one by one."""
+
+    def write(self, changes: Changes) -> None:
+        """Put and delete keys, without waiting for the disk.
+
+        If the disk falls behind, the store pauses the delivery of further commands.
+        """
+
+    def drain(self) -> None:
+        """Wait until the disk has caught up; for writers that no pause of the delivery stops."""
+
+    def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the keys from `begin` to just before `end` in order, with their values.
+
+        The caller must not write before it has finished with the scan.
+        """
+
+    def drop(self, begin: bytes, end: bytes) -> None:
+        """Free the space of the keys from `begin` to just before `end`, which nobody uses again."""
+
+    def view(self) -> View:
+        """Return the present contents, which later writes do not change."""
+
+    def checkpoint(self, directory: str) -> Iterator[bytes]:
+        """Copy the present contents to the new `directory`, while writes go on.
+
+        The iterator yields empty chunks until the copy is durable, and then the receipt.
+        """
+
+    @property
+    def size(self) -> int:
+        """The bytes that the contents take on disk."""
+
+    def check_space(self) -> bool:
+        """Return whether the disk is nearly full; call this about once a second.
+
+        It never waits, so the answer may be that of the previous call.  The store also takes the
+        opportunity to free space, and to notice failures of its background work.
+        """
+
+    def close(self) -> None:
+        """Delete the store; its checkpoints remain."""
+
+
+class Disk(Protocol):
+    """The part of a member's disk on which a state machine keeps its stores."""
+
+    @property
+    def cache_bytes(self) -> int:
+        """The memory that the state machine may use for decoded values."""
+
+    def open(self, checkpoint: Checkpoint | None) -> Store:
+        """Return a new store that is empty, or has the contents of `checkpoint`."""
+
+    def request_checkpoint(self) -> None:
+        """Ask the member to take a checkpoint soon."""
