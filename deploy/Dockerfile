@@ -9,7 +9,7 @@ RUN COMITIA_EXTENSION=required pip wheel --no-deps -w /wheels /src
 FROM python:3.12-slim
 
 COPY --from=build /wheels /wheels
-RUN pip install --no-cache-dir /wheels/*.whl uvloop && rm -r /wheels \
+RUN pip install --no-cache-dir /wheels/*.whl rocksdict uvloop && rm -r /wheels \
     && useradd --uid 10001 comitia \
     && install -d -o comitia -g comitia -m 750 /data /certs
 

@@ -37,6 +37,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--part", default="0/1", metavar="K/N", help="run one in N of the searches and simulations"
     )
+    parser.addoption(
+        "--store",
+        default="memory",
+        choices=("memory", "disk", "uncached"),
+        help="where the tests in tests/machines/redis keep their keys; uncached is on disk, too",
+    )
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -46,6 +52,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         for item in items
         if item.nodeid.startswith(COMPUTATIONS) and (crc32(item.nodeid.encode()) - part) % parts
     }
+    if config.getoption("--store") != "memory":
+        left_out |= {item for item in items if item.get_closest_marker("in_memory")}
     items[:] = [item for item in items if item not in left_out]
     config.hook.pytest_deselected(items=list(left_out))
 

@@ -15,6 +15,7 @@ from comitia.kernel import Protocol, Replica
 from comitia.machines import quota_baseline
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
+from comitia.machines.redis.stored_machine import StoredRedis
 from comitia.machines.state_machine import StateMachine
 from comitia.node.config import TIMEOUT_MS
 from comitia.service.command_stats import MultiplexedNaming
@@ -22,6 +23,7 @@ from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.replicated import ReplicatedService
 from comitia.service.server import Server
+from comitia.system.rocksdb.disk import RocksDisk
 
 Reads = Literal["lease", "index", "stale"]
 REGISTERS = ("abd", "caspaxos")
@@ -41,6 +43,7 @@ class FrontendSpec(NamedTuple):
 
 
 def _redis_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
+    machine.disk_of = lambda host: RocksDisk(host, backend.settings.cache_mb << 20)
     # Its commands need no prefix, so it writes to the service directly and saves a call.
     return redis_listener(backend.service, backend.guard, backend.quotas)
 
@@ -51,7 +54,7 @@ def _imported(name: str) -> Callable[..., Any]:
 
 
 FRONTENDS: dict[str, FrontendSpec] = {
-    "redis": FrontendSpec(Redis, _redis_listener, needs=0),
+    "redis": FrontendSpec(StoredRedis, _redis_listener, needs=0),
     "zookeeper": FrontendSpec(
         _imported("machines.zookeeper.machine:ZooKeeper"),
         _imported("frontends.zookeeper.listener:ZooKeeperListener"),

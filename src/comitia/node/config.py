@@ -26,6 +26,7 @@ repeat commands that may have been executed; and longer than most elections take
 SHORTEST_TIMEOUT_MS = 100
 LONGEST_ETCD_REQUEST = 32 << 20
 """Half of the longest message between members."""
+LARGEST_CACHE_MB = 1 << 20
 TABLES = ("members", "options", "doors", "advertise_doors")
 """Settings that are written name=value,name=value in variables and flags."""
 DOORS = ("redis", "zookeeper", "etcd")
@@ -60,6 +61,12 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """
     redis: str = "127.0.0.1:7001"
     """The address on which this node serves Redis clients, or `off` to serve none."""
+    store: Literal["", "memory", "disk"] = ""
+    """Where a new cluster keeps its Redis keys: in `memory`, the default, or on `disk`; a cluster
+    remembers its choice, so later starts need none.
+    """
+    cache_mb: int = 256
+    """The memory, in MiB, for recently used Redis keys if they are kept on disk."""
     zookeeper: str = ""
     """The address on which this node serves ZooKeeper clients; without it, the node serves none."""
     zookeeper_max_request_bytes: int = 1 << 20
@@ -287,6 +294,8 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
             raise ConfigError(f"timeout_ms: want {SHORTEST_TIMEOUT_MS} or more")
         if not 0 < self.etcd_max_request_bytes <= LONGEST_ETCD_REQUEST:
             raise ConfigError(f"etcd_max_request_bytes: want 1 to {LONGEST_ETCD_REQUEST}")
+        if not 0 <= self.cache_mb <= LARGEST_CACHE_MB:
+            raise ConfigError(f"cache_mb: want 0 to {LARGEST_CACHE_MB}")
         if self.etcd_max_txn_ops < 1:
             raise ConfigError("etcd_max_txn_ops: want 1 or more")
         self.etcd_retention()

@@ -11,11 +11,14 @@ from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from comitia.frontends.redis.local_replica_access import databases_of
 from comitia.frontends.registry import frontends_of, secondary_frontends
 from comitia.kernel import Protocol
 from comitia.kernel.admission import SourceCluster
 from comitia.machines.exactly_once import RESTORED
 from comitia.machines.multiplexer import Multiplexer
+from comitia.machines.redis.store_choice import StoreName
+from comitia.machines.redis.stored_machine import StoredRedis
 from comitia.machines.state_machine import Restorable
 from comitia.node.storage.backup_file import Backup, BackupError
 from comitia.ops.backup import BackupSummary, loaded_backup, verify_backup
@@ -40,14 +43,18 @@ class NewCluster(NamedTuple):
     ids: tuple[int, ...]
     data: Path
     """The directory that gets one subdirectory per node: n1, n2 and so on."""
+    store: StoreName | None = None
+    """Where it keeps its Redis keys, if not where the old cluster did."""
 
 
-def new_cluster(name: str, protocol: Protocol, size: int, data: Path) -> NewCluster:
+def new_cluster(
+    name: str, protocol: Protocol, size: int, data: Path, store: StoreName | None = None
+) -> NewCluster:
     """Return the description of a new cluster of `size` nodes.  A random suffix is added to `name`
     to make it unique.
     """
     unique = f"{re.sub(r'[+][0-9a-f]{8}$', '', name)[:55]}+{secrets.token_hex(4)}"
-    return NewCluster(unique, protocol, tuple(range(1, size + 1)), data)
+    return NewCluster(unique, protocol, tuple(range(1, size + 1)), data, store)
 
 
 def open_backup(file: Path) -> Backup:
@@ -60,10 +67,12 @@ def open_backup(file: Path) -> Backup:
         raise RestoreFailed(f"{file}: {error.strerror}") from error
 
 
-def verify_restorable(backup: Backup, protocol: Protocol) -> BackupSummary:
+def verify_restorable(
+    backup: Backup, protocol: Protocol, store: StoreName | None = None
+) -> BackupSummary:
     """Verify `backup`, and check that `protocol` offers every service that has data in it.
 
-    Raises OperationError.
+    `store` is that of `NewCluster`.  Raises OperationError.
     """
     summary = verify_backup(backup)
     if lacking := summary.services.keys() - frontends_of(protocol):
@@ -72,7 +81,13 @@ def verify_restorable(backup: Backup, protocol: Protocol) -> BackupSummary:
             f"{protocol.name} serves only Redis clients, and would lose the backup's other keys "
             f"({keys}): choose another protocol; nothing was made"
         )
-    if summary.files and not secondary_frontends(protocol):
+    on_disk = StoredRedis.directory_name
+    if on_disk in summary.files and store != "memory" and not secondary_frontends(protocol):
+        raise RestoreFailed(
+            f"{protocol.name} keeps its keys only in memory, and those of the backup were on disk: "
+            "add --store memory if they fit; nothing was made"
+        )
+    if summary.files.keys() - {on_disk} and not secondary_frontends(protocol):
         raise RestoreFailed(
             f"{protocol.name} keeps all data in memory, and would lose the backup's files "
             f"({', '.join(summary.files)}): choose another protocol; nothing was made"
@@ -132,6 +147,8 @@ def _restore_service(
         machine.used.clear()  # the other state machines are empty, and this protocol lacks them
     if isinstance(machine, Restorable):
         machine.resume()
+    if cluster.store is not None:
+        databases_of(service).export_for(cluster.store)
 
     def state() -> Iterator[bytes]:
         return filter(None, service.snapshot())

@@ -104,6 +104,12 @@ class Listener(Reporter, Generic[C]):
         assert self._cluster is not None, "the member does not serve yet"
         return self._cluster
 
+    async def prepare(self) -> None:
+        """Do what must precede the first client of any listener; the member has caught up by now.
+
+        Every member does this, even if the port is off.
+        """
+
     def join(self, cluster: ClusterInfo) -> None:
         """Store `cluster` and start the background maintenance.  This is called when the member
         begins to serve clients, even if this listener has no socket.

@@ -121,6 +121,8 @@ class Server:
         if self.leases is not None and isinstance(self.application, ReplicatedService):
             self._lease_recovery = LeaseRecovery(self.application, self.leases.present)
             self._lease_recovery.start()
+        for listener in self.listeners.values():
+            await listener.prepare()
         cluster = ClusterInfo(host)
         for listener in self.listeners.values():
             listener.join(cluster)

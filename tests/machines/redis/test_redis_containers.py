@@ -161,6 +161,7 @@ def test_a_snapshot_shows_its_moment_whatever_is_changed_between_its_chunks(
     assert restored.digest() == want
 
 
+@pytest.mark.in_memory("on disk, keys have the order of their hashes")
 def test_the_digest_sees_the_order_of_keys_and_elements() -> None:
     digests = set()
     for order in ("a b", "b a"):

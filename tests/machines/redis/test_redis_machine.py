@@ -167,6 +167,7 @@ print(m.digest().hex(), m.apply([[b"KEYS", b"*"], [b"SCAN", b"0"], [b"RANDOMKEY"
     assert len(said) == 1
 
 
+@pytest.mark.in_memory("it expects a chunk for each shard")
 def test_a_snapshot_comes_in_many_chunks_and_values_of_any_size_fit() -> None:
     machine, copy = Redis(), Redis()
     fill(machine, 5000)
@@ -179,6 +180,7 @@ def test_a_snapshot_comes_in_many_chunks_and_values_of_any_size_fit() -> None:
 
 
 @pytest.mark.skipif(sys.version_info >= (3, 14), reason="Python 3.14 tracks every dictionary")
+@pytest.mark.in_memory("it looks at the shards")
 def test_the_garbage_collector_passes_over_the_keys_before_and_after_they_are_copied() -> None:
     machine = Redis()
     keys = [b"%d" % n for n in range(5000)]

@@ -49,6 +49,7 @@ def sections(
             "aof_rewrite_in_progress": 0,
             "aof_last_bgrewrite_status": "ok",
             "aof_last_write_status": "ok",
+            **_store(server),
         },
         "Stats": _stats(server),
         "Replication": connection.nodes.replication(alone="replication" in wanted),
@@ -106,6 +107,12 @@ def _memory(server: ServerState) -> dict[str, object]:
         "mem_fragmentation_ratio": "1.00",
         "mem_allocator": "python",
     }
+
+
+def _store(server: ServerState) -> dict[str, object]:
+    if (store := server.store_statistics()) is None:
+        return {} if server.loading else {"store": "memory"}
+    return {"store": "disk"} | {f"store_{name}": each for name, each in store._asdict().items()}
 
 
 def _stats(server: ServerState) -> dict[str, object]:

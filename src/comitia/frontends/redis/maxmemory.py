@@ -5,7 +5,7 @@ leader evicts keys: see `comitia.machines.redis.eviction`.
 
 Without a limit, redis-server grows until the system kills it.  Here that would kill all members
 together, with their other services.  So a member also refuses such commands shortly before its
-memory runs out.
+memory runs out, or the disk that holds its keys.
 """
 
 from __future__ import annotations
@@ -63,6 +63,8 @@ class MemoryLimiter:
         self._check_timer = PeriodicTimer(self._pause_s, self.check)
         self.low_memory = False
         """Whether commands are refused because memory runs out, although there is no limit."""
+        self.low_disk = False
+        """Whether commands are refused because the keys are on a disk that is nearly full."""
         self.stored = 0
         """The approximate bytes of all keys and values."""
         self.evicted = 0
@@ -102,6 +104,7 @@ class MemoryLimiter:
 
         Measuring the data takes up to `busy_s` seconds.
         """
+        self._check_disk()
         most, policy = self.limit
         if not most:
             self._check_free_memory(busy_s)
@@ -113,7 +116,15 @@ class MemoryLimiter:
         over = self.stored - most
         removes = policy != "noeviction" and over > 0 and self._remove(over * count // self.stored)
         late = 0 < before < self.stored and self.stored > 1.25 * most + SLACK_BYTES
-        self._refuse_more(over > 0 and (late or not removes))
+        self._refuse_more(self.low_disk or (over > 0 and (late or not removes)))
+
+    def _check_disk(self) -> None:
+        """Notice a nearly full disk: a store that cannot write stops the member, so that clients
+        could not even delete keys.
+        """
+        was_low, self.low_disk = self.low_disk, self._databases.check_disk()
+        if self.low_disk and not was_low:
+            log.error("out of disk space: writes that store more are refused", service="redis")
 
     def _check_free_memory(self, busy_s: float) -> None:
         """Refuse writes if the host is low on memory and the Redis data is the cause.
@@ -128,12 +139,15 @@ class MemoryLimiter:
         else:  # measuring costs time, so it is skipped while memory is plentiful
             self._sizes.clear()
             self.stored = 0
-        short = 2 * self.stored > capacity(self._quotas.memory)
+        resident = self.stored
+        if resident and (store := self._databases.store_statistics()) is not None:
+            resident = store.large_values_bytes  # the other keys are on disk, or in a bounded cache
+        short = 2 * resident > capacity(self._quotas.memory)
         if short and not self.low_memory:
-            figures = {"service": "redis", "bytes": self.stored, "memory": self._quotas.memory}
+            figures = {"service": "redis", "bytes": resident, "memory": self._quotas.memory}
             log.error("out of memory: writes that need memory are refused", **figures)
         self.low_memory = short
-        self._refuse_more(short)
+        self._refuse_more(short or self.low_disk)
 
     def _measure_some(self, busy_s: float) -> int:
         """Update `stored`, the estimated size of the data, and return the number of keys.

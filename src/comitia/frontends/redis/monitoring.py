@@ -2,15 +2,35 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
 from comitia.frontends.redis.maxmemory import MemoryLimiter
 from comitia.machines.redis import Redis
+from comitia.machines.redis.value_cache import StoreStatistics
 from comitia.service.command_stats import CommandStats
 from comitia.system.operator_statistics import Reporter, Summary
+
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
 
 OOM = (
     "the data exceed maxmemory, and commands that store more are refused: delete keys, or raise it"
 )
 LOW_MEMORY = "memory runs out, and commands that store more are refused: delete keys, or add memory"
+LOW_DISK = "the disk fills up, and commands that store more are refused: delete keys, or add space"
+_STORE_GAUGES = {
+    "disk_bytes": "The size of the Redis keys on disk, after compression",
+    "cache_bytes": "The memory of the cached Redis keys",
+    "cache_limit_bytes": "The setting cache_mb",
+    "large_values": "Redis containers that are too large to leave memory",
+    "large_values_bytes": "The memory of those containers",
+}
+_STORE_COUNTERS = {
+    "cache_hits": "Lookups of Redis keys that the cache has answered",
+    "cache_misses": "Redis keys that were read from the store",
+    "rows_written": "Redis keys that were written back to the store",
+}
 
 
 def add_to_summary(
@@ -25,8 +45,20 @@ def add_to_summary(
             summary.stored["size_bytes"] = limiter.stored
         if limit and policy == "noeviction":  # a cache is meant to be full
             summary.stored["quota_bytes"] = limit
-    if out_of_memory:
+    if limiter is not None and limiter.low_disk:
+        summary.alarms["OOM"] = LOW_DISK
+    elif out_of_memory:
         summary.alarms["OOM"] = LOW_MEMORY if limiter is not None and limiter.low_memory else OOM
+
+
+def store_metrics(store: StoreStatistics) -> Iterator[Metric]:
+    """Yield the metrics of a member that keeps its keys on disk."""
+    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily  # imports slowly
+
+    for name, text in _STORE_GAUGES.items():
+        yield GaugeMetricFamily(f"comitia_store_{name}", text, getattr(store, name))
+    for name, text in _STORE_COUNTERS.items():
+        yield CounterMetricFamily(f"comitia_store_{name}", text, getattr(store, name))
 
 
 class LockReporter(Reporter):

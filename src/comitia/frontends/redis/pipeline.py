@@ -16,7 +16,7 @@ from comitia.frontends.redis.actions import (
 from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.commands.restore import LARGE_PAYLOAD_BYTES, restore_in_parts
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.command_spec import OUT_OF_MEMORY, TOO_NEW, Command
+from comitia.machines.redis.command_spec import TOO_NEW, Command
 from comitia.machines.redis.databases import with_database
 from comitia.machines.reply import Failure, MultiReply, Reply
 from comitia.system import time
@@ -95,7 +95,7 @@ class CommandBatch:
         if level > server.level and not server.allows(level):
             return _reject(connection, TOO_NEW)
         if server.out_of_memory and "denyoom" in command.flags:
-            return _reject(connection, OUT_OF_MEMORY)
+            return _reject(connection, server.no_room)
         if server.pause.on and server.pause.holds(command, connection.transaction.commands):
             self.paused = not self._slots
             return None

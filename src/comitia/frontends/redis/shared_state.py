@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
 
 from comitia import extension
 from comitia.frontends.redis import monitoring
@@ -19,15 +20,23 @@ from comitia.frontends.redis.memory_usage import used_bytes
 from comitia.frontends.redis.permissions import AccessControl, plain_commands
 from comitia.frontends.redis.pipeline_abort import NOT_LOADED
 from comitia.frontends.redis.stats_command_names import RedisCommandNaming
+from comitia.frontends.redis.store_setting import apply_store_setting
 from comitia.frontends.redis.subscriptions import Subscriptions
-from comitia.machines.redis.command_spec import CommandTable
+from comitia.machines.redis.command_spec import OUT_OF_MEMORY, CommandTable
 from comitia.machines.redis.databases import COUNT
+from comitia.machines.redis.value_cache import StoreStatistics
+from comitia.machines.reply import Failure
 from comitia.service.backend import Backend, BaseService, RefusingBackend
 from comitia.service.command_stats import CommandStats
 from comitia.service.listener import Listener
 from comitia.service.replicated import ReplicatedService
 from comitia.system.addresses import Address
 from comitia.system.operator_statistics import Reporter, Summary
+
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
+
+OUT_OF_DISK = Failure("OOM command not allowed when the disk of the store is nearly full.")
 
 
 class ServerState(Listener[ClientState]):
@@ -87,6 +96,11 @@ class ServerState(Listener[ClientState]):
         self.load(True)
         await self.start(listen)
 
+    async def prepare(self) -> None:
+        service = self._restored
+        if isinstance(service, ReplicatedService):
+            await apply_store_setting(service, databases_of(service))
+
     def start_maintenance(self) -> None:
         if self.limiter is not None:
             self.limiter.start()
@@ -112,7 +126,20 @@ class ServerState(Listener[ClientState]):
         if self.limiter is not None:  # with registers, no member knows all keys
             summary.stored["keys"] = self.keys
         monitoring.add_to_summary(summary, self.stats, self.limiter, self.out_of_memory)
+        if (store := self.store_statistics()) is not None:
+            summary.local["disk_bytes"] = store.disk_bytes
         return summary
+
+    def store_statistics(self) -> StoreStatistics | None:
+        """Return the figures of this member's store; None unless it has keys on disk."""
+        service = self._restored
+        if self.loading or not isinstance(service, ReplicatedService):
+            return None  # a thread may be replacing the store
+        return databases_of(service).store_statistics()
+
+    def metrics(self) -> Iterable[Metric]:
+        store = self.store_statistics()
+        return () if store is None else monitoring.store_metrics(store)
 
     def other_services(self) -> Mapping[str, Reporter]:
         service = self._restored
@@ -136,6 +163,11 @@ class ServerState(Listener[ClientState]):
             self.out_of_memory = tight
             self.plain = plain_commands(self.level, tight)
             self.access.refresh()
+
+    @property
+    def no_room(self) -> Failure:
+        """The error for a command that stores more, while `out_of_memory` is set."""
+        return OUT_OF_DISK if self.limiter is not None and self.limiter.low_disk else OUT_OF_MEMORY
 
     def allows(self, level: int) -> bool:
         """Return whether all members support the feature `level`.

@@ -1,6 +1,7 @@
 """The Redis state machine: all data types, expiry, transactions, scripts and users.
 
-`machine.py` executes batches, `keyspace.py` stores the keys, and `types` has the data structures.
+`machine.py` executes batches, `keyspace.py` holds the keys, and `types` has the data structures.
+`stored_machine.py` adds keys on disk.
 `commands` implements the commands, in the form that `command_spec.py` defines.  `scripts` runs Lua,
 and `rdb` reads and writes the format of DUMP and of saved files.
 

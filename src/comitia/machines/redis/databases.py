@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import blake2b
 from itertools import chain
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal, Self
 
 import msgspec
 
@@ -29,6 +29,8 @@ from comitia.machines.redis.lru import LruTracker
 from comitia.machines.redis.memory_keyspace import MemoryKeyspace
 from comitia.machines.redis.rng import DeterministicRng
 from comitia.machines.redis.scripts.script_cache import ScriptCache
+from comitia.machines.redis.stored_keyspace import StoredKeyspace
+from comitia.machines.redis.value_cache import ValueCache
 from comitia.machines.redis.watched_keys import WatchedKeys, WatchRecord
 from comitia.machines.snapshot_chunks import as_chunk
 
@@ -62,15 +64,33 @@ class SnapshotHeader(msgspec.Struct, array_like=True):
     users: tuple[AclUser, ...] = ()
     limit: tuple[int, str] = NO_LIMIT
     most_elements: int = 0
+    store: Literal["memory", "disk"] = "memory"
 
 
 _decode = msgspec.msgpack.Decoder(SnapshotHeader).decode
 
 
+def read_header(snapshot: Iterator[bytes]) -> SnapshotHeader:
+    """Take the first chunk from `snapshot`, and decode it.  Raises DecodeError."""
+    try:
+        header = _decode(next(snapshot, b""))
+    except msgspec.DecodeError as error:
+        raise DecodeError(f"no snapshot of {FORMATS[-1]}: {error}") from error
+    if header.format not in FORMATS:
+        raise DecodeError(f"a snapshot of {header.format!r}, want {FORMATS[-1]!r}")
+    return header
+
+
 class Databases:
     """The whole Redis state: the databases by number, users, scripts, locks and settings."""
 
-    def __init__(self, level: int = 0) -> None:
+    def __init__(self, level: int = 0, cache: ValueCache | None = None) -> None:
+        """Create an empty state, whose keys are in the store of `cache`, or else in memory."""
+        self.cache = cache
+        self.store: Literal["memory", "disk"] = "memory" if cache is None else "disk"
+        """Where the cluster keeps its keys: see `store_choice.py`."""
+        self.may_use_disk = False
+        """Whether this kind of state machine can move its keys to the disk."""
         self.cluster = ClusterState(level)
         """Cluster time, up to which deadlines have passed, and the feature level."""
         self.origin = 0
@@ -122,7 +142,8 @@ class Databases:
         if found is None:
             if not 0 <= number < COUNT:
                 raise IndexError(f"no database {number}")
-            found = MemoryKeyspace(self, number)
+            cache = self.cache
+            found = StoredKeyspace(self, number, cache) if cache else MemoryKeyspace(self, number)
             self._used = dict(sorted((self._used | {number: found}).items()))
         return found
 
@@ -224,7 +245,7 @@ class Databases:
         )
         if self.cluster.level:
             head = (*head, self.cluster.level, self._replicated_rng.drawn, *self._settings())
-        return as_chunk(head)
+        return as_chunk((*head, self.store) if self.store == "disk" else head)
 
     def _settings(self) -> Settings:
         """Return the replicated settings in the order in which `SnapshotHeader` stores them.
@@ -240,8 +261,11 @@ class Databases:
 
         Only one snapshot may be in progress at a time.
         """
-        rest = [self.scripts.snapshot(COUNT), self._coordination()]
-        return _chained(self._head(), [*(db.snapshot() for db in self._used.values()), *rest])
+        return self.snapshot_with(chain(*(db.snapshot() for db in self._used.values())))
+
+    def snapshot_with(self, keys: Iterator[bytes]) -> Iterator[bytes]:
+        """Return a snapshot in which the chunks `keys` stand for the databases."""
+        return _chained(self._head(), [keys, self.scripts.snapshot(COUNT), self._coordination()])
 
     def _coordination(self) -> Iterator[bytes]:
         """Return the snapshot chunks of the lock service, or no chunks if it was never used.
@@ -253,43 +277,38 @@ class Databases:
         parts = self.coordination.snapshot()
         return (as_chunk(({b"": part}, {}, _COORDINATION)) for part in parts)
 
-    @classmethod
-    def of(cls, snapshot: Iterable[bytes]) -> Databases:
-        """Restore a `Databases` object from the chunks of `snapshot`.
+    def restore(self, header: SnapshotHeader, chunks: Iterable[bytes]) -> Self:
+        """Fill this new object from a snapshot's `header` and its other `chunks`, and return it.
 
         Raises DecodeError if they are invalid, and UnsupportedLevel if their feature level is too
         new for this version.
         """
-        made, rest = cls(), iter(snapshot)
         coordination: list[bytes] = []
         try:
-            head = _decode(next(rest, b""))
-            if head.format not in FORMATS:
-                raise DecodeError(f"a snapshot of {head.format!r}, want {FORMATS[-1]!r}")
-            made.raise_to(head.level)
-            made.events = head.events
-            made.limit, made.most_elements = head.limit, head.most_elements
-            made.update_lru()
-            for chunk in rest:
+            self.raise_to(header.level)
+            self.events = header.events
+            self.limit, self.most_elements = header.limit, header.most_elements
+            self.update_lru()
+            for chunk in chunks:
                 part = snapshot_chunks.decode(chunk)
                 if part.number < COUNT:
-                    made[part.number].restore(part)
+                    self[part.number].restore(part)
                 elif part.number == _COORDINATION:
                     coordination += part.values.values()  # type: ignore[arg-type]
                 else:
-                    made.scripts.restore(part.number - COUNT, part.values)
+                    self.scripts.restore(part.number - COUNT, part.values)
         except (msgspec.DecodeError, LookupError, ValueError, TypeError) as error:
             raise DecodeError(f"no snapshot of {FORMATS[-1]}: {error}") from error
         if coordination:
-            made.coordination.restore(coordination)
-        made.watches.restore(head.watches)
-        made.cluster.time_ms = head.time_ms
-        made._replicated_rng.drawn = head.drawn
-        made.users = {user.name: user for user in head.users}
-        for db in made:
-            db.time_ms = db.now_ms = head.time_ms
+            self.coordination.restore(coordination)
+        self.watches.restore(header.watches)
+        self.cluster.time_ms = header.time_ms
+        self._replicated_rng.drawn = header.drawn
+        self.users = {user.name: user for user in header.users}
+        for db in self:
+            db.time_ms = db.now_ms = header.time_ms
             db.restored()
-        return made
+        return self
 
     def digest(self) -> bytes:
         """Return a 32-byte hash of the replicated state."""

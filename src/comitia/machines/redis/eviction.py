@@ -13,7 +13,7 @@ from comitia.machines.redis.arguments import integer
 from comitia.machines.redis.command_spec import text_of
 from comitia.machines.redis.databases import with_database
 from comitia.machines.redis.keyspace import GROUPS, Keyspace
-from comitia.machines.redis.lru import LEAST
+from comitia.machines.redis.lru import LEAST, MOST_ON_DISK
 from comitia.machines.reply import OK, Failure, Reply
 
 Args = Sequence[bytes]
@@ -62,7 +62,8 @@ def weigh(db: Keyspace, args: Args) -> Reply:
     bytes_, keys = (sum(column) for column in zip(*weights, strict=True))
     count = sum(map(len, databases))
     if databases.lru is not None:
-        databases.lru.most = max(count // 3, LEAST)
+        most = max(count // 3, LEAST)
+        databases.lru.most = most if databases.cache is None else min(most, MOST_ON_DISK)
     return [*databases.limit, count, bytes_, keys]
 
 

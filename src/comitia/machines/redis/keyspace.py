@@ -1,7 +1,7 @@
 """The keys of one Redis database, as commands see them: values, deadlines and cursors.
 
 Commands reach their data only through the methods of `Keyspace`, so each is written once, wherever
-the keys are kept.  `MemoryKeyspace` keeps them in dictionaries.
+the keys are kept.  `MemoryKeyspace` keeps them in dictionaries, and `StoredKeyspace` on disk.
 
 Expiry uses cluster time, which advances only when a batch of commands is applied.  A key whose
 deadline has passed is invisible at once.  Expired keys are removed soon after, a limited number at
@@ -26,8 +26,6 @@ from comitia.machines.redis.snapshot_chunks import KeyChunk
 from comitia.machines.redis.types.value_base import Container, Value
 
 if TYPE_CHECKING:
-    from sortedcontainers import SortedList
-
     from comitia.extension import Packed
     from comitia.machines.redis.databases import Databases
     from comitia.machines.reply import Reply
@@ -51,8 +49,6 @@ class Keyspace(ABC):
 
     _CONTENTS: tuple[str, ...]
     """The attributes that hold the keys, which `swap` exchanges."""
-    _queue: SortedList[tuple[int, bytes]]
-    """(deadline, key), soonest first; after `next_deadline`, it begins with the soonest of all."""
 
     def __init__(self, databases: Databases, number: int) -> None:
         self.databases, self.number = databases, number
@@ -284,17 +280,12 @@ class Keyspace(ABC):
 
     # -- time --
 
+    @abstractmethod
     def advance(self, time_ms: int, most: int) -> int:
         """Set the keyspace's clock to `time_ms`, and remove up to `most` expired keys.
 
         Return the number of keys removed.
         """
-        self.time_ms = self.now_ms = time_ms
-        removed = 0
-        while removed < most and self.next_deadline() <= time_ms:
-            self.remove(self._queue[0][1])
-            removed += 1
-        return removed
 
     @abstractmethod
     def next_deadline(self) -> float:

@@ -20,6 +20,8 @@ from comitia.machines.redis.key_listeners import DatabaseKey
 
 LEAST: Final = 1000
 """The minimum capacity of a generation, in keys."""
+MOST_ON_DISK: Final = 250_000
+"""The greatest capacity if the keys are on disk, where their hashes might not fit into memory."""
 REPORT_KEYS: Final = 2000
 """The most keys that a member reports in the log at a time."""
 REPORT_BYTES: Final = 64 << 10

@@ -10,6 +10,7 @@ from comitia._deprecated.members import old_members
 from comitia.extension import Packed
 from comitia.machines.cluster_state import LEVEL, ClusterState
 from comitia.machines.locks import LockMachine
+from comitia.machines.redis import store_choice
 from comitia.machines.redis.acl import Users
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command, Function
@@ -17,14 +18,17 @@ from comitia.machines.redis.commands import DATA, run
 from comitia.machines.redis.commands.strings import BATCHED
 from comitia.machines.redis.databases import (
     Databases,
+    read_header,
     split_database,
     with_database,
     without_database,
 )
 from comitia.machines.redis.key_listeners import BatchEvents, ChangedKeys, DatabaseKey, Publication
 from comitia.machines.redis.scripts.call_stats import ScriptCallStats
+from comitia.machines.redis.store_choice import StoreName
 from comitia.machines.redis.transactions import INTERNAL, MANY, decode_exec, without_restrictions
 from comitia.machines.redis.types.value_base import Container
+from comitia.machines.redis.value_cache import StoreStatistics
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import OnReplies
 
@@ -136,7 +140,7 @@ class Redis:
             if told is not None:
                 told(replies)
         if databases.lru is not None:
-            for place in self._read_by(commands):
+            for place in self._keys_of(commands, writes=False):
                 databases.lru.on_touch(place)
         if databases.users is not self._users:
             self._users_changed()
@@ -155,18 +159,21 @@ class Redis:
         self._databases.prepare_reads(now_ms)
         self._databases.calls = self.calls if told is not None else None
         if self._databases.lru is not None:
-            self._databases.lru.read(self._read_by(commands))
+            self._databases.lru.read(self._keys_of(commands, writes=False))
         return self._run(commands, told)
 
-    def _read_by(self, commands: Iterable[Sequence[bytes]]) -> Iterator[DatabaseKey]:
-        """Yield (database number, key) for each key that the non-writing `commands` access."""
+    def _keys_of(self, commands: Iterable[Sequence[bytes]], writes: bool) -> Iterator[DatabaseKey]:
+        """Yield (database number, key) for each key that `commands` name.
+
+        Commands that write count only if `writes` is true.
+        """
         for args in commands:
             db, rest = split_database(self._db, without_restrictions(args))
             if rest[0] == b"EXEC":
-                yield from self._read_by(decode_exec(rest) or ())
+                yield from self._keys_of(decode_exec(rest) or (), writes)
                 continue
             command = DATA.find(rest)
-            if isinstance(command, Command) and "write" not in command.flags:
+            if isinstance(command, Command) and (writes or "write" not in command.flags):
                 for key in command.keys_of(rest):
                     yield db.number, key
 
@@ -218,7 +225,7 @@ class Redis:
             return self._execute
         return self._execute if len(set(map(_name, commands))) > 1 else partial(function, self._db)
 
-    def _run_singly(self, commands: Sequence[Sequence[bytes]]) -> list[Reply]:
+    def _run_singly(self, commands: Iterable[Sequence[bytes]]) -> list[Reply]:
         """Execute `commands` one at a time, so that each key change is attributed to its command.
 
         Keyspace notifications and client-side cache invalidation need that.
@@ -276,6 +283,21 @@ class Redis:
     def scripts(self) -> int:
         """The number of cached Lua scripts, which EVALSHA can run."""
         return len(self._databases.scripts)
+
+    @property
+    def store(self) -> StoreName:
+        """Where the cluster keeps its keys."""
+        return self._databases.store
+
+    def store_statistics(self) -> StoreStatistics | None:
+        """Return the figures of this member's store; None if the keys are in memory."""
+        cache = self._databases.cache
+        return None if cache is None else cache.statistics()
+
+    def check_disk(self) -> bool:
+        """Return whether the keys are on a disk that is nearly full: see `Store.check_space`."""
+        cache = self._databases.cache
+        return cache is not None and cache.store.check_space()
 
     def facts(self) -> Mapping[str, str]:
         """Return the key counts of each non-empty database, formatted as in the reply to INFO.
@@ -411,6 +433,12 @@ class Redis:
         """Advance the fencing tokens after a backup was restored, so that none is reissued."""
         self._databases.coordination.resume()
 
+    def export_for(self, store: StoreName) -> None:
+        """Make the following snapshots start a cluster on `store`; apply nothing afterwards."""
+        self._databases.store = store
+        if store == "disk":
+            self._databases.raise_to(store_choice.NEEDS)
+
     def digest(self) -> bytes:
         """Return a 32-byte hash of the replicated state."""
         return self._databases.digest()
@@ -424,7 +452,12 @@ class Redis:
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state with the snapshot in `chunks`; raises DecodeError if it is invalid."""
-        shared, self._databases = self._databases.cluster, Databases.of(chunks)
+        rest = iter(chunks)
+        self._replace(Databases().restore(read_header(rest), rest))
+
+    def _replace(self, databases: Databases) -> None:
+        """Continue with the restored `databases`, and tell the listeners of the gap."""
+        shared, self._databases = self._databases.cluster, databases
         self.store_cluster_state(shared)
         self._databases.coordination.timed = self._timed
         self._db = self._databases[0]

@@ -7,7 +7,7 @@ so a restored shard has its keys in the same order.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import msgspec
@@ -20,6 +20,8 @@ CHUNK = 1 << 20
 
 Values = dict[bytes, Value]
 Deadlines = dict[bytes, int]
+Part = bytes | tuple[str, msgspec.Raw]
+"""A string, or the kind of a container and one encoded piece of it."""
 
 
 class KeyChunk(msgspec.Struct, array_like=True, gc=False):
@@ -45,19 +47,34 @@ def encode_shard(values: Values, deadlines: Deadlines, number: int) -> Iterator[
     if set(map(type, values.values())) == {bytes} and sum(map(len, values.values())) <= CHUNK:
         yield _encoded(values, deadlines, number)
         return
-    part: dict[bytes, Any] = {}
+    parts = ((key, part, deadlines.get(key)) for key in values for part in parts_of(values[key]))
+    yield from encode_parts(parts, number, CHUNK)
+
+
+def encode_parts(
+    parts: Iterable[tuple[bytes, Part, int | None]], number: int, limit: int
+) -> Iterator[bytes]:
+    """Yield chunks of about `limit` bytes for the database `number`.
+
+    Each of `parts` is a key, a part of its value, and its deadline.  A key's parts are consecutive.
+    """
+    values: dict[bytes, Part] = {}
+    deadlines: Deadlines = {}
     size = 0
-    for key, value in values.items():
-        for held in _held(value):
-            if key in part or size > CHUNK:
-                yield _encoded(part, deadlines, number)
-                part, size = {}, 0
-            part[key] = held
-            size += len(key) + len(held if isinstance(held, bytes) else held[1])
-    yield _encoded(part, deadlines, number)
+    for key, part, deadline in parts:
+        if key in values or size > limit:
+            yield _encoded(values, deadlines, number)
+            values, deadlines, size = {}, {}, 0
+        values[key] = part
+        if deadline is not None:
+            deadlines[key] = deadline
+        size += len(key) + len(part if isinstance(part, bytes) else part[1])
+    if values:
+        yield _encoded(values, deadlines, number)
 
 
-def _held(value: Value) -> Iterator[bytes | tuple[str, msgspec.Raw]]:
+def parts_of(value: Value) -> Iterator[Part]:
+    """Yield the parts in which chunks hold `value`."""
     if isinstance(value, bytes):
         yield value
     else:
@@ -65,11 +82,11 @@ def _held(value: Value) -> Iterator[bytes | tuple[str, msgspec.Raw]]:
             yield value.kind, msgspec.Raw(as_chunk(piece))
 
 
-def _encoded(part: dict[bytes, Any], deadlines: Deadlines, number: int) -> bytes:
-    if deadlines:
-        deadlines = {key: deadlines[key] for key in part if key in deadlines}
+def _encoded(values: dict[bytes, Any], deadlines: Deadlines, number: int) -> bytes:
+    if deadlines:  # in the order of the keys, whichever got its deadline first
+        deadlines = {key: deadlines[key] for key in values if key in deadlines}
     # Members that know only one database neither read nor expect a number.
-    return as_chunk((part, deadlines, number) if number else (part, deadlines))
+    return as_chunk((values, deadlines, number) if number else (values, deadlines))
 
 
 def load_entry(values: Values, key: bytes, held: bytes | tuple[str, Any]) -> None:

@@ -16,6 +16,7 @@ from comitia.machines.redis.element_limit import quota
 from comitia.machines.redis.eviction import limit, used, victims, weigh
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.keyspace_events import flags_of
+from comitia.machines.redis.store_choice import choose_store
 from comitia.machines.redis.types.lists import List
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
@@ -177,6 +178,7 @@ INTERNAL = {
     b"LEVEL": (level, 2, 2),
     b"NOTIFY": (notify, 2, 2),
     b"LIMIT": (limit, 3, 3),
+    b"STORE": (choose_store, 2, 2),
     b"QUOTA": (quota, 2, 2),
     b"USED": (used, 2, MANY),
     b"WEIGH": (weigh, 2, 2),
@@ -190,8 +192,8 @@ INTERNAL = {
 """(function, least and most arguments) of each command that only members send.
 
 The front end creates the first three from clients' commands of the same names, NOTIFY, LIMIT and
-QUOTA from CONFIG SET, and those about users from ACL.  The service sends LEVEL, and AWAIT serves
-blocked clients.
+QUOTA from CONFIG SET, and those about users from ACL.  The service sends LEVEL, AWAIT serves
+blocked clients, and STORE applies the setting of that name.
 """
 
 

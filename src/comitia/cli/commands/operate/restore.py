@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Literal
 
 import click
 
@@ -11,6 +12,7 @@ from comitia.cli.support.confirm import confirm, yes_option
 from comitia.cli.support.logs import log_errors_only
 from comitia.cli.support.node_options import output_option
 from comitia.cli.support.object_loader import protocol_named
+from comitia.cli.support.store_options import STORES, check_store
 
 
 @click.command(epilog="Example: comitia restore --dry-run monday.backup")
@@ -33,6 +35,11 @@ from comitia.cli.support.object_loader import protocol_named
     help="The new cluster's protocol; it must keep a log.  [default: that of the backup]",
 )
 @click.option(
+    "--store",
+    type=STORES,
+    help="Where the new cluster keeps its Redis keys.  [default: where the old one did]",
+)
+@click.option(
     "--lost", is_flag=True,
     help="Abandon the old cluster: its nodes stop serving when they reach the new one.",
 )  # fmt: skip
@@ -45,6 +52,7 @@ def command(
     nodes: int | None,
     cluster: str | None,
     protocol: str | None,
+    store: Literal["memory", "disk"] | None,
     lost: bool,
     dry_run: bool,
     yes: bool,
@@ -64,14 +72,15 @@ def command(
         chosen = protocol_named(protocol or header.protocol)
         if not keeps_log(chosen):
             raise click.UsageError(f"{chosen.name} keeps no log, so it cannot restore a backup")
+        check_store(store, chosen)
         if not dry_run:
             restore.check_empty(data)
-        summary = restore.verify_restorable(backup, chosen)
+        summary = restore.verify_restorable(backup, chosen, store)
         if dry_run:
             print_summary(summary, output)
             return
         size = nodes or len(header.voters)
-        new = restore.new_cluster(cluster or header.cluster, chosen, size, data)
+        new = restore.new_cluster(cluster or header.cluster, chosen, size, data, store)
         click.echo("\n".join(summary.lines()), err=output == "json")
         print_plan(new, header.cluster, lost=lost, err=True)
         confirm(yes, err=True)

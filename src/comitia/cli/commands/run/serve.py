@@ -12,6 +12,7 @@ import click
 
 from comitia.cli.support.logs import logs_to_stderr
 from comitia.cli.support.object_loader import protocol_named
+from comitia.cli.support.store_options import check_store, store_options
 from comitia.node.config import DOORS, TABLES, Config, ConfigError, load, pairs, password_in
 from comitia.node.listener_security_check import Unprotected, check_protected
 from comitia.ops.local_cluster import OUTDATED
@@ -68,6 +69,7 @@ class ServeCommand(click.Command):
 )
 @click.option("--timeout-ms", type=int, help="How long a command may wait for the cluster.")
 @click.option("--redis", metavar="HOST:PORT", help="Where Redis clients are served, or off.")
+@store_options
 @click.option("--zookeeper", metavar="HOST:PORT", help="The address for ZooKeeper clients.")
 @click.option(
     "--zookeeper-max-request-bytes", type=int, help="The largest request, like jute.maxbuffer."
@@ -161,6 +163,7 @@ def command(path: Path | None, **flags: Any) -> None:
         made, front = server_factory(protocol, config.reads, config.timeout_ms)
     except LookupError as error:
         raise click.UsageError(str(error)) from error
+    check_store(config.store, protocol)
     if config.reads != "stale" and keeps_log(protocol) and protocol.keys is None:
         # Byzantine protocols have no such option: no member may answer a read alone.
         config.options.setdefault("reads", config.reads)

@@ -10,6 +10,7 @@ from types import FrameType
 
 import click
 
+from comitia.cli.support.store_options import store_options, store_settings
 from comitia.clients.admin import credentials
 from comitia.kernel import Protocol
 from comitia.node.admin.status import NodeStatus
@@ -71,6 +72,7 @@ class StopRequested(Exception):
     help="Give a front end another port on the first node, or turn it off: "
     "zookeeper=2181,redis=off.",
 )
+@store_options
 @click.option("--chaos", is_flag=True, help="Let the dashboard kill and pause nodes.")
 @click.option(
     "--tls", type=click.Path(path_type=Path), envvar="COMITIA_TLS", metavar="DIRECTORY",
@@ -88,6 +90,8 @@ def command(
     reads: str,
     port: int,
     doors: str,
+    store: str | None,
+    cache_mb: int | None,
     tls: Path | None,
     chaos: bool,
     password_file: str | None,
@@ -111,6 +115,7 @@ def command(
     if warning := invisible_in(passwords):
         _say(f"warning: {warning}")
     settings = {"protocol": protocol, "reads": reads, "options": options}
+    settings |= store_settings(store, cache_mb, served)
     if tls is not None:
         settings["tls"] = str(tls)
     if password_file is not None:

@@ -13,7 +13,7 @@ from comitia.frontends.redis.actions import Action, BackendCommand, DeferredRepl
 from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.large_commands import MultipartWrite
 from comitia.frontends.redis.pipeline import execute_locally, for_log, publish_reply
-from comitia.machines.redis.command_spec import OUT_OF_MEMORY, CommandTable
+from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.databases import with_database
 from comitia.machines.redis.large_values import steps
 from comitia.machines.redis.transactions import encode_exec
@@ -39,7 +39,7 @@ def _barred(connection: ClientState) -> Failure | None:
             if (denial := server.access.forbids(connection, command, args)) is not None:
                 return denial
     if server.out_of_memory and any("denyoom" in command.flags for command, _ in state.queued):
-        return OUT_OF_MEMORY
+        return server.no_room
     return None
 
 

@@ -1,0 +1,51 @@
+"""The options with which subcommands choose where a cluster keeps its Redis keys."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import click
+
+from comitia.kernel import Protocol
+from comitia.node.config import LARGEST_CACHE_MB
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+STORES = click.Choice(["memory", "disk"])
+
+_store_option = click.option(
+    "--store",
+    type=STORES,
+    help="Where a new cluster keeps its Redis keys; on disk, they may be larger than memory.  "
+    "[default: memory]",
+)
+_cache_option = click.option(
+    "--cache-mb",
+    type=click.IntRange(0, LARGEST_CACHE_MB),
+    metavar="N",
+    help="The memory of a node for recently used keys, if they are on disk.  [default: 256]",
+)
+
+
+def store_options(command: F) -> F:
+    """Add the options `--store` and `--cache-mb` to a subcommand."""
+    return _store_option(_cache_option(command))
+
+
+def check_store(store: str | None, protocol: Protocol) -> None:
+    """Raise UsageError if members of `protocol` on this machine cannot use `store`."""
+    from comitia.frontends.registry import secondary_frontends
+    from comitia.system.rocksdb import disk
+
+    if store == "disk" and not secondary_frontends(protocol):
+        raise click.UsageError(f"--store disk: {protocol.name} keeps its keys only in memory")
+    if store == "disk" and not disk.is_installed():
+        raise click.UsageError(disk.MISSING)
+
+
+def store_settings(store: str | None, cache_mb: int | None, protocol: Protocol) -> dict[str, str]:
+    """Check the two options, and return the given ones as settings of `comitia serve`."""
+    check_store(store, protocol)
+    given = {"store": store, "cache_mb": cache_mb}
+    return {name: str(value) for name, value in given.items() if value is not None}

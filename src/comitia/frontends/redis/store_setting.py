@@ -1,0 +1,59 @@
+"""Applies a member's setting `store`: a new cluster adopts it, and any other must already agree."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from comitia.errors import Error
+from comitia.machines.redis import Redis, store_choice
+from comitia.machines.reply import Reply
+from comitia.service.outcome import FailedOutcomes, ReplyCallback
+from comitia.service.replicated import ReplicatedService
+from comitia.system.logging import Logger
+
+RETRY_S: Final = 0.1
+
+log = Logger("comitia")
+
+
+class StoreConflict(Error, ValueError):
+    """A member's setting `store` contradicts its cluster."""
+
+    def __init__(self, wanted: str, actual: str) -> None:
+        super().__init__(
+            f"store: this cluster keeps its Redis keys {actual}, so leave out --store {wanted}. To "
+            f"move the keys, take a backup and run: comitia restore FILE --data DIRECTORY --store "
+            f"{wanted}"
+        )
+
+
+async def apply_store_setting(service: ReplicatedService, machine: Redis) -> None:
+    """Return once the cluster uses the store that this member's settings name, if they name one.
+
+    Clients must wait for this, since their first key would leave a new cluster in memory.  Raises
+    StoreConflict.
+    """
+    wanted = service.settings.store
+    if wanted == "memory" and machine.store == "disk":
+        raise StoreConflict(wanted, "on disk")
+    told = False
+    while wanted == "disk" and machine.store != "disk":
+        if service.takes_writes and service.usable >= store_choice.NEEDS:
+            replies = await _outcome(partial(service.write, [store_choice.USE_DISK], 16))
+            if not isinstance(replies, FailedOutcomes):
+                if replies[0] == store_choice.HAS_KEYS:
+                    raise StoreConflict(wanted, "in memory")
+                continue
+        if not told:
+            told = True
+            log.info("waiting for all members", reason="a new cluster moves to the store on disk")
+        await asyncio.sleep(RETRY_S)
+
+
+async def _outcome(submit: Callable[[ReplyCallback], None]) -> Sequence[Reply] | FailedOutcomes:
+    outcomes: asyncio.Queue[Sequence[Reply] | FailedOutcomes] = asyncio.Queue()
+    submit(outcomes.put_nowait)
+    return await outcomes.get()

@@ -1,0 +1,345 @@
+"""The keys of one database in a `Store`, for data that are larger than memory.
+
+Keys are read and written through the `ValueCache`.  Scans write the dirty entries back and then
+read the store itself, so their order does not depend on the cache, and they do not fill it.
+
+The numbers of keys and of deadlines are counters.  They are exact, because each write looks up the
+key's earlier entry.  Of the deadlines, memory holds only the soonest, up to a *horizon*; when those
+have passed, the next ones are read from the store's index.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from hashlib import blake2b
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from sortedcontainers import SortedList
+
+from comitia.machines.redis import snapshot_chunks
+from comitia.machines.redis import store_layout as layout
+from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
+from comitia.machines.redis.keyspace import C, Keyspace
+from comitia.machines.redis.snapshot_chunks import Deadlines, KeyChunk, Part, Values
+from comitia.machines.redis.store_layout import CURSORS, EARLIEST, KEY_AT, address_of
+from comitia.machines.redis.types.value_base import Container, Value
+from comitia.machines.redis.value_cache import Entry, ValueCache
+from comitia.machines.snapshot_chunks import as_chunk
+from comitia.machines.store import View
+
+if TYPE_CHECKING:
+    from comitia.machines.redis.databases import Databases
+
+WINDOW = 1000
+"""How many deadlines are read from the index at once; memory holds at most twice as many."""
+CANDIDATES: Final = 16
+"""`pick` chooses among this many neighbours, since the gaps between hashes are uneven."""
+CHUNK_BYTES: Final = 64 << 10
+"""The size of a snapshot's chunks.  The digests in backups depend on it."""
+
+
+class Counters(msgspec.Struct, array_like=True):
+    """What a checkpoint saves of a database, besides the store and the large containers."""
+
+    number: int
+    prefix: bytes
+    keys: int
+    volatile: int
+    weight: int
+    row_bytes: int
+    horizon_ms: int | None
+    """A time before all deadlines; None if there are none."""
+
+
+class StoredKeyspace(Keyspace):
+    """A `Keyspace` whose keys are in a store.  That class documents the methods."""
+
+    _CONTENTS = ("prefix", "_count", "_volatile", "_queue", "_horizon")
+
+    def __init__(self, databases: Databases, number: int, cache: ValueCache) -> None:
+        self._cache = cache
+        self._arriving: Values = {}  # a key of a snapshot, which the next chunk may continue
+        self._arriving_deadline: int | None = None
+        super().__init__(databases, number)
+
+    def _empty(self) -> None:
+        self.prefix = self._cache.new_prefix()
+        self._count = self._volatile = 0
+        self._queue: SortedList[tuple[int, bytes]] = SortedList()
+        # The queue has every deadline up to the horizon, and all of them if there is none.
+        self._horizon: tuple[int, bytes] | None = None
+
+    def _discard(self) -> None:
+        self._cache.drop(self.prefix)
+
+    # -- reading --
+
+    def get(self, key: bytes) -> bytes | None:
+        value = self.value(key)
+        if value is None or type(value) is bytes:
+            return value
+        raise CommandError(WRONG_TYPE)
+
+    def value(self, key: bytes) -> Value | None:
+        entry = self._cache.entry(address_of(self.prefix, key))
+        return entry.value if entry.deadline is None or entry.deadline > self.time_ms else None
+
+    def deadline(self, key: bytes) -> int | None:
+        return self._cache.entry(address_of(self.prefix, key)).deadline
+
+    def __len__(self) -> int:
+        return self._count
+
+    @property
+    def volatile_count(self) -> int:
+        return self._volatile
+
+    def _rows(self, cursor: int) -> Iterator[tuple[bytes, int | None]]:
+        """Yield the address and the deadline of each key from `cursor` on, expired or not."""
+        self._cache.write_back()
+        for address, data in self._cache.store.scan(*layout.key_range(self.prefix, cursor)):
+            yield address, layout.decode(layout.HEADS, data).deadline
+
+    def _lives(self, deadline: int | None) -> bool:
+        return deadline is None or deadline > self.time_ms
+
+    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
+        """The cursor is the next CRC-32, and keys with the same one are returned together."""
+        found: list[bytes] = []
+        last = None
+        for seen, (address, deadline) in enumerate(self._rows(cursor) if cursor < CURSORS else ()):
+            if seen >= count - 1:
+                here = layout.cursor_at(address)
+                if last is not None and here != last:
+                    return here, found
+                last = here
+            if self._lives(deadline):
+                found.append(address[KEY_AT:])
+        return 0, found
+
+    def _around(self, spot: int) -> Iterator[tuple[bytes, int | None]]:
+        """Yield each unexpired key with its deadline, in a circle that begins at `spot`."""
+        rows = islice(chain(self._rows(spot % CURSORS), self._rows(0)), self._count)
+        return ((address[KEY_AT:], at) for address, at in rows if self._lives(at))
+
+    def pick(self, spot: int) -> bytes | None:
+        found = sorted(islice(self._around(spot), CANDIDATES))
+        return found[(spot >> 10) % len(found)][0] if found else None
+
+    def sample(self, spot: int, count: int, volatile: bool) -> list[bytes]:
+        if not volatile:
+            return [key for key, _ in islice(self._around(spot), count)]
+        found = [key for key, at in islice(self._around(spot), 2 * count) if at is not None]
+        if len(found) < count:  # few keys have a deadline: a search might read the whole store
+            found = [*dict.fromkeys(found + self.soonest(count))]
+        return found[:count]
+
+    def soonest(self, count: int) -> list[bytes]:
+        if self.next_deadline() == math.inf:
+            return []
+        return [key for _, key in self._indexed(self._queue[0], count)]
+
+    def weigh(self, group: int) -> tuple[int, int]:
+        return self._cache.weights[self.prefix], self._count
+
+    # -- writing --
+
+    def _set(self, address: bytes, entry: Entry, value: Value | None, deadline: int | None) -> None:
+        """Give the key at `address`, whose entry is `entry`, a value and a deadline."""
+        self._count += (value is not None) - (entry.value is not None)
+        if deadline != entry.deadline:
+            self._requeue(address[KEY_AT:], entry.deadline, deadline)
+        entry.value, entry.deadline = value, deadline
+        self._cache.changed(address, entry)
+
+    def _find(self, key: bytes) -> tuple[bytes, Entry]:
+        address = address_of(self.prefix, key)
+        return address, self._cache.entry(address)
+
+    def put(self, key: bytes, value: Value) -> None:
+        address = address_of(self.prefix, key)
+        self._set(address, self._cache.entry(address), value, None)
+        if self._listeners:
+            self._touch(key)
+
+    def put_expiring(self, key: bytes, value: Value, deadline_ms: int) -> None:
+        self._set(*self._find(key), value, deadline_ms)
+        if self._listeners:
+            self._touch(key)
+
+    def writable(self, key: bytes, kind: type[C]) -> C:
+        address, entry = self._find(key)
+        value = entry.value
+        if value is None or not self._lives(entry.deadline):
+            return kind()
+        if type(value) is not kind:
+            raise CommandError(WRONG_TYPE)
+        # Not only in `wrote`: changes to a stream's consumer groups never call that.
+        self._cache.changed(address, entry)
+        return value
+
+    def wrote(self, key: bytes, value: Container) -> None:
+        if not value:
+            self.remove(key)
+            return
+        address, entry = self._find(key)
+        # A new container: an expired key must leave no deadline behind.
+        self._set(address, entry, value, entry.deadline if entry.value is value else None)
+        if self._listeners:
+            self._touch(key)
+
+    def remove(self, key: bytes) -> bool:
+        address, entry = self._find(key)
+        if entry.value is None:
+            return False
+        was = self._lives(entry.deadline)
+        self._set(address, entry, None, None)
+        if self._listeners:
+            self._touch(key)
+        return was
+
+    def expire(self, key: bytes, deadline_ms: int) -> None:
+        self._set_deadline(key, deadline_ms)
+        if self._listeners:
+            self._touch(key)
+
+    def _set_deadline(self, key: bytes, deadline_ms: int) -> None:
+        address, entry = self._find(key)
+        assert entry.value is not None, "a deadline for a key that is not there"
+        self._set(address, entry, entry.value, deadline_ms)
+
+    def persist(self, key: bytes) -> bool:
+        address, entry = self._find(key)
+        if entry.deadline is None:
+            return False
+        self._set(address, entry, entry.value, None)
+        if self._listeners:
+            self._touch(key)
+        return True
+
+    # -- time --
+
+    def _requeue(self, key: bytes, old: int | None, new: int | None) -> None:
+        self._volatile += (new is not None) - (old is not None)
+        queue, horizon = self._queue, self._horizon
+        if old is not None and (horizon is None or (old, key) <= horizon):
+            queue.remove((old, key))
+        if new is not None and (horizon is None or (new, key) <= horizon):
+            queue.add((new, key))
+            if len(queue) > 2 * WINDOW:
+                del queue[WINDOW:]
+                self._horizon = queue[-1]
+
+    def _indexed(self, start: tuple[int, bytes], count: int) -> list[tuple[int, bytes]]:
+        """Return the first `count` pairs (deadline, key) of the index, from `start` on."""
+        self._cache.write_back()
+        rows = self._cache.store.scan(*layout.index_range(self.prefix, *start))
+        return [layout.indexed(name) for name, _ in islice(rows, count)]
+
+    def next_deadline(self) -> float:
+        if not self._queue and self._horizon is not None:
+            found = self._indexed(self._horizon, WINDOW)
+            self._queue.update(found)
+            self._horizon = found[-1] if len(found) == WINDOW else None
+        return self._queue[0][0] if self._queue else math.inf
+
+    def advance(self, time_ms: int, most: int) -> int:
+        self.time_ms = self.now_ms = time_ms
+        removed = 0
+        # The queue may end before `most` keys, and at another key on each member.
+        while removed < most and self.next_deadline() <= time_ms:
+            due = [key for deadline, key in self._queue[: most - removed] if deadline <= time_ms]
+            self._cache.expect([address_of(self.prefix, key) for key in due])
+            for key in due:
+                self.remove(key)
+            removed += len(due)
+        return removed
+
+    # -- complete snapshots, which have the same chunks as those of keys in memory --
+
+    def _large(self) -> tuple[Values, Deadlines]:
+        """Write everything back; return copies of the large containers, and their deadlines."""
+        self._cache.write_back()
+        values: Values = {}
+        deadlines: Deadlines = {}
+        for address, entry in self._cache.large.items():
+            if address.startswith(self.prefix):
+                assert isinstance(entry.value, Container)
+                values[address[KEY_AT:]] = entry.value.copy()
+                if entry.deadline is not None:
+                    deadlines[address[KEY_AT:]] = entry.deadline
+        return values, deadlines
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Several of these snapshots may be in progress, and another thread may read them."""
+        if not self._count:
+            return iter(())
+        large, _ = self._large()
+        parts = _parts(self._cache.store.view(), self.prefix, large)
+        return snapshot_chunks.encode_parts(parts, self.number, CHUNK_BYTES)
+
+    def restore(self, part: KeyChunk) -> None:
+        for key, held in part.values.items():
+            if key not in self._arriving:
+                self._add_arrived()
+                self._arriving_deadline = part.deadlines.get(key)
+            snapshot_chunks.load_entry(self._arriving, key, held)
+        self._cache.trim()
+        self._cache.store.drain()
+
+    def _add_arrived(self) -> None:
+        if self._arriving:
+            (key, value), deadline = self._arriving.popitem(), self._arriving_deadline
+            if isinstance(value, Container):
+                value.settle()
+            self._cache.add(address_of(self.prefix, key), value, deadline)
+            self._count += 1
+            self._volatile += deadline is not None
+
+    def restored(self) -> None:
+        self._add_arrived()
+        self._cache.trim()
+        self._horizon = (EARLIEST, b"") if self._volatile else None
+
+    def digest(self) -> bytes:
+        """Only the counters: a fork may compute this, where RocksDB's threads do not exist."""
+        return blake2b(as_chunk((self._count, self._volatile)), digest_size=32).digest()
+
+    # -- checkpoints --
+
+    def checkpoint(self) -> tuple[Counters, Iterator[bytes]]:
+        """Write everything back; return the counters, and the chunks of the large containers."""
+        chunks = snapshot_chunks.encode_shard(*self._large(), self.number)
+        first = self.next_deadline()
+        horizon_ms = None if first == math.inf else int(first) - 1
+        sizes = self._cache.weights[self.prefix], self._cache.row_bytes[self.prefix]
+        counters = Counters(
+            self.number, self.prefix, self._count, self._volatile, *sizes, horizon_ms
+        )
+        return counters, chunks
+
+    def restore_counters(self, counters: Counters) -> None:
+        """Finish loading a checkpoint, whose large containers `restore` has counted again."""
+        self._cache.write_back()
+        self._count, self._volatile = counters.keys, counters.volatile
+        self._cache.weights[self.prefix] = counters.weight
+        self._cache.row_bytes[self.prefix] = counters.row_bytes
+        # A search from the earliest time would pass the traces of all keys that expired lately.
+        self._horizon = None if counters.horizon_ms is None else (counters.horizon_ms, b"")
+
+
+def _parts(view: View, prefix: bytes, large: Values) -> Iterator[tuple[bytes, Part, int | None]]:
+    """Yield the keys under `prefix` for `encode_parts`; `large` has the values that rows lack."""
+    for address, data in view.scan(*layout.key_range(prefix)):
+        key, row = address[KEY_AT:], layout.decode(layout.ROWS, data)
+        if isinstance(row.value, bytes):
+            yield key, row.value, row.deadline
+        elif row.value is None:
+            for part in snapshot_chunks.parts_of(large.pop(key)):
+                yield key, part, row.deadline
+        else:
+            for piece in row.value[1]:
+                yield key, (row.value[0], piece), row.deadline

@@ -1,0 +1,220 @@
+"""The Redis state machine of a server, whose keys are in memory or on disk, as the cluster chose.
+
+On disk, a complete snapshot has the same chunks as in memory, so either store can load it.  A
+checkpoint is a copy of the store by hard links, and these chunks:
+
+    header, receipt of the store, `CheckpointRecord`, large containers, scripts, locks
+
+Replies, watches and locks depend on the keys, so replay cannot skip a command that the store has
+seen already.  A member therefore discards its working store at each start, and returns to exactly
+the slot of a checkpoint.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack
+from hashlib import blake2b
+from itertools import chain
+from typing import cast
+
+import msgspec
+
+from comitia.machines.file_owner import FileError, FileHost, FileOwner
+from comitia.machines.redis.databases import Databases, SnapshotHeader, read_header
+from comitia.machines.redis.machine import Redis, flush_interval
+from comitia.machines.redis.store_layout import address_of
+from comitia.machines.redis.stored_keyspace import Counters, StoredKeyspace
+from comitia.machines.redis.value_cache import ValueCache
+from comitia.machines.reply import Reply
+from comitia.machines.snapshot_chunks import as_chunk
+from comitia.machines.state_machine import Command, OnReplies
+from comitia.machines.store import Checkpoint, Disk
+
+TRIM_EVERY = 32
+"""The cache is trimmed after at most this many commands."""
+CHECKPOINT_ROWS = 200_000
+"""A checkpoint is due once commands have read or written this many rows, which a restart repeats.
+"""
+LARGE_BYTES_PER_ROW = 100
+"""Saving this many bytes of large containers costs about as much as replaying one row."""
+
+
+class CheckpointRecord(msgspec.Struct, array_like=True):
+    """What a checkpoint saves of the databases, besides the store and the large containers."""
+
+    next_prefix: int
+    databases: list[Counters]
+
+
+class StoredRedis(Redis, FileOwner):
+    """A `Redis` that can keep its keys on disk.  `FileOwner` documents the methods for files."""
+
+    directory_name = "store"
+
+    def __init__(self, level: int = 0) -> None:
+        """Create an empty state, in memory."""
+        super().__init__(level)
+        self._databases.may_use_disk = True
+        self.disk_of: Callable[[FileHost], Disk] | None = None
+        """Makes the disk for the member's files; a state machine cannot reach one by itself."""
+        self._disk: Disk | None = None
+        self._cache: ValueCache | None = None
+        self._replay_misses = 0  # the misses of logged commands
+        self._checkpoint_due = 0  # in rows read and written
+
+    # -- commands --
+
+    def apply(
+        self,
+        commands: Sequence[Command],
+        time_ms: int = 0,
+        origin: int = 0,
+        told: OnReplies | None = None,
+    ) -> list[Reply]:
+        if (cache := self._cache) is None:
+            replies = Redis.apply(self, commands, time_ms, origin, told)
+            if self._databases.store == "disk":
+                self.restore(self.snapshot())  # it has at most the keys of this batch
+            return replies
+        misses = cache.misses
+        replies = super().apply(commands, time_ms, origin, told)
+        cache.trim()  # expiry and listeners have used the cache, too
+        self._replay_misses += cache.misses - misses
+        if self._replay_misses + cache.writes > self._checkpoint_due:
+            assert self._disk is not None
+            self._plan_checkpoint(cache)
+            self._disk.request_checkpoint()
+        return replies
+
+    def _plan_checkpoint(self, cache: ValueCache) -> None:
+        rows = CHECKPOINT_ROWS + cache.large_bytes // LARGE_BYTES_PER_ROW
+        self._checkpoint_due = self._replay_misses + cache.writes + rows
+
+    def _run(self, commands: Sequence[Command], told: OnReplies | None) -> list[Reply]:
+        if (cache := self._cache) is None:
+            return Redis._run(self, commands, told)
+        commands = [*commands]  # unpacked, since the C extension knows only keys in memory
+        cache.expect(self._addresses(commands))
+        execute = self._choose_executor(commands)
+        step = TRIM_EVERY if told is None else min(flush_interval(len(commands)), TRIM_EVERY)
+        replies: list[Reply] = []
+        for start in range(0, len(commands), step):
+            piece = execute(commands[start : start + step])
+            if told is not None:
+                told(piece)
+            replies += piece
+            cache.trim()
+        return replies
+
+    def _run_singly(self, commands: Iterable[Command]) -> list[Reply]:
+        if (cache := self._cache) is not None:
+            commands = [*commands]
+            cache.expect(self._addresses(commands))
+            commands = _trimming(cache, commands)
+        return super()._run_singly(commands)
+
+    def _addresses(self, commands: Sequence[Command]) -> Iterator[bytes]:
+        """Yield the addresses of the keys that `commands` name."""
+        first = cast(StoredKeyspace, self._db)
+        for args in commands:
+            if len(args) > 1 and args[0] in (b"GET", b"SET"):
+                yield address_of(first.prefix, args[1])
+                continue
+            for number, key in self._keys_of([args], writes=True):
+                yield address_of(cast(StoredKeyspace, self._databases[number]).prefix, key)
+
+    # -- files --
+
+    def open_files(self, host: FileHost) -> None:
+        self._disk = None if self.disk_of is None else self.disk_of(host)
+
+    def close_files(self) -> None:
+        if self._cache is not None:
+            self._cache.store.close()
+
+    @property
+    def uses_files(self) -> bool:
+        return self._cache is not None
+
+    @property
+    def file_bytes(self) -> int:
+        if (cache := self._cache) is None:
+            return 0
+        return sum(cache.row_bytes.values()) + cache.large_bytes  # a snapshot is not compressed
+
+    def _keyspaces(self) -> Iterable[StoredKeyspace]:
+        return cast(Iterable[StoredKeyspace], self._databases)
+
+    def file_digest(self) -> Callable[[], bytes] | None:
+        if self._cache is None:
+            return None
+        chunks = chain(*(db.snapshot() for db in self._keyspaces()))
+
+        def digest() -> bytes:
+            hashed = blake2b(digest_size=32)
+            for chunk in chunks:
+                hashed.update(chunk)
+            return hashed.digest()
+
+        return digest
+
+    def checkpoint(self, directory: str) -> Iterator[bytes]:
+        if (cache := self._cache) is None:
+            return self.snapshot()
+        saved = [db.checkpoint() for db in self._keyspaces()]
+        record = CheckpointRecord(cache.next_prefix, [counters for counters, _ in saved])
+        receipt = cache.store.checkpoint(directory)
+        self._plan_checkpoint(cache)
+        large = (chunks for _, chunks in saved)
+        return self._databases.snapshot_with(chain(receipt, [as_chunk(record)], *large))
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        self._load(iter(chunks), None)
+
+    def restore_checkpoint(self, chunks: Iterable[bytes], directory: str) -> None:
+        self._load(iter(chunks), directory)
+
+    def _load(self, chunks: Iterator[bytes], directory: str | None) -> None:
+        """Load a snapshot, or a checkpoint if `directory` is given; a failure changes nothing."""
+        header = read_header(chunks)
+        if header.store == "memory":
+            databases = Databases().restore(header, chunks)
+        else:
+            databases = self._load_store(header, chunks, directory)
+        self.close_files()
+        self._cache, self._replay_misses = databases.cache, 0
+        if self._cache is not None:
+            self._plan_checkpoint(self._cache)
+        databases.may_use_disk = True
+        self._replace(databases)
+
+    def _load_store(
+        self, header: SnapshotHeader, chunks: Iterator[bytes], directory: str | None
+    ) -> Databases:
+        if self._disk is None:
+            raise FileError("the Redis keys belong on disk, but there is no directory for them")
+        checkpoint, record = None, CheckpointRecord(0, [])
+        if directory is not None:
+            checkpoint = Checkpoint(directory, next(chunks))
+            record = msgspec.msgpack.decode(next(chunks), type=CheckpointRecord)
+        cache = ValueCache(self._disk.open(checkpoint), self._disk.cache_bytes)
+        with ExitStack() as on_failure:
+            on_failure.callback(cache.store.close)
+            cache.next_prefix = record.next_prefix
+            databases = Databases(cache=cache)
+            saved = [(cast(StoredKeyspace, databases[c.number]), c) for c in record.databases]
+            for db, counters in saved:
+                db.prefix = counters.prefix
+            databases.restore(header, chunks)
+            for db, counters in saved:
+                db.restore_counters(counters)
+            on_failure.pop_all()
+        return databases
+
+
+def _trimming(cache: ValueCache, commands: Iterable[Command]) -> Iterator[Command]:
+    """Yield `commands`, and trim the cache after each has been executed."""
+    for args in commands:
+        yield args
+        cache.trim()

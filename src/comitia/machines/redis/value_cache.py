@@ -1,0 +1,306 @@
+"""The cache of decoded Redis values in front of a `Store`, shared by all databases of a member.
+
+Commands work on cached entries.  An entry that has changed is *dirty* until it is written back, and
+only clean ones are dropped.  `trim` does both, a little at a time.  It runs only between commands,
+because a command, a script or a transaction may hold a container and go on changing it.
+
+The cache has shards, and each shard has a young and an old generation.  An entry that is used moves
+to the young one.  To make room, the shards take turns to drop their old generation.  This
+approximates LRU at no cost for a hit, and no dictionary is so large that resizing it takes long.
+
+A *large* container is never dropped, because loading it would stop the member for too long.  Its
+row holds no value, and each checkpoint saves the container itself.
+
+No reply may depend on what is cached: members have caches of different sizes, and serve different
+reads.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+import msgspec
+
+from comitia.machines.file_owner import FileError
+from comitia.machines.redis import store_layout as layout
+from comitia.machines.redis.keyspace import memory_of
+from comitia.machines.redis.store_layout import KEY_AT, PREFIX
+from comitia.machines.redis.types.value_base import Container, Value
+from comitia.machines.snapshot_chunks import as_chunk
+from comitia.machines.store import Store
+
+LARGE_BYTES = 1 << 20
+"""A container that takes more than this, in memory or encoded, stays in memory."""
+MAX_DIRTY, MAX_DIRTY_BYTES = 4096, 32 << 20
+"""The limits on dirty entries: a checkpoint or a scan must first write them all back."""
+WRITE_STEP: Final = 256
+"""How many entries are written back together."""
+MAX_PREFETCH, PREFETCH_BYTES = 256, 8 << 20
+"""The limits on the further keys that a miss reads for the commands that follow."""
+EXCESS_BYTES = 16 << 20
+"""Whenever one command has grown the cache this far beyond its limit, it drops clean strings."""
+ENTRY_BYTES: Final = 160
+"""What an entry takes beyond `memory_of` its key and value; measured with CPython 3.11."""
+SHARD_BYTES, MAX_SHARDS = 256 << 10, 256
+
+
+class Entry(msgspec.Struct, gc=False):
+    """The cached state of one key.  Whoever changes it must call `ValueCache.changed`."""
+
+    value: Value | None = None
+    """None if the key does not exist."""
+    deadline: int | None = None
+    stored_deadline: int | None = None
+    """The deadline under which the store's index lists the key."""
+    weight: int = 0
+    """What the key adds to the size of its database."""
+    charge: int = 0
+    """What the entry adds to the size of the cache."""
+    row_bytes: int = 0
+    """The size of the key's row in the store; 0 if it has none."""
+
+
+class StoreStatistics(NamedTuple):
+    """The figures of one member's cache and store, for operators."""
+
+    disk_bytes: int
+    cache_bytes: int
+    cache_limit_bytes: int
+    large_values: int
+    large_values_bytes: int
+    cache_hits: int
+    cache_misses: int
+    rows_written: int
+
+
+Entries = dict[bytes, Entry]
+
+
+class ValueCache:
+    """Keeps recently used keys decoded, by their address, and writes the changed ones back."""
+
+    def __init__(self, store: Store, limit: int) -> None:
+        """Create an empty cache of about `limit` bytes."""
+        self.store, self.limit = store, limit
+        shards = min(1 << (limit // SHARD_BYTES).bit_length(), MAX_SHARDS)
+        self._mask = shards - 1
+        self._young: list[Entries] = [{} for _ in range(shards)]
+        self._old: list[Entries] = [{} for _ in range(shards)]
+        self._turn = 0  # the shard that drops entries next
+        self._ceiling = limit + EXCESS_BYTES
+        self._dirty: Entries = {}  # in the order in which they became dirty
+        self._dirty_bytes = 0
+        self._max_dirty_bytes = min(MAX_DIRTY_BYTES, limit // 4)
+        self._unweighed: Entries = {}  # containers that commands may have changed in place
+        self._expected: Iterator[bytes] = iter(())
+        self._recent_weight = 64 << 10  # of the largest rows that were read lately
+        self.large: Entries = {}
+        """The entries whose containers stay in memory; exact after `write_back`."""
+        self.weights: defaultdict[bytes, int] = defaultdict(int)
+        """The size of each database, by its prefix; exact between commands."""
+        self.row_bytes: defaultdict[bytes, int] = defaultdict(int)
+        """The size of each database's rows before compression, by its prefix."""
+        self.size = 0
+        """The approximate bytes of all entries, without the large containers."""
+        self.lookups = self.misses = self.writes = 0
+        """How many keys were looked up, read from the store, and written to it."""
+        self.next_prefix = 0
+
+    def new_prefix(self) -> bytes:
+        """Return a prefix under which the store has never had a row."""
+        self.next_prefix += 1
+        return self.next_prefix.to_bytes(PREFIX)
+
+    @property
+    def large_bytes(self) -> int:
+        """The approximate memory of the large containers."""
+        return sum([entry.weight for entry in self.large.values()])
+
+    def statistics(self) -> StoreStatistics:
+        """Return the figures for operators; the counts begin when the store is opened."""
+        sizes = self.store.size, self.size, self.limit, len(self.large), self.large_bytes
+        return StoreStatistics(*sizes, max(self.lookups - self.misses, 0), self.misses, self.writes)
+
+    # -- reading --
+
+    def entry(self, address: bytes) -> Entry:
+        """Return the entry at `address`, from the store if necessary.
+
+        An entry with a string may be dropped by the next call, unless it is dirty by then.
+        """
+        self.lookups += 1
+        shard = address[KEY_AT - 1] & self._mask
+        entry = self._young[shard].get(address)
+        if entry is None:
+            entry = self._old[shard].pop(address, None)
+            if entry is None:
+                return self._load(address)
+            self._young[shard][address] = entry
+        return entry
+
+    def expect(self, addresses: Iterable[bytes]) -> None:
+        """Announce the addresses that are needed next; only a miss iterates over them."""
+        self._expected = iter(addresses)
+
+    def _lacks(self, address: bytes) -> bool:
+        shard = address[KEY_AT - 1] & self._mask
+        return address not in self._young[shard] and address not in self._old[shard]
+
+    def _load(self, address: bytes) -> Entry:
+        """Read `address` and some of the expected ones from the store, and return its entry."""
+        if self.size > self._ceiling:
+            # For example, EXISTS with many long strings.  Strings are immutable, so this is safe.
+            self._evict(keep_containers=True)
+            self._ceiling = max(self.size, self.limit) + EXCESS_BYTES
+        room = min(PREFETCH_BYTES, self.limit // 4) // self._recent_weight
+        ahead = islice(filter(self._lacks, self._expected), min(room, MAX_PREFETCH))
+        addresses = [*dict.fromkeys((address, *ahead))]
+        self.misses += len(addresses)
+        heaviest = max(self._recent_weight // 4, ENTRY_BYTES)
+        for each, data in zip(addresses, self.store.get(addresses), strict=True):
+            if data is None:
+                entry = Entry(None, None, None, 0, ENTRY_BYTES + len(each))
+            else:
+                entry = _decoded(each, data)
+                if entry.weight > heaviest:
+                    heaviest = entry.weight
+            self._young[each[KEY_AT - 1] & self._mask][each] = entry
+            self.size += entry.charge
+        self._recent_weight = heaviest
+        return self._young[address[KEY_AT - 1] & self._mask][address]
+
+    # -- writing --
+
+    def add(self, address: bytes, value: Value, deadline: int | None) -> None:
+        """Cache a key of a snapshot, without asking the store for an earlier value."""
+        entry = self._young[address[KEY_AT - 1] & self._mask][address] = Entry(value, deadline)
+        self.changed(address, entry)
+
+    def changed(self, address: bytes, entry: Entry) -> None:
+        """Mark `entry` as dirty; the running command may still change its container in place."""
+        if address not in self._dirty:
+            self._dirty[address] = entry
+            self._dirty_bytes += entry.charge
+        value = entry.value
+        if value is not None and type(value) is not bytes:
+            self._unweighed[address] = entry
+            return
+        if self.large:
+            self.large.pop(address, None)
+        self._weigh(address, entry)
+
+    def _weigh(self, address: bytes, entry: Entry) -> None:
+        """Update the sizes for the value that the dirty `entry` has now."""
+        weight = 0 if entry.value is None else memory_of(address[KEY_AT:], entry.value)
+        if weight != entry.weight:
+            self.weights[address[:PREFIX]] += weight - entry.weight
+            entry.weight = weight
+        charge = ENTRY_BYTES + (weight if weight and address not in self.large else len(address))
+        if charge != entry.charge:
+            self.size += charge - entry.charge
+            self._dirty_bytes += charge - entry.charge
+            entry.charge = charge
+
+    def _weigh_containers(self) -> None:
+        for address, entry in self._unweighed.items():
+            self._weigh(address, entry)
+        self._unweighed.clear()
+
+    def drop(self, prefix: bytes) -> None:
+        """Remove all keys under `prefix`, which is never used again; its clean entries age out."""
+        for address in [each for each in self._dirty if each.startswith(prefix)]:
+            self._dirty_bytes -= self._dirty.pop(address).charge
+            self._unweighed.pop(address, None)
+        for address in [each for each in self.large if each.startswith(prefix)]:
+            self.large.pop(address).value = None
+        self.weights.pop(prefix, None)
+        self.expect(())  # they may lie under the prefix
+        if self.row_bytes.pop(prefix, 0):
+            self.store.drop(prefix, prefix + b"\xff")
+
+    # -- between commands --
+
+    def trim(self) -> None:
+        """Write back the oldest dirty entries and drop clean ones, as far as the limits demand."""
+        if self._unweighed:
+            self._weigh_containers()
+        while len(self._dirty) > MAX_DIRTY or self._dirty_bytes > self._max_dirty_bytes:
+            self._write_oldest()
+        if self.size > self.limit:
+            self._evict(keep_containers=False)
+            self._ceiling = max(self.size, self.limit) + EXCESS_BYTES
+
+    def write_back(self) -> None:
+        """Write all dirty entries to the store."""
+        self._weigh_containers()
+        while self._dirty:
+            self._write_oldest()
+
+    def _write_oldest(self) -> None:
+        changes: dict[bytes, bytes | None] = {}
+        room = MAX_DIRTY_BYTES // 16
+        for address, entry in [*islice(self._dirty.items(), WRITE_STEP)]:
+            value, deadline = entry.value, entry.deadline
+            prefix, row_bytes = address[:PREFIX], 0
+            if deadline != entry.stored_deadline:
+                key = address[KEY_AT:]
+                if entry.stored_deadline is not None:
+                    changes[layout.index_name(prefix, entry.stored_deadline, key)] = None
+                if deadline is not None:
+                    changes[layout.index_name(prefix, deadline, key)] = b""
+                entry.stored_deadline = deadline
+            if value is not None:
+                held = value if isinstance(value, bytes) else self._pack(address, entry, value)
+                row = changes[address] = as_chunk((deadline, entry.weight, held))
+                row_bytes = len(address) + len(row)
+            elif entry.row_bytes:  # a short-lived key, such as a lock, never reaches the store
+                changes[address] = None
+            self.row_bytes[prefix] += row_bytes - entry.row_bytes
+            entry.row_bytes = row_bytes
+            del self._dirty[address]
+            self._dirty_bytes -= entry.charge
+            self.writes += 1
+            if (room := room - entry.charge) < 0:
+                break
+        self.store.write(changes)
+
+    def _pack(self, address: bytes, entry: Entry, container: Container) -> object:
+        """Return the value for the row of a dirty `container`, which is None if it is large."""
+        # The weight is estimated from a few elements, so the encoded size counts as well.
+        held = None if entry.weight > LARGE_BYTES else layout.pack(container, LARGE_BYTES)
+        if (held is None) != (address in self.large):
+            if held is None:
+                self.large[address] = entry
+            else:
+                del self.large[address]
+            self._weigh(address, entry)
+        return held
+
+    def _evict(self, keep_containers: bool) -> None:
+        """Let shards drop their old generation until the cache fits, or nothing more can go."""
+        dirty, large = self._dirty, self.large
+        for _ in range(2 * len(self._old)):
+            if self.size <= self.limit:
+                return
+            shard = self._turn = (self._turn + 1) & self._mask
+            kept = self._young[shard]
+            for address, entry in self._old[shard].items():
+                held = keep_containers and isinstance(entry.value, Container)
+                if held or address in dirty or address in large:
+                    kept[address] = entry
+                else:
+                    self.size -= entry.charge
+            self._old[shard], self._young[shard] = kept, {}
+
+
+def _decoded(address: bytes, data: bytes) -> Entry:
+    row = layout.decode(layout.ROWS, data)
+    held = row.value
+    if held is None:
+        raise FileError("the store of Redis keys names a large container that is not in memory")
+    value = held if isinstance(held, bytes) else layout.unpack(*held)
+    charge, row_bytes = row.weight + ENTRY_BYTES, len(address) + len(data)
+    return Entry(value, row.deadline, row.deadline, row.weight, charge, row_bytes)

@@ -1,0 +1,198 @@
+"""Real members with their Redis keys on disk: crashes, damage, repairs and backups lose nothing."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+from urllib.request import urlopen
+
+import pytest
+import redis
+from processes import Cluster, Load, comitia, serving
+from timeouts import wait
+
+from comitia.node.storage import snapshots
+from comitia.ops.local_setup import stored_identities
+from comitia.wire.redis.encoder import bulk_command
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("patience")]
+
+PROGRAM = (str(Path(__file__).with_name("slow_store_member.py")),)
+KEYS = {b"key:%d" % n: Random(n).randbytes(1000) for n in range(3000)}
+"""Three times the cache."""
+
+
+def cluster_at(directory: Path, size: int, **settings: str) -> Cluster:
+    cluster = Cluster(directory, size)
+    if stored := stored_identities(directory):
+        settings["cluster"] = next(iter(stored.values())).cluster
+    cluster._local.settings |= {"cache_mb": "1", **settings}
+    cluster._local.programs = dict.fromkeys(cluster.ids, PROGRAM)
+    return cluster
+
+
+def fill(client: redis.Redis) -> None:
+    with client.pipeline(transaction=False) as pipeline:
+        for key, value in KEYS.items():
+            pipeline.set(key, value)
+        pipeline.rpush("large", *[bytes(1000)] * 1500).hset("hash", "f", "v").expire("hash", 9999)
+        pipeline.execute()
+
+
+def assert_filled(client: redis.Redis, store: str = "disk") -> None:
+    assert client.info("persistence")["store"] == store
+    assert client.mget(KEYS) == [*KEYS.values()]
+    assert (client.llen("large"), client.hgetall("hash")) == (1500, {b"f": b"v"})
+    assert 0 < client.ttl("hash") <= 9999
+
+
+def has_checkpoint(cluster: Cluster, id: int) -> bool:
+    status = cluster.status(id)
+    return bool(status and status.snapshot and [*tables_of(cluster, id)])
+
+
+def tables_of(cluster: Cluster, id: int) -> Iterator[Path]:
+    return (cluster.directory / f"n{id}/snapshots").glob("*/*/*.sst")
+
+
+def last_words(cluster: Cluster, id: int) -> str:
+    assert cluster.processes.pop(id).wait(100) == 1
+    return cluster._local.tail(id, 4)
+
+
+def test_kills_a_damaged_table_and_a_replaced_member_lose_nothing(tmp_path: Path) -> None:
+    cluster = cluster_at(tmp_path, 3, store="disk")
+    with serving(cluster):
+        fill(cluster.client(1))
+        wait(lambda: all(has_checkpoint(cluster, id) for id in cluster.ids), "checkpoints")
+        with Load(cluster, 2) as load:
+            load.more()
+            for id in cluster.ids:
+                cluster.signal(id, signal.SIGKILL)
+        # As after a power failure, nothing is left that was not synced.
+        shutil.rmtree(tmp_path / "n1/store")
+        leftover = snapshots.files_path(tmp_path / "n1/snapshots", 1 << 40, 1)
+        leftover.mkdir()
+        for table in tables_of(cluster, 3):
+            with table.open("r+b") as file:
+                file.seek(table.stat().st_size // 3)
+                file.write(b"damage")
+        del cluster._local.settings["store"]
+        cluster.start(1)
+        cluster.start(2)
+        wait(lambda: not cluster._loads(1) and not cluster._loads(2), "two members")
+        assert_filled(cluster.client(1))
+        assert not leftover.exists()
+
+        cluster.start(3)
+        wait(lambda: cluster.processes[3].poll() or not cluster._loads(3), "the damaged member")
+        with pytest.raises(redis.ConnectionError):
+            cluster.client(3).mget(KEYS)
+        assert "Corruption" in (words := last_words(cluster, 3)) and "members replace" in words
+
+        shutil.rmtree(tmp_path / "n3")
+        cluster.start(3)
+        wait(lambda: cluster.status(3), "the empty member")
+        with Load(cluster, 1) as more:
+            comitia("members", "replace", "n3", "--yes", f"--node={cluster.http[1]}")
+            cluster.wait_until_loaded()
+            more.more()
+        assert_filled(cluster.client(3))
+        load.assert_nothing_lost()
+        more.assert_nothing_lost()
+        cluster.assert_equal_replicas()
+
+
+@pytest.mark.usefixtures("steady")
+def test_neither_a_slow_miss_nor_a_slow_checkpoint_causes_an_election(tmp_path: Path) -> None:
+    cluster = cluster_at(tmp_path, 3, store="disk")
+    with serving(cluster):
+        leader = cluster.leader()
+        client, epoch, directory = cluster.client(leader), cluster.status(leader).epoch, tmp_path
+        for work in (lambda: client.get("cold"), lambda: fill(client)):
+            (directory / f"n{leader}/slow").touch()
+            work()
+            wait((directory / f"n{leader}/was slow").exists, "the delay")
+            (directory / f"n{leader}/was slow").unlink()
+        wait(lambda: has_checkpoint(cluster, leader), "the checkpoint")
+        assert {cluster.status(id).epoch for id in cluster.ids} == {epoch}
+
+
+def test_a_backup_moves_between_the_stores_and_a_rescue_keeps_the_keys(tmp_path: Path) -> None:
+    def backup(cluster: Cluster, name: str) -> str:
+        comitia("backup", str(tmp_path / name), f"--node={cluster.http[1]}")
+        return str(tmp_path / name)
+
+    with serving(cluster := cluster_at(tmp_path / "first", 1)):
+        fill(cluster.client(1))
+        assert_filled(cluster.client(1), "memory")
+        file = backup(cluster, "of memory")
+    (cluster := cluster_at(tmp_path / "first", 1, store="disk")).start(1)
+    assert "keeps its Redis keys in memory" in last_words(cluster, 1)
+
+    comitia("restore", file, f"--data={tmp_path}/second", "--store=disk", "--yes")
+    with serving(cluster := cluster_at(tmp_path / "second", 1)):
+        assert_filled(cluster.client(1))
+        wait(lambda: has_checkpoint(cluster, 1), "a checkpoint")
+        file = backup(cluster, "of disk")
+        cluster.client(1).set("after", "the backup")
+    (cluster := cluster_at(tmp_path / "second", 1, store="memory")).start(1)
+    assert "keeps its Redis keys on disk" in last_words(cluster, 1)
+
+    comitia("rescue", f"{tmp_path}/second", f"--data={tmp_path}/third", "--nodes=1", "--yes")
+    with serving(cluster := cluster_at(tmp_path / "third", 1)):
+        assert_filled(cluster.client(1))
+        assert cluster.client(1).get("after") == b"the backup"
+
+    words = "restore", file, f"--data={tmp_path}/fourth", "--yes"
+    assert "add --store memory" in comitia(*words, "--protocol=pbft", code=1)
+    comitia(*words, "--store=memory")
+    with serving(cluster := cluster_at(tmp_path / "fourth", 1)):
+        assert_filled(cluster.client(1), "memory")
+
+
+def test_import_metrics_eviction_and_a_nearly_full_disk(tmp_path: Path) -> None:
+    source = tmp_path / "appendonly.aof"
+    source.write_bytes(b"".join(bulk_command([b"SET", *pair]) for pair in KEYS.items()))
+    with serving(cluster := cluster_at(tmp_path, 1, store="disk")):
+        client = cluster.client(1)
+        comitia("import", str(source), f"--target=127.0.0.1:{cluster.redis[1]}")
+        assert client.mget(KEYS) == [*KEYS.values()]
+        info = client.info("persistence")
+        assert info["store_cache_bytes"] <= 1 << 20 < info["store_disk_bytes"]
+        with urlopen(f"http://127.0.0.1:{cluster.http[1]}/metrics") as page:
+            assert f"comitia_store_cache_misses_total {info['store_cache_misses']}" in str(
+                page.read()
+            )
+
+        def refusal() -> str | None:
+            try:
+                client.set("more", "data")
+            except redis.OutOfMemoryError as error:
+                return str(error)
+            return None
+
+        (tmp_path / "n1/full").touch()
+        assert "disk of the store is nearly full" in wait(refusal, "a refusal")
+        assert client.delete(b"key:0") == 1
+        (tmp_path / "n1/full").unlink()
+        wait(lambda: not refusal(), "room")
+
+        client.config_set("maxmemory-policy", "allkeys-lru")
+        client.config_set("maxmemory", 2 << 20)
+        assert wait(lambda: client.dbsize() < 2000, "evictions") and client.dbsize() > 1000
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (("--store=disk", "--protocol=caspaxos"), "caspaxos keeps its keys only in memory"),
+        (("--store=tape",), "'tape' is not one of"),
+        (("--cache-mb=-1",), "not in the range"),
+    ],
+)
+def test_a_store_that_cannot_work_is_refused_at_once(tmp_path: Path, words, message: str) -> None:
+    assert message in comitia("up", f"--data={tmp_path}", *words, code=2)

@@ -1,0 +1,372 @@
+"""The store on RocksDB returns to its checkpoints exactly, and never hides a failing disk."""
+
+from __future__ import annotations
+
+import errno
+import multiprocessing
+import os
+import resource
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+
+import pytest
+from stores import RecordingHost, SortedStore, redis_on_disk, unused_redis, whole_digest
+from timeouts import wait
+
+from comitia.machines.file_owner import FileError
+from comitia.machines.store import Checkpoint
+from comitia.system.rocksdb import checkpoints, database, disk, space
+from comitia.system.rocksdb import store as rocks_store
+from comitia.system.rocksdb.database import Database
+from comitia.system.rocksdb.disk import RocksDisk
+from comitia.system.rocksdb.store import RocksStore
+
+ALL = b"", b"\xff"
+
+
+class Bench:
+    """Opens stores in one directory, and closes them after the test."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.host = directory, RecordingHost(directory / "store")
+        self.disk, self.stores = RocksDisk(self.host, 0), []
+
+    def open(self, checkpoint: Checkpoint | None = None) -> RocksStore:
+        self.stores.append(self.disk.open(checkpoint))
+        return self.stores[-1]
+
+    def save(self, store: RocksStore, name: str = "checkpoint") -> Checkpoint:
+        return Checkpoint(str(self.directory / name), receipt_of(store.checkpoint(self.path(name))))
+
+    def path(self, name: str) -> str:
+        return str(self.directory / name)
+
+
+@pytest.fixture
+def bench(tmp_path: Path) -> Iterator[Bench]:
+    yield (made := Bench(tmp_path))
+    for store in made.stores:
+        store.close()
+
+
+def receipt_of(chunks: Iterator[bytes]) -> bytes:
+    return wait(lambda: next(chunks), "the checkpoint")
+
+
+def rows(count: int, size: int = 100, seed: int = 0) -> dict[bytes, bytes]:
+    rng = Random(seed)
+    return {b"%06d" % number: rng.randbytes(size) for number in range(count)}
+
+
+def damage(directory: Path | str) -> None:
+    """Flip bytes among the data blocks of the largest table."""
+    table = max(Path(directory).glob("*.sst"), key=lambda path: path.stat().st_size)
+    with table.open("r+b") as file:
+        file.seek(table.stat().st_size // 2)
+        file.write(b"damage")
+
+
+@pytest.fixture
+def stall(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
+    """While the event is set, RocksDB refuses all writes."""
+    stalled, write = threading.Event(), Database.write
+    monkeypatch.setattr(Database, "write", lambda *args: not stalled.is_set() and write(*args))
+    yield stalled
+    stalled.clear()
+
+
+def test_reads_scans_and_views_see_each_write_whether_it_is_queued_or_not(bench, stall) -> None:
+    rng, store, model = Random(1), bench.open(), SortedStore()
+    keys, views = [b"%02d" % number for number in range(30)], []
+    for step in range(120):
+        if step % 15 == 0:
+            stall.clear() if stall.is_set() else stall.set()
+            views.append((store.view(), model.view()))
+        changes = {key: rng.choice([None, b"", b"%d" % step]) for key in rng.sample(keys, 4)}
+        store.write(changes)
+        model.write(changes)
+        assert store.get(keys) == model.get(keys)
+        begin, end = sorted(rng.sample(keys, 2))
+        assert [*store.scan(begin, end)] == [*model.scan(begin, end)]
+    for view, expected in views:
+        assert [*view.scan(*ALL)] == [*expected.scan(*ALL)]
+
+
+def test_rocksdb_refuses_a_write_instead_of_blocking_when_it_is_behind(bench) -> None:
+    store = bench.open()
+    limits = "file_num_compaction", "slowdown_writes", "stop_writes"
+    store._database._db.set_options({f"level0_{limit}_trigger": "1000" for limit in limits})
+    store._database._db.set_options({"write_buffer_size": "65536"})
+    heavy = rows(100, 2000)
+    assert not all(store._database.write(heavy) for _ in range(10_000))
+    assert not bench.host.failures
+
+
+def test_delivery_pauses_while_too_many_writes_are_queued(bench, stall, monkeypatch) -> None:
+    monkeypatch.setattr(rocks_store, "BACKLOG_BYTES", 10_000)
+    store = bench.open()
+    stall.set()
+    store.write(rows(10))
+    assert bench.host.pauses == []
+    store.write(rows(100))
+    assert bench.host.pauses == [True]
+    stall.clear()
+    wait(lambda: bench.host.pauses == [True, False], "the end of the pause")
+    assert dict(store._database.iterator().scan(*ALL)) == rows(100)
+
+
+def test_the_peers_are_notified_while_a_read_waits_for_the_disk(bench, monkeypatch) -> None:
+    def slow_get(self, keys):
+        wait(lambda: bench.host.notifications >= 3, "notifications")
+        return [b"late"]
+
+    monkeypatch.setattr(Database, "get", slow_get)
+    assert bench.open().get([b"k"]) == [b"late"]
+
+
+def test_a_read_that_hangs_stops_the_member(bench, monkeypatch) -> None:
+    released = threading.Event()
+    monkeypatch.setattr(Database, "get", lambda self, keys: released.wait())
+    monkeypatch.setattr(rocks_store, "HUNG_S", 0.1)
+    with pytest.raises(FileError, match="has not answered"):
+        bench.open().get([b"k"])
+    released.set()
+    assert len(bench.host.failures) == 1
+
+
+# -- checkpoints --
+
+
+def test_a_checkpoint_has_the_writes_before_it_and_none_after_it(bench, stall) -> None:
+    store = bench.open()
+    store.write({b"a": b"1"})
+    stall.set()
+    store.write({b"b": b"1"})
+    chunks = store.checkpoint(bench.path("checkpoint"))
+    store.write({b"a": None, b"b": b"2", b"c": b"2"})
+    assert next(chunks) == b""
+    stall.clear()
+    checkpoint = Checkpoint(bench.path("checkpoint"), receipt_of(chunks))
+    for _ in range(2):  # using a checkpoint does not change it
+        opened = bench.open(checkpoint)
+        assert dict(opened.scan(*ALL)) == {b"a": b"1", b"b": b"1"}
+        opened.write({b"a": b"3"})
+        bench.save(opened, "another")
+        opened.close()
+
+
+def test_a_checkpoint_syncs_what_rocksdb_has_not_and_needs_nothing_else(bench, monkeypatch) -> None:
+    synced = set()
+    monkeypatch.setattr(checkpoints, "sync", lambda fd: synced.add(os.fstat(fd).st_ino))
+    monkeypatch.setattr(checkpoints, "sync_directory", lambda path: synced.add(path.stat().st_ino))
+    store = bench.open()
+    store.write(rows(100))
+    checkpoint = bench.save(store)
+    store.write(rows(100, seed=1))
+    directory = Path(checkpoint.directory)
+    own = [path for path in directory.iterdir() if path.suffix != ".sst"]
+    assert {path.stat().st_ino for path in (*own, directory, directory.parent)} == synced
+    leftover = Path(bench.host.directory) / "work-of-a-dead-process"
+    leftover.mkdir()
+    (leftover / "CURRENT").write_bytes(b"torn")
+    store.close()
+    bench.disk = RocksDisk(bench.host, 0)
+    assert dict(bench.open(checkpoint).scan(*ALL)) == rows(100)
+    assert not leftover.exists()
+
+
+def test_a_checkpoint_starts_again_if_a_compaction_ends_meanwhile(bench, monkeypatch) -> None:
+    store, link, compactions = bench.open(), checkpoints._link, []
+    for seed in range(3):
+        store.write(rows(100, seed=seed))
+        store._database.flush()
+
+    def link_late(source: Path, target: Path) -> None:
+        if not compactions:
+            compactions.append(store._database.compact(*ALL))
+        link(source, target)
+
+    monkeypatch.setattr(checkpoints, "_link", link_late)
+    assert dict(bench.open(bench.save(store)).scan(*ALL)) == rows(100, seed=2)
+
+
+def test_a_checkpoint_that_fails_does_not_stop_the_member(bench, monkeypatch) -> None:
+    def no_space(fd: int) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    store = bench.open()
+    store.write(rows(5))
+    with monkeypatch.context() as patch:
+        patch.setattr(checkpoints, "sync", no_space)
+        with pytest.raises(OSError, match="No space"):
+            bench.save(store)
+    assert dict(bench.open(bench.save(store)).scan(*ALL)) == rows(5)
+    assert not bench.host.failures
+
+
+def _write_for_ever(directory: Path) -> None:
+    database.WRITE_BUFFER_BYTES = 1 << 17  # many flushes and compactions
+    bench, rng = Bench(directory), Random()
+    saved = sorted(directory.glob("*.receipt"))
+    store = bench.open(_checkpoint_at(saved[-1]) if saved else None)
+    slot = int(saved[-1].stem) if saved else 0
+    while True:
+        chunks = store.checkpoint(bench.path(name := f"{slot:09}"))
+        for receipt in chunks:
+            slot += 1
+            store.write({b"%02d" % n: b"%09d" % slot + rng.randbytes(900) for n in range(20)})
+            time.sleep(0.001)
+            if receipt:
+                (directory / "new").write_bytes(receipt)
+                (directory / "new").rename(directory / f"{name}.receipt")
+        slot += 1
+        store.write({b"%02d" % n: b"%09d" % slot for n in range(20)})
+
+
+def _checkpoint_at(receipt: Path) -> Checkpoint:
+    return Checkpoint(str(receipt.with_suffix("")), receipt.read_bytes())
+
+
+@pytest.mark.slow
+def test_after_kill_9_every_checkpoint_has_exactly_its_slot(bench) -> None:
+    for round in range(1, 4):
+        child = multiprocessing.get_context("spawn").Process(
+            target=_write_for_ever, args=(bench.directory,)
+        )
+        child.start()
+        try:
+            wait(lambda n=8 * round: len([*bench.directory.glob("*.receipt")]) >= n, "checkpoints")
+        finally:
+            child.kill()
+            child.join()
+    for receipt in sorted(bench.directory.glob("*.receipt"))[1:]:
+        found = [int(value[:9]) for _, value in bench.open(_checkpoint_at(receipt)).scan(*ALL)]
+        assert found == [int(receipt.stem)] * 20
+
+
+# -- damage and full disks --
+
+
+@pytest.mark.parametrize("read", ["get", "scan", "view"])
+def test_a_damaged_table_stops_the_member_and_is_never_a_missing_key(bench, read: str) -> None:
+    store, keys = bench.open(), [*rows(2000)]
+    store.write(rows(2000))
+    checkpoint = bench.save(store)
+    damage(checkpoint.directory)
+    store = bench.open(checkpoint)
+    source = store.view() if read == "view" else store
+    with pytest.raises(FileError, match="Corruption"):
+        store.get(keys) if read == "get" else [*source.scan(*ALL)]
+    assert len(bench.host.failures) == 1
+    for refused in (lambda: store.get(keys[:1]), lambda: store.checkpoint(bench.path("later"))):
+        with pytest.raises(FileError):
+            refused()
+
+
+@pytest.mark.parametrize("pattern", ["*.sst", "MANIFEST-*"])
+@pytest.mark.parametrize("harm", ["removed", "truncated"])
+def test_an_incomplete_checkpoint_is_not_taken_for_an_older_state(bench, pattern, harm) -> None:
+    store = bench.open()
+    for seed in range(2):
+        store.write(rows(50, seed=seed))
+        checkpoint = bench.save(store)
+    store.close()
+    path = max(Path(checkpoint.directory).glob(pattern))
+    path.unlink() if harm == "removed" else os.truncate(path, path.stat().st_size - 5)
+    with pytest.raises(FileError, match=path.stem):
+        bench.open(checkpoint)
+
+
+def test_a_script_cannot_catch_the_failure_of_the_store(tmp_path: Path) -> None:
+    machine, restarted = redis_on_disk(0, tmp_path / "one"), unused_redis(0, tmp_path / "two")
+    machine.apply([[b"SET", key, value] for key, value in rows(1000).items()])
+    chunks = [*filter(None, machine.checkpoint(str(tmp_path / "checkpoint")))]
+    damage(tmp_path / "checkpoint")
+    restarted.restore_checkpoint(chunks, str(tmp_path / "checkpoint"))
+    script, told = b"for i = 0, 999 do pcall(redis.pcall, 'GET', string.format('%06d', i)) end", []
+    with pytest.raises(FileError, match="Corruption"):
+        restarted.apply([[b"EVAL", script, b"0"]], told=told.extend)
+    assert not told
+    machine.close_files()
+    restarted.close_files()
+
+
+def test_a_flush_to_a_full_disk_stops_the_member(bench) -> None:
+    store, limits = bench.open(), resource.getrlimit(resource.RLIMIT_FSIZE)
+    store.write(rows(5000, 1000))
+    resource.setrlimit(resource.RLIMIT_FSIZE, (4 << 20, limits[1]))
+    try:
+        with pytest.raises(FileError, match="File too large"):
+            store._database.flush()  # as RocksDB does by itself, when no caller hears of it
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+    store.check_space()
+    assert "File too large" in str(bench.host.failures[0])
+
+
+def test_the_disk_is_nearly_full_when_a_second_copy_would_not_fit(bench, monkeypatch) -> None:
+    store, free = bench.open(), space.RESERVE_BYTES + 500_000
+    monkeypatch.setattr(space.disk, "free_bytes", lambda directory: free)
+    store.check_space()
+    store._space._prober.drain(60)
+    assert not store.check_space()
+    store.write(rows(1000, 1000))
+    wait(store.check_space, "a full disk")
+    assert bench.host.checkpoint_requests == 1
+
+
+def test_the_space_of_a_dropped_range_returns_with_a_checkpoint(bench, monkeypatch) -> None:
+    monkeypatch.setattr(space, "NOTICEABLE_BYTES", 100_000)
+    store = bench.open()
+    store.write(rows(1000, 1000))
+    bench.save(store)
+    store.drop(*ALL)
+    wait(lambda: store.check_space() or bench.host.checkpoint_requests, "a request")
+    wait(lambda: store.size < 100_000, "the compaction")
+    assert sum(path.stat().st_size for path in Path(bench.save(store)[0]).iterdir()) < 100_000
+
+
+# -- memory, forks and installation --
+
+
+def test_indexes_and_filters_live_in_the_limited_block_cache(bench) -> None:
+    store = bench.open()
+    store.write(rows(30_000, 1))
+    store = bench.open(bench.save(store))  # the binding prefers the options in a directory
+    assert store.get([*rows(30_000, 1)][::100]).count(None) == 0
+    figure = store._database._db.property_int_value
+    assert figure("rocksdb.block-cache-capacity") == database.BLOCK_CACHE_BYTES
+    assert figure("rocksdb.estimate-table-readers-mem") < 5000, "the filter alone has 37,500"
+
+
+def test_a_fork_needs_no_store_for_its_digest_and_a_thread_hashes_one_moment(tmp_path) -> None:
+    machine = redis_on_disk(1 << 20, tmp_path)
+    machine.apply([[b"SET", key, value] for key, value in rows(100).items()])
+    before, function = whole_digest(machine), machine.file_digest()
+    expected, found = machine.file_digest()(), []
+    machine.apply([[b"SET", b"000001", b"changed"]])
+    assert whole_digest(machine) != before
+    thread = threading.Thread(target=lambda: found.append(function()))
+    thread.start()
+    thread.join()
+    assert found == [expected]
+    store, machine._cache.store = machine._cache.store, None
+    assert len(machine.digest()) == 32
+    store.close()
+
+
+def test_a_member_without_the_extra_stops_with_advice(bench, monkeypatch) -> None:
+    monkeypatch.setattr(disk, "find_spec", lambda name: None)
+    with pytest.raises(FileError, match=r"pip install 'comitia\[store\]'"):
+        bench.open()
+
+
+@pytest.mark.slow
+def test_a_member_with_keys_in_memory_does_not_load_rocksdb() -> None:
+    code = "import sys, comitia.frontends.registry; sys.exit('rocksdict' in sys.modules)"
+    subprocess.run([sys.executable, "-c", code], check=True)
