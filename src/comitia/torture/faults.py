@@ -224,13 +224,24 @@ class FaultInjector:
     async def full_disk(self) -> None:
         """Simulate a full disk at one node for a while, by limiting the size of its files."""
         if sys.platform == "linux":
-            pid = self.cluster.processes[self.victim()].pid
+            id = self.victim()
+            pid = self.cluster.processes[id].pid
             unlimited = resource.prlimit(pid, resource.RLIMIT_FSIZE)
             resource.prlimit(pid, resource.RLIMIT_FSIZE, (1 << 14, unlimited[1]))
             await asyncio.sleep(self.rng.uniform(1, 8))
             resource.prlimit(pid, resource.RLIMIT_FSIZE, unlimited)
+            if self.cluster.settings.get("store") == "disk":
+                await self._restart_if_stopped(id)
         else:
             raise NotImplementedError("only Linux can change the limits of another process")
+
+    async def _restart_if_stopped(self, id: int) -> None:
+        """Restart node `id` if it exits soon, as it must after its store has failed to write."""
+        try:
+            await asyncio.to_thread(self.cluster.processes[id].wait, self.slack * STOP_TIMEOUT_S)
+        except subprocess.TimeoutExpired:
+            return
+        await self.start_node(id)
 
     async def new_ports(self) -> None:
         """Restart one node, or all at once, with other ports."""

@@ -52,6 +52,8 @@ class TorturePlan(msgspec.Struct, kw_only=True, frozen=True):
     """Clients wait up to this long between two commands."""
     options: str = ""
     """The protocol's options, as NAME=VALUE,..."""
+    settings: dict[str, str] = {}
+    """Further settings of all nodes, such as `store`."""
     slack: float = 1.0
     """The factor by which all timeouts are extended, for a busy machine."""
     at_leader: bool = False
@@ -133,7 +135,8 @@ class TortureWorkload:
 
 async def torture(plan: TorturePlan, on_progress: Callable[[str], None]) -> TortureReport:
     """Run `plan`, and report the violations that it finds.  Raises NodeFailed, OSError."""
-    cluster = temporary_cluster(plan.data, plan.protocol, {"options": plan.options}, plan.nodes)
+    settings = {"options": plan.options, **plan.settings}
+    cluster = temporary_cluster(plan.data, plan.protocol, settings, plan.nodes)
     proxy = PartitionProxy({id: ports.peer for id, ports in cluster.ports.items()})
     await proxy.start()
     if cluster.gateway is None:  # otherwise nodes speak TLS, and the proxy cannot see who connects

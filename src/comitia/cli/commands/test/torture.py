@@ -12,6 +12,7 @@ from random import SystemRandom
 import click
 
 from comitia.cli.support.node_options import output_option
+from comitia.cli.support.store_options import store_options, store_settings
 from comitia.torture.workloads import WORKLOADS
 
 
@@ -45,6 +46,7 @@ from comitia.torture.workloads import WORKLOADS
     "--nodes", default=3, show_default=True, type=click.IntRange(3, 9), help="How many nodes."
 )
 @click.option("--options", default="", metavar="NAME=VALUE,...", help="Options of the protocol.")
+@store_options
 @click.option("--seed", type=int, help="Repeat the faults of the run that printed this seed.")
 @click.option(
     "--faults",
@@ -80,6 +82,8 @@ def command(
     minutes: float,
     nodes: int,
     options: str,
+    store: str | None,
+    cache_mb: int | None,
     seed: int | None,
     faults: str,
     at_leader: bool,
@@ -105,6 +109,7 @@ def command(
     """
     import msgspec
 
+    from comitia.cli.support.object_loader import protocol_named
     from comitia.node.config import ConfigError
     from comitia.ops.local_cluster import NodeFailed
     from comitia.ops.temporary_cluster import select_protocols
@@ -129,12 +134,14 @@ def command(
     seed = SystemRandom().randrange(1 << 31) if seed is None else seed
     reports: list[TortureReport] = []
     for name in with_frontend(protocols, door, protocol == "all"):
+        settings = store_settings(store, cache_mb, protocol_named(name))
         where = Path(tempfile.mkdtemp(prefix=f"comitia-torture-{name}-", dir=_create(data)))
         plan = TorturePlan(
             protocol=name,
             door=door,
             nodes=nodes,
             options=options,
+            settings=settings,
             seconds=60 * minutes,
             seed=seed,
             faults=names,

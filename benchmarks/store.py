@@ -1,0 +1,139 @@
+"""Compares Redis keys on disk with keys in memory: speed, memory, disk and the time of a start.
+
+    python benchmarks/store.py [--keys 1000000] [--value-bytes 100] [--cache-mb 32] [--nodes 3]
+
+A new cluster for each store is filled with random values, which do not compress.  Then 64 clients
+read and write a thousand keys, which stay cached, and any key, which mostly misses.  Finally a node
+is killed and started again.  CPU time is the sum of all nodes, with the threads of RocksDB.  The
+files stay in the operating system's cache as far as they fit, so a real disk adds its own delay to
+each miss.  TMPDIR chooses the disk.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from itertools import repeat
+from pathlib import Path
+from random import Random
+
+from harness import CLIENTS, argument_parser, cpu_seconds, loopback, print_memory
+
+from comitia.bench.drivers.redis import RedisDriver
+from comitia.bench.load import run_load
+from comitia.ops.local_cluster import LocalCluster
+from comitia.ops.temporary_cluster import temporary_cluster
+from comitia.wire.redis.encoder import bulk_command
+
+CACHED_BYTES = 1 << 20
+"""The keys that stay cached are a thousand, or fewer if their values take more than this."""
+FILL_BYTES = 100_000
+"""The values of one MSET take about this much."""
+
+rng = Random(1)
+
+
+def key(number: int) -> bytes:
+    return b"key:%012d" % number
+
+
+def cpu_of(cluster: LocalCluster) -> float:
+    return sum(cpu_seconds(process.pid) for process in cluster.processes.values())
+
+
+def fill(cluster: LocalCluster, keys: int, size: int) -> None:
+    step = max(min(FILL_BYTES // size, 500), 1)
+
+    def mset(first: int) -> bytes:
+        numbers = range(first, min(first + step, keys))
+        return bulk_command([b"MSET", *(w for n in numbers for w in (key(n), rng.randbytes(size)))])
+
+    firsts, before_s = range(0, keys, step), cpu_of(cluster)
+    driver = RedisDriver(loopback(cluster.ports[cluster.leader()].redis), map(mset, firsts))
+    result = run_load([driver], round_trips=len(firsts)).without_errors()
+    cpu_us = (cpu_of(cluster) - before_s) / keys * 1e6
+    longest_ms = max(result.latencies_s) * 1000
+    print(f"{'new keys':12} {keys / result.seconds:9,.0f} /s {cpu_us:8.1f} µs of CPU", end="")
+    print(f", longest wait {longest_ms:.0f} ms", flush=True)
+
+
+def measure(
+    cluster: LocalCluster, name: str, command: Callable[[], list[bytes]], count: int
+) -> None:
+    def commands() -> Iterator[bytes]:
+        return (bulk_command(command()) for _ in repeat(None))
+
+    at, before_s = loopback(cluster.ports[cluster.leader()].redis), cpu_of(cluster)
+    drivers = [RedisDriver(at, commands()) for _ in range(CLIENTS)]
+    result = run_load(drivers, round_trips=count // CLIENTS).without_errors()
+    cpu_us = (cpu_of(cluster) - before_s) / result.all_round_trips * 1e6
+    print(f"{name:12} {result.rate:9,.0f} /s {cpu_us:8.1f} µs of CPU", end="")
+    print(f", longest wait {max(result.latencies_s) * 1000:.0f} ms", flush=True)
+
+
+def disk_bytes(directory: Path) -> int:
+    """Return the space of all files in `directory`; hard links count once."""
+    found = {}
+    for path in directory.rglob("*"):
+        try:
+            status = path.stat()
+        except FileNotFoundError:  # the node has just removed it
+            continue
+        found[status.st_ino] = status.st_blocks * 512
+    return sum(found.values())
+
+
+def restart(cluster: LocalCluster) -> None:
+    id = next((id for id in cluster.ids if id != cluster.leader()), 1)
+    cluster.kill(id)
+    began_s = time.monotonic()
+    cluster.start(id)
+    while not cluster.serving(id):
+        time.sleep(0.1)
+    took_s, cpu_s = time.monotonic() - began_s, cpu_seconds(cluster.processes[id].pid)
+    print(f"start after kill -9: {took_s:.1f} s, {cpu_s:.1f} s of CPU", flush=True)
+
+
+def run(cluster: LocalCluster, keys: int, size: int, count: int) -> None:
+    cluster.start_all()
+    list(cluster.wait_until_served())
+    fill(cluster, keys, size)
+    for name, among in (("cached", min(max(CACHED_BYTES // size, 1), 1000)), ("any", keys)):
+        measure(cluster, f"GET {name}", lambda n=among: [b"GET", key(rng.randrange(n))], count)
+        measure(
+            cluster,
+            f"SET {name}",
+            lambda n=among: [b"SET", key(rng.randrange(n)), rng.randbytes(size)],
+            count,
+        )
+    print_memory([process.pid for process in cluster.processes.values()], "memory")
+    print(f"disk of one node: {disk_bytes(cluster.data / 'n1') // 10**6:,} MB")
+    restart(cluster)
+
+
+def main() -> None:
+    parser = argument_parser(__doc__)
+    parser.add_argument("--keys", type=int, default=1_000_000)
+    parser.add_argument("--value-bytes", type=int, default=100)
+    parser.add_argument("--cache-mb", type=int, default=32)
+    parser.add_argument("--nodes", type=int, default=3, choices=(1, 3))
+    parser.add_argument("--commands", type=int, default=64_000, help="for each measurement")
+    parser.add_argument("--stores", default="memory,disk")
+    arguments = parser.parse_args()
+    os.environ.setdefault("COMITIA_TIMEOUT_MS", "30000")  # a long wait is a result, not an error
+    for store in arguments.stores.split(","):
+        print(f"\n--store {store}")
+        with tempfile.TemporaryDirectory() as directory:
+            settings = {"store": store, "cache_mb": str(arguments.cache_mb)}
+            cluster = temporary_cluster(Path(directory), "raft", settings)
+            cluster.ids = cluster.ids[: arguments.nodes]
+            try:
+                run(cluster, arguments.keys, arguments.value_bytes, arguments.commands)
+            finally:
+                cluster.stop()
+
+
+if __name__ == "__main__":
+    main()
