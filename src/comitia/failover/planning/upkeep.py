@@ -8,6 +8,7 @@ from comitia.failover.planning.actions import (
     Arm,
     Demote,
     Evict,
+    Fence,
     Follow,
     Plan,
     Promote,
@@ -141,7 +142,7 @@ class Upkeep(Situation):
                 name not in topology.members
                 and found.read_only
                 and not (found.waiting or found.discards)
-                and (self.hears(name) or not found.receiving or found.source != topology.primary)
+                and (not found.receiving or (self.hears(name) and not self._astray(found)))
                 and self.same_site(name, topology.primary)
                 and not (self.flaw(name) or self.diverged(name))
             ):
@@ -169,6 +170,8 @@ class Upkeep(Situation):
         member = name in topology.members
         if not member and self._chained(found, name):
             return None
+        if not member and self._astray(found):
+            return Fence(name, start_applier=False)  # only then is it known whether it has diverged
         if name not in primary.admitted and (member or not found.acknowledges):
             return Admit(topology.primary, name)
         if member and primary.semi_sync == "off":
@@ -191,6 +194,11 @@ class Upkeep(Situation):
             if self.diverged(name):
                 return None
         return Demote(name, disconnect=not found.source, force=bool(found.waiting))
+
+    def _astray(self, found: Observation) -> bool:
+        """Return whether a replica may be receiving writes that the primary does not have."""
+        source = found.source
+        return found.receiving and source != self.topology.primary and not self.follows(source)
 
     def _chained(self, found: Observation, name: str) -> bool:
         """Return whether `name` copies another replica that works, as its operator has set up."""
