@@ -32,22 +32,36 @@ Chunks: TypeAlias = AsyncGenerator[bytes, None]
 log = Logger("comitia")
 
 
-class HttpRequest:
-    """A request with its whole body."""
+class BodyIncomplete(Exception):
+    """The connection has ended within the body of a streamed request."""
 
-    def __init__(self, head: h11.Request, body: bytes) -> None:
+
+class HttpRequest:
+    """A request with its whole body, or with a stream of it if the responder `streams`."""
+
+    def __init__(self, head: h11.Request, body: bytes, stream: Chunks | None = None) -> None:
         self.method = head.method.decode()
         self.path, _, self._query = head.target.decode("latin-1").partition("?")
         """The path as it was sent; see `segments`."""
         self.headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
         """The headers, by their names in lower case."""
-        self.body = body
+        self.body, self._stream = body, stream
+        self.kept_bytes = 0
+        """The bytes of `chunks` that the handler keeps; they count against the member's budget."""
         self.on_disconnect: Callable[[], None] | None = None
         """Called if the client goes away before it has its response."""
         self.on_shutdown: Callable[[], None] | None = None
         """Called if the member stops meanwhile.  Handlers are never cancelled, so one that may wait
         for long sets both callbacks.
         """
+
+    async def chunks(self) -> Chunks:
+        """Yield the body, as fast as the handler takes it.  Raises BodyIncomplete."""
+        if self._stream is None:
+            yield self.body
+        else:
+            async for chunk in self._stream:
+                yield chunk
 
     @cached_property
     def segments(self) -> list[str]:
@@ -122,22 +136,31 @@ class HttpResponder:
     """
 
     def __init__(
-        self, connection: ClientConnection, handle: Handler, refuse: Refusal, max_body: int
+        self,
+        connection: ClientConnection,
+        handle: Handler,
+        refuse: Refusal,
+        max_body: int,
+        streams: bool = False,
     ) -> None:
+        """A body of more than `max_body` bytes is refused; if the responder `streams`, the handler
+        starts at that size instead, and reads `HttpRequest.chunks`.
+        """
         self._connection, self._handle, self._refuse = connection, handle, refuse
-        self._max_body = max_body
+        self._max_body, self._streams = max_body, streams
         self._http = h11.Connection(h11.SERVER, HEAD_BYTES)
         self._head: h11.Request | None = None
         self._body = bytearray()
         self._request: HttpRequest | None = None  # the one that is being answered
         self._task: asyncio.Task[None] | None = None  # the loop keeps only a weak reference
         self._postponed = False  # h11 may hold a further request
-        self._writable = asyncio.Event()
+        self._writable, self._readable = asyncio.Event(), asyncio.Event()
 
     @property
     def unfinished(self) -> int:
         """The bytes of the request that is being received."""
-        return len(self._body) + len(self._http.trailing_data[0])
+        kept = 0 if self._request is None else self._request.kept_bytes
+        return kept + len(self._body) + len(self._http.trailing_data[0])
 
     def take(self, data: bytes) -> None:
         """Handle bytes from the client."""
@@ -159,6 +182,7 @@ class HttpResponder:
     def left(self) -> None:
         """Tell the running handler that the client has gone, or that the member stops."""
         self._writable.set()
+        self._readable.set()
         if (request := self._request) is not None:
             callback = request.on_shutdown if self._connection.connected else request.on_disconnect
             if callback is not None:
@@ -176,22 +200,52 @@ class HttpResponder:
                 self._begin(event)
             elif isinstance(event, h11.Data):
                 self._body += event.data
-                if len(self._body) > self._max_body:
-                    self._reject_body()
-                elif len(self._body) > BUDGETED_BYTES:
+                if len(self._body) > BUDGETED_BYTES:
                     connection.port.budget.unfinished.note(connection)
+                if len(self._body) > self._max_body:
+                    (self._hand_over if self._streams else self._reject_body)()
             elif isinstance(event, h11.EndOfMessage):
-                assert self._head is not None
-                self._request = HttpRequest(self._head, bytes(self._body))
-                self._body.clear()
-                connection.busy = True
-                self._task = asyncio.create_task(self._answer(self._request))
+                self._hand_over()
             else:
                 return
 
+    def _hand_over(self) -> None:
+        """Start the handler, or continue one that waits for its body; read no more meanwhile."""
+        assert self._head is not None
+        self._connection.busy = True
+        if self._request is not None:
+            self._readable.set()
+            return
+        if self._receiving:
+            self._request = HttpRequest(self._head, b"", self._streamed_body())
+        else:
+            self._request = HttpRequest(self._head, bytes(self._body))
+            self._body.clear()
+        self._task = asyncio.create_task(self._answer(self._request))
+
+    @property
+    def _receiving(self) -> bool:
+        return self._http.their_state is h11.SEND_BODY
+
+    async def _streamed_body(self) -> Chunks:
+        connection = self._connection
+        while True:
+            chunk, self._body = bytes(self._body), bytearray()
+            yield chunk
+            if not self._receiving:
+                return
+            connection.busy, self._postponed = False, True
+            connection.proceed()
+            while not (connection.busy or connection.closing):
+                self._readable.clear()
+                await self._readable.wait()
+            if not connection.busy:
+                raise BodyIncomplete
+
     def _begin(self, head: h11.Request) -> None:
         self._head = head
-        if int(dict(head.headers).get(b"content-length", 0)) > self._max_body:
+        announced = int(dict(head.headers).get(b"content-length", 0))
+        if announced > self._max_body and not self._streams:
             self._reject_body()
         elif self._http.they_are_waiting_for_100_continue:
             self._send(h11.InformationalResponse(status_code=100, headers=[]))
@@ -215,14 +269,19 @@ class HttpResponder:
                 self._send_whole(response)
             else:
                 await self._stream(response, response.body)
+        except BodyIncomplete:
+            connection.close()
         except Exception as error:  # noqa: BLE001 - a bug in one request must not stop the member
             log.error("an HTTP request has failed", path=request.path, error=repr(error))
             connection.abort()
         self._request, connection.busy = None, False
+        self._body.clear()
         if self._http.our_state is self._http.their_state is h11.DONE:
             self._http.start_next_cycle()
             self._head, self._postponed = None, True
             connection.proceed()
+        elif self._receiving:
+            connection.finish_after_input()
         else:
             connection.finish()
 
@@ -253,7 +312,7 @@ class HttpResponder:
 
     def _response_head(self, response: HttpResponse, more: list[tuple[str, str]]) -> h11.Response:
         headers = [("Content-Type", response.content_type), *response.headers, *more]
-        if self._connection.closing:  # or the client would lose its next request
+        if self._connection.closing or self._receiving:  # or the client would lose a request
             headers.append(("Connection", "close"))
         reason = HTTPStatus(response.status).phrase
         return h11.Response(status_code=response.status, headers=headers, reason=reason)
