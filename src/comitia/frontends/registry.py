@@ -73,6 +73,12 @@ FRONTENDS: dict[str, FrontendSpec] = {
         needs=3,
         port_offset=500,
     ),
+    "couchdb": FrontendSpec(
+        _imported("engine.couchdb.machine:CouchDb"),
+        _imported("frontends.couchdb.listener:CouchListener"),
+        needs=3,
+        port_offset=600,
+    ),
 }
 """All front ends, by the name that they have in the configuration and in the log."""
 PRIMARY = "redis"

@@ -1,0 +1,171 @@
+"""Executes the commands of CouchDB's log, and hands reads to the modules that answer them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+import msgspec
+
+from comitia.engine.couchdb import blobs
+from comitia.engine.couchdb import messages as m
+from comitia.engine.couchdb.reads import answer
+from comitia.engine.couchdb.snapshot_reader import SnapshotReader
+from comitia.engine.couchdb.tables import SCHEMA, Tables
+from comitia.engine.couchdb.trees import Trees, remove_bodies
+from comitia.engine.database import Database
+from comitia.engine.executor import Call, Executor
+from comitia.engine.messages import EngineCommand
+from comitia.wire.couchdb.documents import USERS
+from comitia.wire.couchdb.errors import CouchError, ErrorFields
+
+SWEEP_ROWS: Final = 1000
+ABANDONED_MS: Final = 3_600_000
+"""A sweep removes an upload that has not grown for this long."""
+EPOCH_DIGITS: Final = 12
+
+_decode_command = msgspec.msgpack.Decoder(m.AnyCommand).decode
+_decode_read = msgspec.msgpack.Decoder(m.AnyRead).decode
+
+
+class CouchExecutor(Executor):
+    """Keeps all databases.  A result, and the first item of a read, is an error and a value."""
+
+    def __init__(self, database: Database) -> None:
+        super().__init__(database)
+        self._sql = database.writer.execute
+        if not database.writer.table_exists("main", "dbs"):
+            self._sql(f"BEGIN; {SCHEMA} COMMIT")
+        self._reader = SnapshotReader(database)
+
+    def execute(self, command: EngineCommand) -> tuple[ErrorFields | None, Any]:
+        try:
+            with self.database.writer:  # a savepoint
+                result = self._execute(_decode_command(command.payload), command.time_ms)
+        except CouchError as error:
+            return error.args, None
+        except Exception as error:
+            if self.database.is_fatal(error):
+                raise
+            # All members get this error, so stopping would end the cluster at every replay.
+            return (500, "internal_server_error", repr(error)), None
+        return None, result
+
+    def read(self, request: Any, call: Call) -> Iterator[Any]:
+        items = answer(self._reader.for_call(call), _decode_read(request))
+        try:
+            yield None, next(items)
+        except CouchError as error:
+            yield error.args, None
+        yield from items
+
+    def close(self) -> None:
+        self._reader.sandboxes.close()
+
+    def _execute(self, command: m.AnyCommand, time_ms: int) -> Any:
+        sql = self._sql
+        match command:
+            case m.Write():
+                return self._write(command)
+            case m.Piece():
+                blobs.add_piece(sql, command, time_ms)
+            case m.Initialize(uuid, secret):
+                if not sql("SELECT 1 FROM settings LIMIT 1").get:
+                    self._configure(*m.UUID, uuid)
+                    self._configure(*m.SECRET, secret)
+                    self._create(USERS, uuid)
+            case m.Renew(uuid):
+                self._configure(*m.UUID, uuid)
+                sql("UPDATE dbs SET epoch = ?", (uuid[:EPOCH_DIGITS],))
+            case m.Configure(section, key, value):
+                return self._configure(section, key, value)
+            case m.Create(name, epoch):
+                self._create(name, epoch)
+            case m.Drop(db):
+                sql("UPDATE dbs SET name = NULL, compacted = NULL WHERE db = ?", (db,))
+                self.database.publish(db)
+            case m.Alter(db, security, revs_limit):
+                sql(
+                    "UPDATE dbs SET security = coalesce(?, security), "
+                    "revs_limit = coalesce(?, revs_limit) WHERE db = ?",
+                    (security, revs_limit, db),
+                )
+            case m.Compact(db):
+                self._compact(Tables(sql, db).db, 0)
+            case m.Sweep():
+                return self._sweep(time_ms)
+        return None
+
+    def _write(self, command: m.Write) -> list[str | ErrorFields]:
+        trees = Trees(self._sql, command.db)
+        seq = trees.seq
+        results: list[str | ErrorFields] = []
+        for document in command.documents:
+            try:
+                results.append(trees.write(document, command.new_edits))
+            except CouchError as error:
+                results.append(error.args)
+        trees.save()
+        if trees.seq != seq:
+            self.database.publish(command.db)
+        return results
+
+    def _configure(self, section: str, key: str, value: str | None) -> str | None:
+        delete = "DELETE FROM settings WHERE section = ? AND key = ? RETURNING value"
+        old: str | None = self._sql(delete, (section, key)).get
+        if value is not None:
+            self._sql("INSERT INTO settings VALUES (?, ?, ?)", (section, key, value))
+        return old
+
+    def _create(self, name: str, epoch: str) -> None:
+        if self._sql("SELECT 1 FROM dbs WHERE name = ?", (name,)).get:
+            reason = "The database could not be created, the file already exists."
+            raise CouchError(412, "file_exists", reason)
+        row = name, epoch[:EPOCH_DIGITS], m.ADMINS_ONLY
+        self._sql("INSERT INTO dbs(name, epoch, security) VALUES (?, ?, ?)", row)
+
+    # Each query of a sweep has an order, so that all members remove the same rows.
+
+    def _sweep(self, time_ms: int) -> bool:
+        sql = self._sql
+        abandoned = "SELECT min(upload) FROM uploads WHERE time_ms < ?"
+        compaction = "SELECT db, compacted FROM dbs WHERE compacted NOTNULL ORDER BY db LIMIT 1"
+        if (db := sql("SELECT min(db) FROM dbs WHERE name ISNULL").get) is not None:
+            self._remove_rows(db)
+        elif (upload := sql(abandoned, (time_ms - ABANDONED_MS,)).get) is not None:
+            blobs.remove_upload(sql, upload)
+        elif (row := sql(compaction).get) is not None:
+            self._compact(*row)
+        else:
+            return False
+        return True
+
+    def _remove_rows(self, db: int) -> None:
+        """Remove some rows of a dropped database, and at last the database."""
+        sql, some = self._sql, (db, SWEEP_ROWS)
+        query = "SELECT rowid FROM revs WHERE db = ? ORDER BY doc, gen, hash LIMIT ?"
+        if rowids := list(sql(query, some)):
+            remove_bodies(sql, rowids)
+            self.database.writer.executemany("DELETE FROM revs WHERE rowid = ?", rowids)
+            return
+        for table in ("docs", "locals"):
+            ids = f"SELECT id FROM {table} WHERE db = ?1 ORDER BY id LIMIT ?2"
+            sql(f"DELETE FROM {table} WHERE db = ?1 AND id IN ({ids})", some)
+            if self.database.writer.changes():
+                return
+        sql("DELETE FROM dbs WHERE db = ?", (db,))
+
+    def _compact(self, db: int, compacted: int) -> None:
+        """Remove the old bodies of some documents after `compacted`."""
+        query = (
+            "SELECT doc, leaf, rowid FROM revs INDEXED BY bodies WHERE db = ? AND doc > ? "
+            "AND body NOTNULL ORDER BY doc, leaf, gen, hash LIMIT ?"
+        )
+        rows = list(self._sql(query, (db, compacted, SWEEP_ROWS)))
+        size = remove_bodies(self._sql, [(rowid,) for _, leaf, rowid in rows if not leaf])
+        reached = None
+        if len(rows) == SWEEP_ROWS:  # a document's leaves come last; before them, it has more to do
+            doc, leaf, _ = rows[-1]
+            reached = doc if leaf else doc - 1
+        update = "UPDATE dbs SET compacted = ?, bytes = bytes - ? WHERE db = ?"
+        self._sql(update, (reached, size, db))

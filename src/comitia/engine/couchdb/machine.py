@@ -1,0 +1,70 @@
+"""The CouchDB state machine: it passes commands to the engine, and counts changes of rules.
+
+*Rules* decide whether a request is allowed: the settings, a user's document, or a database's
+existence, `_security` and design documents.  Each has a key, and each key has a version here.  So a
+front end can cache rules, and still knows without asking the engine whether they are current.
+
+The one command is `PAYLOAD GUARD VERSION KEY...`.  Unless VERSION is empty, it is refused if the
+rules with the key GUARD have another version.  Each KEY names rules that the payload changes.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+from zlib import crc32
+
+import msgspec
+
+from comitia.engine.machine import EngineMachine
+from comitia.machines.reply import Failure, Reply
+from comitia.machines.state_machine import Command
+from comitia.system import random
+
+FILE: Final = "main"
+RULES_CHANGED: Final = "RULES_CHANGED"
+"""The reply to a command that was checked against outdated rules, and has no effect."""
+VERSIONS: Final = 1024
+"""Keys share this many versions, so the state in memory is small with any number of databases."""
+
+
+class CouchDb(EngineMachine):
+    """Keeps the versions of the rules; the engine keeps everything else."""
+
+    directory_name = "couchdb"
+    executor = "comitia.engine.couchdb.executor:CouchExecutor"
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._versions: dict[int, int] = {}
+        self.disturbances = 0
+        """Counts changes of rules and loaded snapshots, of which no event tells waiting feeds."""
+
+    def version(self, key: bytes) -> int:
+        """Return a number that changes whenever the rules with this key do."""
+        return self._versions.get(crc32(key) % VERSIONS, 0)
+
+    def apply_command(self, command: Command, origin: int) -> Reply:
+        if len(command) < 3:
+            return Failure("ERR malformed CouchDB command")
+        payload, guard, version, *changed = command
+        if version and version != b"%d" % self.version(guard):
+            return RULES_CHANGED
+        number = self.submit(FILE, payload)
+        for key in changed:
+            self._versions[crc32(key) % VERSIONS] = number
+            self.disturbances += 1
+        return number
+
+    def resume(self) -> None:
+        """Make clients forget their checkpoints, which count on writes that a restore has lost."""
+        from comitia.engine.couchdb.messages import Renew
+
+        if self.databases:
+            self.submit(FILE, msgspec.msgpack.encode(Renew(random.token_hex(16))))
+
+    def save_state(self) -> bytes:
+        return msgspec.msgpack.encode(sorted(self._versions.items()))
+
+    def load_state(self, state: bytes) -> None:
+        self._versions = dict(msgspec.msgpack.decode(state, type=list[tuple[int, int]]))
+        self.disturbances += 1

@@ -1,0 +1,294 @@
+"""The commands in the log, and the reads that a front end sends to its engine.
+
+The front end has checked them, and has made every random choice.  `db` is the number of a database,
+which is never used again.  Values that clients define travel as JSON.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal, TypeAlias
+
+import msgspec
+
+from comitia.wire.couchdb.documents import Document, Revision
+
+PIECE_BYTES: Final = 1 << 20
+"""Larger attachments and bodies travel in pieces, so that no command delays others for long."""
+ADMINS_ONLY: Final = b'{"members":{"roles":["_admin"]},"admins":{"roles":["_admin"]}}'
+SECRET: Final = "comitia", "secret"
+"""The section and key of the setting that signs cookies; no client sees it."""
+UUID: Final = "couchdb", "uuid"
+CHANGED: Final = 0, "changed", "the document has changed since its validation"
+"""The result after which the front end validates a document again."""
+
+
+class Message(msgspec.Struct, array_like=True, tag=True):
+    """The base class of commands and reads."""
+
+
+# -- commands --
+
+
+class Initialize(Message):
+    """Gives the server its identity and `_users`, unless it has them."""
+
+    uuid: str
+    secret: str
+
+
+class Renew(Message):
+    """Gives the server a new uuid, and all databases a new epoch."""
+
+    uuid: str
+
+
+class Configure(Message):
+    """Changes or removes a setting; the result is the old value."""
+
+    section: str
+    key: str
+    value: str | None
+
+
+class Create(Message):
+    """Creates a database."""
+
+    name: str
+    epoch: str
+
+
+class Drop(Message):
+    """Removes the name of a database; `Sweep` removes its rows."""
+
+    db: int
+
+
+class Alter(Message):
+    """Changes the properties of a database that are not None."""
+
+    db: int
+    security: bytes | None = None
+    revs_limit: int | None = None
+
+
+class Compact(Message):
+    """Begins to remove the bodies of all revisions but the leaves; `Sweep` continues."""
+
+    db: int
+
+
+class Sweep(Message):
+    """Does a bounded part of the pending removals; the result says whether more may be left."""
+
+
+class Piece(Message):
+    """Stores a part of an attachment or of a large body, for a later `Write`."""
+
+    upload: bytes
+    number: int
+    data: bytes
+
+
+class Write(Message):
+    """Stores documents; the result has the new revision or the error for each."""
+
+    db: int
+    new_edits: bool
+    documents: list[Document]
+
+
+AnyCommand: TypeAlias = (
+    Initialize | Renew | Configure | Create | Drop | Alter | Compact | Sweep | Piece | Write
+)
+
+# -- reads with one value as their answer --
+
+
+class GetSettings(Message):
+    """Asks for the section, key and value of all settings."""
+
+
+class GetRules(Message):
+    """Asks for the `Rules` of a database, or None."""
+
+    name: str
+
+
+class Rules(msgspec.Struct, array_like=True):
+    """What the front end must know of a database before it accepts a request."""
+
+    db: int
+    epoch: str
+    security: bytes
+    revs_limit: int
+    validates: bool
+    """Whether a design document has `validate_doc_update`."""
+
+
+class GetUser(Message):
+    """Asks for the body of a document in `_users`; None if it is missing or has a conflict."""
+
+    id: str
+
+
+class GetInfo(Message):
+    """Asks for the counts and sizes of a database."""
+
+    db: int
+
+
+class ListDatabases(Message):
+    """Asks for the sorted names of all databases."""
+
+
+class CheckDocument(Message):
+    """Asks whether a document exists, and is not deleted; otherwise the answer is an error."""
+
+    db: int
+    id: str
+
+
+class CheckDesign(Message):
+    """Asks whether the functions of a design document compile."""
+
+    body: bytes
+
+
+class Validate(Message):
+    """Runs `validate_doc_update`; the answer has each document's last change and its error."""
+
+    write: Write
+    user: bytes
+
+
+class Options(msgspec.Struct, omit_defaults=True):
+    """What a read adds to each document, by CouchDB's names."""
+
+    revs: bool = False
+    revs_info: bool = False
+    conflicts: bool = False
+    deleted_conflicts: bool = False
+    local_seq: bool = False
+    latest: bool = False
+    attachments: bool = False
+    atts_since: list[Revision] = []
+
+
+class Filter(msgspec.Struct, omit_defaults=True):
+    """The changes that a feed reports."""
+
+    ids: list[str] | None = None
+    prefix: str = ""
+    selector: bytes = b""
+    design: str = ""
+    function: str = ""
+    request: bytes = b""
+    """The second argument of `function`."""
+
+
+class GetChanges(Message):
+    """Asks for the next `ChangesPage`."""
+
+    db: int
+    since: int | None
+    """None stands for the last change, or for the end of a descending feed."""
+    limit: int
+    descending: bool
+    all_leaves: bool
+    include_docs: Options | None
+    filter: Filter
+
+
+class ChangesPage(msgspec.Struct, array_like=True):
+    """A part of a feed."""
+
+    rows: list[bytes]
+    last_seq: int
+    pending: int | None
+    """The number of later changes; None if the page ends before the limit and before the last."""
+
+
+# -- reads whose answer is a `Head`, and then the chunks of a response --
+
+Head: TypeAlias = tuple[str, list[tuple[str, str]]]
+"""The content type and the further headers of a response."""
+
+
+class GetDocument(Message):
+    """Reads a revision, by default the winner; with `boundary`, attachments are MIME parts."""
+
+    db: int
+    id: str
+    revision: Revision | None = None
+    options: Options = msgspec.field(default_factory=Options)
+    boundary: str = ""
+
+
+class OpenRevisions(Message):
+    """Reads some revisions of a document, or all its leaves; with `boundary`, as MIME parts."""
+
+    db: int
+    id: str
+    revisions: list[Revision] | None
+    options: Options
+    boundary: str
+
+
+class GetAttachment(Message):
+    """Reads an attachment of a revision, by default of the winner."""
+
+    db: int
+    id: str
+    revision: Revision | None
+    name: str
+
+
+class BulkGet(Message):
+    """Answers `_bulk_get`."""
+
+    db: int
+    wanted: list[bytes]
+    options: Options
+
+
+class RevsDiff(Message):
+    """Answers `_revs_diff`."""
+
+    db: int
+    revisions: dict[str, list[Revision]]
+
+
+class IdRange(msgspec.Struct, array_like=True):
+    """The ids from `low` to `high`, in the order of their bytes."""
+
+    low: str = ""
+    high: str | None = None
+    excluded: str | None = None
+    descending: bool = False
+
+
+class AllDocs(Message):
+    """Answers `_all_docs`, `_design_docs` or `_local_docs`."""
+
+    db: int
+    prefix: Literal["", "_design/", "_local/"]
+    range: IdRange
+    keys: list[bytes] | None
+    skip: int
+    limit: int
+    include_docs: Options | None
+    update_seq: bool
+
+
+class Find(Message):
+    """Answers `_find`."""
+
+    db: int
+    query: bytes
+
+
+AnyRead: TypeAlias = (
+    GetSettings | GetRules | GetUser | GetInfo | ListDatabases | CheckDesign | Validate | GetChanges
+    | GetDocument | OpenRevisions | GetAttachment | BulkGet | RevsDiff | AllDocs | Find
+    | CheckDocument
+)  # fmt: skip

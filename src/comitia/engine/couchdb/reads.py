@@ -1,0 +1,204 @@
+"""Answers the reads of single documents and of rules, and passes the others on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+from urllib.parse import quote
+
+import msgspec
+
+from comitia.engine.couchdb import listings, validation
+from comitia.engine.couchdb import messages as m
+from comitia.engine.couchdb.find import find
+from comitia.engine.couchdb.rendering import JSON, as_mime, render, render_local, resolve
+from comitia.engine.couchdb.snapshot_reader import SnapshotReader
+from comitia.engine.couchdb.tables import Entry, Sql, Tables
+from comitia.wire.couchdb.documents import LOCAL, USERS, Revision, check_id, parse_revision
+from comitia.wire.couchdb.errors import CouchError, bad_request, not_found
+from comitia.wire.couchdb.json_text import to_json
+from comitia.wire.couchdb.multipart import safe_content_type, write_parts
+
+JSON_HEAD: Final[m.Head] = JSON, []
+
+
+def answer(reader: SnapshotReader, read: m.AnyRead) -> Iterator[Any]:
+    """Yield the items that answer `read`.  Raises CouchError."""
+    match read:
+        case m.GetDocument():
+            yield from _document(reader, read)
+        case m.GetChanges():
+            yield listings.changes(reader, read)
+        case m.OpenRevisions():
+            yield from _open_revisions(reader, read)
+        case m.GetAttachment():
+            yield from _attachment(reader, read)
+        case m.BulkGet(db, wanted, options):
+            rows = reader.rendered(
+                db, wanted, lambda tables, row: _bulk_get_row(tables, row, options)
+            )
+            yield from _enclosed(b'{"results":[', rows, b"]}")
+        case m.RevsDiff(db, revisions):
+            yield from _enclosed(b"{", reader.rendered(db, revisions.items(), _missing), b"}")
+        case m.AllDocs():
+            yield from _enclosed(b"", listings.all_docs(reader, read), b"")
+        case m.Find():
+            yield from _enclosed(b'{"docs":[', find(reader, read), b"")
+        case m.Validate():
+            yield validation.validate(reader, read)
+        case m.CheckDesign(body):
+            validation.check_design(reader, body)
+            yield None
+        case _:
+            with reader.transaction() as sql:
+                value = _look_up(sql, read)
+            yield value
+
+
+def _enclosed(start: bytes, chunks: Iterator[bytes], end: bytes) -> Iterator[Any]:
+    first = next(chunks, b"")  # an error in it can still become the status of the response
+    yield JSON_HEAD
+    yield start + first
+    yield from chunks
+    yield end
+
+
+def _look_up(sql: Sql, read: m.AnyRead) -> Any:
+    def named(name: str) -> Tables | None:
+        db = sql("SELECT db FROM dbs WHERE name = ?", (name,)).get
+        return None if db is None else Tables(sql, db)
+
+    match read:
+        case m.GetSettings():
+            return list(sql("SELECT * FROM settings"))
+        case m.ListDatabases():
+            return [name for (name,) in sql("SELECT name FROM dbs WHERE name NOTNULL ORDER BY 1")]
+        case m.GetRules(name) if tables := named(name):
+            validates = bool(validation.validators(tables))
+            return m.Rules(tables.db, tables.epoch, tables.security, tables.revs_limit, validates)
+        case m.GetUser(id) if (tables := named(USERS)) and (entry := tables.entry(id)):
+            living = [leaf for leaf, deleted in tables.leaves(entry.doc).items() if not deleted]
+            content = tables.content(entry, entry.winner)
+            return content.body if content and len(living) == 1 else None
+        case m.CheckDocument(db, id):
+            _find_revision(Tables(sql, db), id, None)
+        case m.GetInfo(db):
+            tables = Tables(sql, db)
+            return {
+                "db_name": tables.name,
+                "update_seq": tables.sequence(tables.seq),
+                "purge_seq": tables.sequence(0),
+                "doc_count": tables.living,
+                "doc_del_count": tables.deleted,
+                "sizes": dict.fromkeys(("file", "external", "active"), tables.bytes),
+                "props": {},
+                "compact_running": tables.compacting,
+                # CouchDB's replicator starts again if this changes, as it does with a restore.
+                "instance_start_time": str(int(tables.epoch, 16)),
+            }
+    return None
+
+
+def _find_revision(tables: Tables, id: str, revision: Revision | None) -> tuple[Entry, Revision]:
+    if (entry := tables.entry(id)) is None:
+        raise not_found()
+    if revision is None and entry.deleted:
+        raise not_found("deleted")
+    return entry, revision or entry.winner
+
+
+def _document(reader: SnapshotReader, read: m.GetDocument) -> Iterator[Any]:
+    if read.id.startswith(LOCAL):
+        with reader.tables(read.db) as tables:
+            text = render_local(tables, read.id)
+        yield from (JSON_HEAD, text)
+        return
+    with reader.tables(read.db) as tables:
+        entry, revision = _find_revision(tables, read.id, read.revision)
+        revision = resolve(tables, entry, [revision], read.options.latest)[0]
+        rendition = render(tables, entry, revision, read.options, bool(read.boundary))
+    if rendition is None:
+        raise not_found()
+    content_type, chunks = as_mime(reader, rendition, read.boundary)
+    yield content_type, [("ETag", f'"{quote(str(revision))}"')]
+    yield from chunks
+
+
+def _open_revisions(reader: SnapshotReader, read: m.OpenRevisions) -> Iterator[Any]:
+    with reader.tables(read.db) as tables:
+        entry = tables.entry(read.id)
+        revisions = resolve(tables, entry, read.revisions, read.options.latest)
+    if read.revisions is None and entry is None:
+        raise not_found()
+
+    def row(tables: Tables, revision: Revision) -> bytes:
+        found = render(tables, entry, revision, read.options) if entry else None
+        return b'{"ok":%b}' % found.json if found else to_json({"missing": str(revision)})
+
+    def part(revision: Revision) -> tuple[str, Iterator[bytes]]:
+        with reader.tables(read.db) as tables:
+            found = render(tables, entry, revision, read.options, True) if entry else None
+        if found is None:
+            missing = to_json({"missing": str(revision)})
+            return f'Content-Type: {JSON}; error="true"', iter([missing])
+        content_type, chunks = as_mime(reader, found, read.boundary[::-1])
+        return f"Content-Type: {content_type}", chunks
+
+    if read.boundary:
+        yield f'multipart/mixed; boundary="{read.boundary}"', []
+        yield from write_parts(read.boundary, map(part, revisions))
+    else:
+        yield from _enclosed(b"[", reader.rendered(read.db, revisions, row), b"]")
+
+
+def _attachment(reader: SnapshotReader, read: m.GetAttachment) -> Iterator[Any]:
+    with reader.tables(read.db) as tables:
+        content = tables.content(*_find_revision(tables, read.id, read.revision))
+    if content is None:
+        raise not_found()
+    if (attachment := content.attachments.get(read.name)) is None:
+        raise not_found("Document is missing attachment")
+    headers = [("ETag", f'"{attachment.digest[4:]}"'), ("Content-Length", str(attachment.length))]
+    yield safe_content_type(attachment.content_type), headers
+    yield from reader.pieces(attachment)
+
+
+def _bulk_get_row(tables: Tables, text: bytes, options: m.Options) -> bytes:
+    wanted = msgspec.json.decode(text)
+    id, rev = wanted.get("id"), wanted.get("rev")
+
+    def failure(error: CouchError, rev: object) -> bytes:
+        return to_json({"error": {"id": id, "rev": rev} | error.as_json()})
+
+    try:
+        entry = tables.entry(check_id(id))
+        if not isinstance(since := wanted.get("atts_since", []), list):
+            raise bad_request("atts_since must be a list of revisions")
+        if since:
+            options = msgspec.structs.replace(options, atts_since=[*map(parse_revision, since)])
+        named = None if rev is None else [parse_revision(rev)]
+        docs = []
+        for revision in resolve(tables, entry, named, options.latest):
+            found = render(tables, entry, revision, options) if entry else None
+            docs.append(b'{"ok":%b}' % found.json if found else failure(not_found(), str(revision)))
+    except CouchError as error:
+        if error.status != 400:  # a replicating client would skip the document for good
+            raise
+        docs = [failure(error, rev)]
+    rows = b",".join(docs) or failure(not_found(), "undefined")
+    return b'{"id":%b,"docs":[%b]}' % (to_json(id), rows)
+
+
+def _missing(tables: Tables, offered: tuple[str, list[Revision]]) -> bytes:
+    id, revisions = offered
+    entry = tables.entry(id)
+    missing = sorted(
+        {each for each in revisions if not (entry and tables.row("1", entry.doc, each))}
+    )
+    if not missing:
+        return b""
+    row = {"missing": [*map(str, missing)]}
+    leaves = sorted(tables.leaves(entry.doc)) if entry else []
+    if older := [str(leaf) for leaf in leaves if leaf.generation < missing[-1].generation]:
+        row["possible_ancestors"] = older
+    return to_json({id: row})[1:-1]

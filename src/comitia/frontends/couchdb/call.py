@@ -1,0 +1,170 @@
+"""What a handler gets: one request with its user and its database, and readers for its input."""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from comitia.engine.couchdb.machine import CouchDb
+from comitia.engine.couchdb.messages import PIECE_BYTES, Options
+from comitia.frontends.couchdb.auth import Caller, Logins
+from comitia.frontends.couchdb.hub import Database, Hub
+from comitia.frontends.couchdb.settings import Settings, is_count
+from comitia.frontends.couchdb.watchers import Watchers
+from comitia.service.http import JSON, HttpRequest, HttpResponse
+from comitia.service.machine_backend import MachineBackend
+from comitia.wire.couchdb.documents import Revision, parse_revision
+from comitia.wire.couchdb.errors import CouchError, bad_request, too_large
+from comitia.wire.couchdb.json_text import parse_json, to_json
+
+MAX_DOCUMENTS_BYTES: Final = 128 << 20
+"""The most JSON in a request that writes documents."""
+MAX_QUERY_BYTES: Final = 8 << 20
+"""The most JSON in any other request."""
+UNLIMITED: Final = 1 << 60
+
+
+class Service:
+    """What all connections of a member share."""
+
+    def __init__(self, backend: MachineBackend, machine: CouchDb) -> None:
+        self.hub = Hub(backend, machine)
+        self.logins = Logins(self.hub, backend.guard)
+        self.watchers = Watchers(self.hub)
+        backend.guard.follow_users(self.watchers.wake_all)
+
+    def close(self) -> None:
+        """End the background work."""
+        self.watchers.close()
+        self.hub.close()
+
+
+def reply(value: object, status: int = 200, *headers: tuple[str, str]) -> HttpResponse:
+    """Return a response with `value` as JSON."""
+    return HttpResponse(status, to_json(value) + b"\n", JSON, headers)
+
+
+async def gunzipped(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Unpack `chunks` in bounded steps, so that the reader can limit the size."""
+    unpacker = zlib.decompressobj(wbits=31)
+    try:
+        async for chunk in chunks:
+            while data := unpacker.decompress(chunk, PIECE_BYTES):
+                yield data
+                chunk = unpacker.unconsumed_tail
+                await asyncio.sleep(0)
+            if unpacker.unused_data:
+                raise bad_request("data follow the end of the gzip stream")
+    except zlib.error as error:
+        raise bad_request(f"invalid gzip data: {error}") from None
+    if not unpacker.eof:
+        raise bad_request("the gzip data are incomplete")
+
+
+@dataclass(slots=True)
+class Call:
+    """One request.  Its readers raise CouchError."""
+
+    service: Service
+    request: HttpRequest
+    settings: Settings
+    caller: Caller
+    source: str
+    """The client's host."""
+    encrypted: bool
+    path: list[str]
+    """The decoded parts of the path; `_design/NAME` and `_local/NAME` are one part."""
+    parameters: dict[str, str]
+    database: Database = field(init=False)
+    """The database in the path, if the route has one."""
+    inline_bytes: int = 0
+    """The bytes of the request's attachments that wait in memory for their document's command."""
+
+    @property
+    def hub(self) -> Hub:
+        """The access to the cluster."""
+        return self.service.hub
+
+    @property
+    def db(self) -> int:
+        """The number of `database`."""
+        return self.database.rules.db
+
+    @property
+    def user_context(self) -> dict[str, Any]:
+        """The caller, as JavaScript functions see it."""
+        return {"db": self.database.name, "name": self.caller.name, "roles": self.caller.roles}
+
+    # -- parameters --
+
+    def flag(self, name: str, default: bool = False) -> bool:
+        """Return a boolean parameter."""
+        if (text := self.parameters.get(name)) is None:
+            return default
+        if text.lower() not in ("true", "false"):
+            raise CouchError(400, "query_parse_error", f"Invalid boolean parameter: {name}={text}")
+        return text.lower() == "true"
+
+    def count(self, name: str, default: int) -> int:
+        """Return a parameter that is a number from 0."""
+        if (text := self.parameters.get(name)) is None:
+            return default
+        if not is_count(text):
+            raise CouchError(400, "query_parse_error", f"Invalid value for integer: {name}={text}")
+        return int(text)
+
+    def json_parameter(self, name: str, expected: Any = Any) -> Any:
+        """Return a parameter that is JSON, or None."""
+        text = self.parameters.get(name)
+        return None if text is None else parse_json(text.encode(), expected)
+
+    def revisions(self, name: str) -> list[Revision]:
+        """Return a parameter that is a list of revisions."""
+        return [*map(parse_revision, self.json_parameter(name, list) or ())]
+
+    def options(self) -> Options:
+        """Return what the parameters ask to be added to each document."""
+        flags = "revs", "revs_info", "conflicts", "deleted_conflicts", "local_seq", "latest"
+        options = Options(atts_since=self.revisions("atts_since"))
+        for name in (*flags, "attachments"):
+            setattr(options, name, self.flag(name))
+        if self.flag("meta"):
+            options.revs_info = options.conflicts = options.deleted_conflicts = True
+        return options
+
+    # -- the body --
+
+    @property
+    def content_type(self) -> str:
+        """The type of the body, without parameters."""
+        return self.request.headers.get("content-type", "").partition(";")[0].strip().lower()
+
+    def require_json(self) -> None:
+        """Refuse a POST of another type, which a form on any web page could have sent."""
+        if self.request.method == "POST" and self.content_type != JSON:
+            raise CouchError(415, "bad_content_type", f"Content-Type must be {JSON}")
+
+    def chunks(self) -> AsyncIterator[bytes]:
+        """Return the unpacked body."""
+        encoding = self.request.headers.get("content-encoding", "identity").lower()
+        if encoding not in ("identity", "gzip"):
+            raise CouchError(415, "bad_content_type", "Content-Encoding must be gzip or identity")
+        return gunzipped(self.request.chunks()) if encoding == "gzip" else self.request.chunks()
+
+    async def read(self, limit: int, chunks: AsyncIterator[bytes] | None = None) -> bytes:
+        """Return the body, or the part of it in `chunks`, if it has at most `limit` bytes."""
+        kept = []
+        async for chunk in chunks or self.chunks():
+            kept.append(chunk)
+            self.request.kept_bytes += len(chunk)
+            if self.request.kept_bytes > limit:
+                raise too_large("the body of this request", limit)
+        return b"".join(kept)
+
+    async def json(self, expected: Any, limit: int = MAX_QUERY_BYTES) -> Any:
+        """Return the body, which must be JSON of the type `expected`."""
+        self.require_json()
+        return parse_json(await self.read(limit), expected)

@@ -1,0 +1,251 @@
+"""The front end's access to the cluster: commands, reads, and a cache of the rules.
+
+Every failure of the cluster becomes status 503 here, and nowhere else does the front end see one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import AsyncGenerator, Callable, Sequence
+from typing import Any, Final, NamedTuple, TypeVar
+
+import msgspec
+
+from comitia.engine.couchdb import messages as m
+from comitia.engine.couchdb.machine import FILE, RULES_CHANGED, CouchDb
+from comitia.frontends.couchdb.settings import Settings
+from comitia.service.engine_backend import EngineBackend
+from comitia.service.http import HttpRequest, HttpResponse, gathered
+from comitia.service.machine_backend import MachineBackend
+from comitia.service.outcome import NotExecuted, Unknown
+from comitia.system import random
+from comitia.wire.couchdb.documents import USERS
+from comitia.wire.couchdb.errors import MAY_HAVE_HAPPENED, CouchError, no_database, unavailable
+
+T = TypeVar("T")
+
+SETTINGS_KEY: Final = b""
+CACHED_RULES: Final = 10_000
+SWEEP_S: Final = 3600
+"""A member that has stored pieces looks for abandoned ones this much later."""
+
+encode = msgspec.msgpack.encode
+
+
+def database_key(name: str) -> bytes:
+    """Return the key of a database's rules."""
+    return b"/" + name.encode()
+
+
+class Group(msgspec.Struct):
+    """The administrators or the members of a database."""
+
+    names: list[str] = []
+    roles: list[str] = []
+
+
+class Security(msgspec.Struct):
+    """A database's `_security`."""
+
+    admins: Group = msgspec.field(default_factory=Group)
+    members: Group = msgspec.field(default_factory=Group)
+
+
+class Database(NamedTuple):
+    """A database with its rules, and their version."""
+
+    name: str
+    rules: m.Rules
+    security: Security
+    version: int
+
+
+class RulesChanged(Exception):
+    """A write had no effect, because its database's rules have changed since they were read."""
+
+
+class Hub:
+    """Executes commands and reads.  All coroutines raise CouchError."""
+
+    def __init__(self, backend: MachineBackend, machine: CouchDb) -> None:
+        self.machine, self._engine = machine, EngineBackend(backend, machine)
+        self.last_settings = Settings()
+        """The settings that were read last; errors need their CORS headers without a majority."""
+        self._cache: dict[bytes, tuple[int, Any]] = {}
+        self._shared: dict[tuple[int, bytes], asyncio.Task[Any]] = {}
+        self._sweeper: asyncio.Task[None] | None = None
+        self._sweep_due = asyncio.Event()
+
+    async def barrier(self) -> None:
+        """Wait until reads and cached rules reflect every write that was acknowledged so far."""
+        synced: asyncio.Future[NotExecuted | None] = asyncio.get_running_loop().create_future()
+        self._engine.sync(lambda refusal: None if synced.done() else synced.set_result(refusal))
+        if (refusal := await synced) is not None:
+            raise unavailable(refusal.text)
+
+    async def execute(
+        self,
+        command: m.AnyCommand,
+        changes: Sequence[bytes] = (),
+        guard: Database | None = None,
+    ) -> Any:
+        """Return the result of `command`, which `changes` the rules with these keys.
+
+        Raises RulesChanged if the rules of `guard` are outdated.
+        """
+        condition = [database_key(guard.name), b"%d" % guard.version] if guard else [b"", b""]
+        frees_space = isinstance(command, m.Drop | m.Compact | m.Sweep)
+        words = [encode(command), *condition, *changes]
+        match await self._engine.execute(words, frees_space=frees_space):
+            case [None, result]:
+                return result
+            case [error, None]:
+                raise CouchError(*error)
+            case Unknown(text=text):
+                raise unavailable(f"{MAY_HAVE_HAPPENED}: {text}")
+            case NotExecuted(text=text):
+                raise unavailable(text)
+            case reply:
+                raise RulesChanged if reply == RULES_CHANGED else unavailable(str(reply))
+
+    # -- reads; they are linearizable after `barrier` --
+
+    async def ask(self, read: m.AnyRead) -> Any:
+        """Return the value of a read.  Equal reads of the same state share one request."""
+        key = self.machine.number, encode(read)
+        if (task := self._shared.get(key)) is None:
+            task = self._shared[key] = asyncio.create_task(self._value(key[1]))
+            task.add_done_callback(lambda _: self._shared.pop(key))
+        return await task
+
+    async def _value(self, read: bytes) -> Any:
+        (value,) = [item async for item in self._items(read)]
+        return value
+
+    async def respond(self, read: m.AnyRead, request: HttpRequest) -> HttpResponse:
+        """Return the response that the engine writes for `read`."""
+        items = self._items(encode(read), request)
+        content_type, headers = await anext(items)
+        return HttpResponse(200, await gathered(items), content_type, [*map(tuple, headers)])
+
+    async def document(self, read: m.GetDocument | m.AllDocs) -> dict[str, Any] | None:
+        """Return the JSON that answers `read`; None if its document is missing or deleted."""
+        try:
+            _, *chunks = [item async for item in self._items(encode(read))]
+        except CouchError as error:
+            if error.reason in ("missing", "deleted"):
+                return None
+            raise
+        return msgspec.json.decode(b"".join(chunks), type=dict[str, Any])
+
+    async def _items(self, read: bytes, request: HttpRequest | None = None) -> AsyncGenerator[Any]:
+        items: deque[Any] = deque()
+        endings: list[str | None] = []
+        arrived = asyncio.Event()
+
+        def on_items(window: list[Any]) -> None:
+            items.extend(window)
+            stream.pause()
+            arrived.set()
+
+        def on_end(error: str | None) -> None:
+            endings.append(error)
+            arrived.set()
+
+        stream, first = self.machine.request(FILE, read, on_items, on_end), True
+        if request is not None:  # a long scan stops if its client goes
+            request.on_disconnect = lambda: on_end("the client has closed its connection")
+        try:
+            while items or not endings:
+                if not items:
+                    arrived.clear()
+                    stream.resume()
+                    await arrived.wait()
+                elif first:
+                    (error, value), first = items.popleft(), False
+                    if error is not None:
+                        raise CouchError(*error)
+                    yield value
+                else:
+                    yield items.popleft()
+        finally:
+            stream.cancel()
+        if endings[0] is not None:
+            raise unavailable(endings[0])
+
+    # -- rules --
+
+    async def _rules(self, keys: list[bytes], read: m.AnyRead, make: Callable[[Any, int], T]) -> T:
+        """Return cached rules, or `make` them from the answer to `read` and their version.
+
+        The answer may be newer than the version, but then the version is outdated for good.
+        """
+        version = sum(map(self.machine.version, keys))
+        if (cached := self._cache.get(keys[0])) is None or cached[0] != version:
+            cached = self._cache[keys[0]] = version, make(await self.ask(read), version)
+            if len(self._cache) > CACHED_RULES:
+                del self._cache[next(iter(self._cache))]
+        rules: T = cached[1]
+        return rules
+
+    async def settings(self) -> Settings:
+        """Return the settings.  The first request to a cluster gives it its identity."""
+        if not self.machine.version(SETTINGS_KEY):
+            command = m.Initialize(random.token_hex(16), random.token_hex(32))
+            await self.execute(command, [SETTINGS_KEY, database_key(USERS)])
+        settings = await self._rules(
+            [SETTINGS_KEY], m.GetSettings(), lambda rows, _: Settings(rows)
+        )
+        self.last_settings = settings
+        return settings
+
+    async def database(self, name: str) -> Database:
+        """Return the database `name`."""
+
+        def make(found: Any, version: int) -> Database | None:
+            if found is None:
+                return None
+            rules = m.Rules(*found)
+            return Database(
+                name, rules, msgspec.json.decode(rules.security, type=Security), version
+            )
+
+        if (database := await self._rules([database_key(name)], m.GetRules(name), make)) is None:
+            raise no_database()
+        return database
+
+    async def user(self, id: str, parse: Callable[[bytes], T]) -> T | None:
+        """Return what `parse` makes of the document `id` of `_users`."""
+        keys = [id.encode(), database_key(USERS)]
+        return await self._rules(keys, m.GetUser(id), lambda body, _: body and parse(body))
+
+    # -- sweeps --
+
+    def sweep(self, now: bool = True) -> None:
+        """Let this member propose sweeps until nothing is left to remove, and then every hour.
+
+        The work is noted in the file, so any later sweep finishes what a failed member has begun.
+        """
+        if now:
+            self._sweep_due.set()
+        if self._sweeper is None:
+            self._sweeper = asyncio.create_task(self._keep_sweeping())
+
+    async def _keep_sweeping(self) -> None:
+        while True:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._sweep_due.wait(), SWEEP_S)
+            self._sweep_due.clear()
+            try:
+                while await self.execute(m.Sweep()):
+                    continue
+            except CouchError:  # the cluster is unavailable
+                await asyncio.sleep(5)
+                self._sweep_due.set()
+
+    def close(self) -> None:
+        """Stop sweeping."""
+        if self._sweeper is not None:
+            self._sweeper.cancel()

@@ -1,0 +1,141 @@
+"""The table of all endpoints, with the access that each needs."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from enum import Enum
+from typing import Final, TypeAlias
+
+from comitia.frontends.couchdb import (
+    database_api,
+    document_api,
+    feeds,
+    mango_api,
+    server_api,
+    users,
+)
+from comitia.frontends.couchdb.auth import require_admin
+from comitia.frontends.couchdb.call import Call, reply
+from comitia.service.http import HttpResponse
+from comitia.wire.couchdb.documents import DESIGN, USERS
+from comitia.wire.couchdb.errors import not_implemented, unauthorized
+
+
+class Access(Enum):
+    """Who may call an endpoint."""
+
+    ALWAYS = "everybody, even if the settings require a login"
+    ANYONE = "everybody"
+    ADMIN = "the administrators of the server"
+    MEMBER = "the members of the database; in `_users`, only its administrators"
+    DOCUMENT = "the members of the database; in `_users`, each for its own document"
+    DATABASE_ADMIN = "the administrators of the database"
+
+
+Handler: TypeAlias = Callable[[Call], Awaitable[HttpResponse]]
+ALWAYS, ANYONE, ADMIN, MEMBER, DOCUMENT, DATABASE_ADMIN = Access
+
+_TABLE: Final[list[tuple[str, str, Access, Handler]]] = [
+    ("GET", "/", ANYONE, server_api.welcome),
+    ("GET", "/_up", ALWAYS, server_api.up),
+    ("GET", "/_uuids", ANYONE, server_api.uuids),
+    ("GET", "/_all_dbs", ADMIN, server_api.all_dbs),
+    ("GET", "/_session", ANYONE, server_api.get_session),
+    ("POST", "/_session", ALWAYS, server_api.log_in),
+    ("DELETE", "/_session", ALWAYS, server_api.log_out),
+    ("GET POST", "/_cluster_setup", ADMIN, server_api.cluster_setup),
+    ("GET PUT DELETE", "/_node", ADMIN, server_api.config),
+    ("PUT", "/db", ADMIN, database_api.create),
+    ("DELETE", "/db", ADMIN, database_api.drop),
+    ("GET", "/db", DOCUMENT, database_api.info),
+    ("POST", "/db", DOCUMENT, document_api.post),
+    ("GET", "/db/id", DOCUMENT, document_api.get),
+    ("PUT", "/db/id", DOCUMENT, document_api.put),
+    ("DELETE", "/db/id", DOCUMENT, document_api.delete),
+    ("GET", "/db/id/name", DOCUMENT, document_api.get_attachment),
+    ("PUT DELETE", "/db/id/name", DOCUMENT, document_api.change_attachment),
+    ("POST", "/db/_bulk_docs", MEMBER, document_api.bulk_docs),
+    ("POST", "/db/_bulk_get", MEMBER, database_api.bulk_get),
+    ("POST", "/db/_revs_diff", MEMBER, database_api.revs_diff),
+    ("GET POST", "/db/_all_docs", MEMBER, database_api.all_docs),
+    ("GET POST", "/db/_design_docs", MEMBER, database_api.all_docs),
+    ("GET POST", "/db/_local_docs", MEMBER, database_api.all_docs),
+    ("GET POST", "/db/_changes", MEMBER, feeds.changes),
+    ("POST", "/db/_find", MEMBER, mango_api.find),
+    ("GET", "/db/_index", MEMBER, mango_api.list_indexes),
+    ("POST", "/db/_index", DATABASE_ADMIN, mango_api.create_index),
+    ("DELETE", "/db/_index", DATABASE_ADMIN, mango_api.delete_index),
+    ("POST", "/db/_ensure_full_commit", MEMBER, database_api.ensure_full_commit),
+    ("POST", "/db/_compact", DATABASE_ADMIN, database_api.compact),
+    ("POST", "/db/_view_cleanup", DATABASE_ADMIN, database_api.clean_up_views),
+    ("GET", "/db/_security", MEMBER, database_api.get_security),
+    ("PUT", "/db/_security", DATABASE_ADMIN, database_api.put_security),
+    ("GET", "/db/_revs_limit", MEMBER, database_api.get_revs_limit),
+    ("PUT", "/db/_revs_limit", DATABASE_ADMIN, database_api.put_revs_limit),
+]
+ROUTES: Final = {
+    (method, pattern): (access, handler)
+    for methods, pattern, access, handler in _TABLE
+    for method in methods.split()
+}
+_PATTERNS: Final = {pattern for _, pattern in ROUTES}
+
+_LEFT_OUT: Final = {
+    name: reason
+    for names, reason in {
+        "_view _temp_view _info": "there are no views: query a local copy, or use _find",
+        "_replicate _replicator _scheduler": "there is no replicator: let PouchDB or CouchDB copy",
+        "_show _list _update _rewrite": "there are no show, list, update and rewrite functions",
+        "_search _search_info _search_analyze _nouveau": "there is no full-text search",
+        "_purge _purged_infos_limit": "documents cannot be purged",
+        "_partition": "there are no partitioned databases",
+        "_explain": "_find has no indexes, and so no plans",
+        "_utils": "there is no Fauxton",
+        "_active_tasks _membership _reshard _shards _sync_shards": "use `comitia status`",
+        "_db_updates _global_changes _dbs_info _missing_revs": "this endpoint is left out",
+    }.items()
+    for name in names.split()
+}
+
+
+def _pattern(path: list[str]) -> str:
+    """Return the entry of the table that `path` belongs to.  Raises CouchError."""
+    in_design = len(path) > 2 and path[1].startswith(DESIGN)
+    for part in path[: 3 if in_design else 2]:
+        if part in _LEFT_OUT:
+            raise not_implemented(f"{part}: {_LEFT_OUT[part]}")
+    if not path or (path[0].startswith("_") and f"/{path[0]}" in _PATTERNS):
+        return "/" + "".join(path[:1])
+    if len(path) == 1:
+        return "/db"
+    if path[1].startswith("_") and f"/db/{path[1]}" in _PATTERNS:
+        if len(path) > 2 and path[1] not in ("_index", "_compact"):
+            raise not_implemented(f"{'/'.join(path[1:])}: this endpoint is left out")
+        return f"/db/{path[1]}"
+    return "/db/id" if len(path) == 2 else "/db/id/name"
+
+
+async def dispatch(call: Call) -> HttpResponse:
+    """Check that the caller may make the request, and answer it.  Raises CouchError."""
+    pattern, caller = _pattern(call.path), call.caller
+    method = "GET" if call.request.method == "HEAD" else call.request.method
+    if method == "COPY":
+        raise not_implemented("COPY is left out: read the document, and write it again")
+    if (route := ROUTES.get((method, pattern))) is None:
+        allowed = ",".join(each for each, other in ROUTES if other == pattern)
+        error = {"error": "method_not_allowed", "reason": f"Only {allowed} allowed"}
+        return reply(error, 405, ("Allow", allowed))
+    access, handler = route
+    if access is not ALWAYS and caller.name is None and call.settings.requires_login:
+        raise unauthorized("Authentication required.")
+    if access is ADMIN:
+        require_admin(caller)
+    elif access not in (ALWAYS, ANYONE):
+        database = call.database = await call.hub.database(database_api.checked_name(call))
+        if database.name == USERS and access is DOCUMENT:
+            users.check_access(call)
+        else:
+            caller.check_member(database)
+            if access is DATABASE_ADMIN or database.name == USERS:
+                caller.check_admin(database)
+    return await handler(call)

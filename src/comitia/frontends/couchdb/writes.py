@@ -1,0 +1,183 @@
+"""The way of a document into the log: checks, uploads of large parts, validation and commands."""
+
+from __future__ import annotations
+
+import hashlib
+from base64 import b64encode
+from collections import deque
+from collections.abc import AsyncIterator
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from comitia.engine.couchdb import messages as m
+from comitia.engine.couchdb.messages import PIECE_BYTES
+from comitia.frontends.couchdb import users
+from comitia.frontends.couchdb.call import Call
+from comitia.frontends.couchdb.hub import RulesChanged, database_key
+from comitia.system import random
+from comitia.wire.couchdb.documents import DESIGN, USERS, Attachment, Document, parse_document
+from comitia.wire.couchdb.errors import CouchError, bad_request, too_large, unavailable
+from comitia.wire.couchdb.json_text import to_json
+
+MAX_ATTACHMENT_BYTES: Final = 1 << 30
+INLINE_BYTES: Final = PIECE_BYTES // 2
+"""The attachments within one command; further ones of a document are uploaded before it."""
+BATCH_DOCUMENTS: Final = 1000
+MAX_ATTEMPTS: Final = 50
+"""How often in a row other clients' writes may make a validation outdated."""
+
+
+async def prepare(
+    call: Call, fields: dict[str, Any], new_edit: bool, has_parts: bool = False
+) -> Document:
+    """Return the document with `fields`, which get an id if they have none.  Raises CouchError."""
+    if "_id" not in fields:
+        fields["_id"] = random.token_hex(16)
+    if call.database.name == USERS:
+        fields = await users.prepare(call, fields, new_edit)
+    document = parse_document(fields, new_edit)
+    if len(document.body) > (limit := call.settings.max_document_bytes):
+        raise too_large(f"the document {document.id}", limit, "document_too_large")
+    for name, attachment in document.attachments.items():
+        if attachment.follows and not has_parts:
+            raise bad_request(f"the attachment {name} follows, but the request has no parts")
+        if not (attachment.stub or attachment.follows):
+            await upload(call, attachment, _sliced(attachment.data))
+    if document.id.startswith(DESIGN) and call.caller.administers(call.database):
+        await call.hub.ask(m.CheckDesign(b"{}" if document.deleted else document.body))
+    return document
+
+
+async def _sliced(data: bytes) -> AsyncIterator[bytes]:
+    for start in range(0, len(data), PIECE_BYTES):
+        yield data[start : start + PIECE_BYTES]
+
+
+async def upload(call: Call, attachment: Attachment, chunks: AsyncIterator[bytes]) -> None:
+    """Give `attachment` the data in `chunks`, and their digests.  Raises CouchError."""
+    md5, sha256, length = hashlib.md5(usedforsecurity=False), hashlib.sha256(), 0
+    pieces = Pieces(call)
+    async for chunk in chunks:
+        md5.update(chunk)
+        sha256.update(chunk)
+        if (length := length + len(chunk)) > MAX_ATTACHMENT_BYTES:
+            raise too_large("an attachment", MAX_ATTACHMENT_BYTES, "attachment_too_large")
+        await pieces.add(chunk)
+    attachment.digest = f"md5-{b64encode(md5.digest()).decode()}"
+    attachment.sha256, attachment.length = sha256.digest(), length
+    attachment.follows = attachment.gzip = False
+    # A request with many parts must not keep them all in memory.
+    if length > INLINE_BYTES or call.inline_bytes > 16 * PIECE_BYTES:
+        attachment.data, attachment.upload = b"", await pieces.finish()
+    else:
+        attachment.data = bytes(pieces.rest)
+        call.inline_bytes += length
+
+
+class Pieces:
+    """Stores data in the log as they arrive, in pieces of `PIECE_BYTES`."""
+
+    def __init__(self, call: Call) -> None:
+        self._hub, self._name, self._count = call.hub, random.token_bytes(16), 0
+        self.rest = bytearray()
+
+    async def add(self, data: bytes) -> None:
+        """Append `data`."""
+        self.rest += data
+        while len(self.rest) > PIECE_BYTES:
+            await self._store()
+
+    async def finish(self, data: bytes = b"") -> bytes:
+        """Append the last `data`, and return the name of the upload."""
+        await self.add(data)
+        await self._store()
+        return self._name
+
+    async def _store(self) -> None:
+        self._hub.sweep(now=False)
+        await self._hub.execute(m.Piece(self._name, self._count, bytes(self.rest[:PIECE_BYTES])))
+        del self.rest[:PIECE_BYTES]
+        self._count += 1
+
+
+async def write_one(call: Call, fields: dict[str, Any]) -> str:
+    """Edit one document, and return its revision.  Raises CouchError."""
+    return await store_one(call, await prepare(call, fields, True), True)
+
+
+async def store_one(call: Call, document: Document, new_edit: bool) -> str:
+    """Store one document, and return its revision.  Raises CouchError."""
+    (result,) = await store(call, [document], new_edit)
+    if isinstance(result, CouchError):
+        raise result
+    return result
+
+
+async def store(call: Call, documents: list[Document], new_edits: bool) -> list[str | CouchError]:
+    """Return the revision or the refusal of each document.  Raises CouchError."""
+    results: dict[int, str | CouchError] = {}
+    waiting, attempts = deque(enumerate(documents)), 0
+    while waiting:
+        batch: dict[int, Document] = {}
+        size = 0
+        while waiting and size < PIECE_BYTES and len(batch) < BATCH_DOCUMENTS:
+            number, batch[number] = waiting.popleft()
+            size += batch[number].size
+        settled = await _attempt(call, batch, new_edits)
+        results |= settled
+        waiting.extendleft(each for each in reversed(batch.items()) if each[0] not in settled)
+        if (attempts := 0 if settled else attempts + 1) > MAX_ATTEMPTS:
+            raise unavailable("other writes keep changing the document or its rules; try again")
+    return [results[number] for number in range(len(documents))]
+
+
+async def _attempt(
+    call: Call, batch: dict[int, Document], new_edits: bool
+) -> dict[int, str | CouchError]:
+    """Check and write `batch`.  The result lacks the documents whose checks became outdated."""
+    database = call.database = await call.hub.database(call.database.name)
+    if database.name != USERS:
+        call.caller.check_member(database)
+    results: dict[int, str | CouchError] = {}
+    for number, document in batch.items():
+        document.validated_seq = None
+        if document.id.startswith(DESIGN):
+            try:
+                call.caller.check_admin(database)
+            except CouchError as refusal:
+                results[number] = refusal
+    if database.rules.validates:
+        write = m.Write(call.db, new_edits, list(batch.values()))
+        verdicts = await call.hub.ask(m.Validate(write, to_json(call.user_context)))
+        for (number, document), (seq, error) in zip(batch.items(), verdicts, strict=True):
+            document.validated_seq = seq
+            if error is not None:
+                results[number] = CouchError(*error)
+    if not (accepted := {n: document for n, document in batch.items() if n not in results}):
+        return results
+    write = m.Write(call.db, new_edits, [await _small(call, each) for each in accepted.values()])
+    ids = [document.id for document in write.documents]
+    changes = [id.encode() for id in ids] if database.name == USERS else []
+    if any(id.startswith(DESIGN) for id in ids):
+        changes.append(database_key(database.name))
+    try:
+        outcomes = await call.hub.execute(write, changes, guard=database)
+    except RulesChanged:
+        return results
+    for number, outcome in zip(accepted, outcomes, strict=True):
+        if isinstance(outcome, str):
+            results[number] = outcome
+        elif tuple(outcome) != m.CHANGED:
+            results[number] = CouchError(*outcome)
+    return results
+
+
+async def _small(call: Call, document: Document) -> Document:
+    """Return `document` for a command: if it is large, its data are uploaded first."""
+    if document.size <= PIECE_BYTES:
+        return document
+    for attachment in document.attachments.values():
+        if attachment.data:
+            attachment.upload, attachment.data = await Pieces(call).finish(attachment.data), b""
+    return replace(document, body=b"", upload=await Pieces(call).finish(document.body))

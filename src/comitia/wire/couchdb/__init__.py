@@ -1,0 +1,1 @@
+"""CouchDB's formats: errors, documents, the names of revisions, selectors and MIME bodies."""

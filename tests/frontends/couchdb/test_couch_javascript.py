@@ -1,0 +1,102 @@
+"""Validation and filters, and code that never ends."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from couch_cluster import Client, couch_cluster
+
+from comitia.engine.couchdb import sandbox, validation
+from comitia.frontends.couchdb.hub import Hub
+
+OWNERS = """function (doc, old, user) {
+  if (old && old.owner !== user.name) throw {forbidden: require('lib/words').mine + old._rev};
+  if (!user.name) throw {unauthorized: 'log in'};
+};"""
+
+
+def guarded(db: Client) -> None:
+    db.ok("PUT", "/_security", {})
+    db.put("_design/rules", validate_doc_update=OWNERS, lib={"words": "exports.mine = 'owns '"})
+
+
+def test_validation_sees_the_nearest_ancestor_or_else_the_winner(
+    server: Client, db: Client
+) -> None:
+    guarded(db)
+    owner, thief = db.of(server.new_user()), db.of(server.new_user())
+    assert db.of(None)("PUT", "/d", {}).error == (401, "unauthorized")
+    assert owner.merge("d", 1, "a", owner=owner.login[0]) == []
+    assert owner.merge("d", 2, "ba", owner=owner.login[0]) == []
+    assert thief.merge("d", 3, "yxa")[0]["reason"] == "owns 1-a"
+    assert thief.merge("d", 9, "z")[0]["reason"] == "owns 2-b"
+    assert thief("DELETE", "/d?rev=2-b").error == (403, "forbidden")
+    assert db.leaves("d") == ["2-b"]
+
+
+@pytest.mark.parametrize("changed", ["document", "rules"])
+def test_a_write_is_validated_again_after_a_concurrent_change(
+    server: Client, db: Client, monkeypatch: pytest.MonkeyPatch, changed: str
+) -> None:
+    guarded(db)
+    user, execute = db.of(server.new_user()), Hub.execute
+
+    def interfere() -> None:
+        if changed == "document":
+            db.put("d", owner="admin")
+        else:
+            db.put("_design/closed", validate_doc_update="() => { throw {forbidden: 'closed'} }")
+
+    async def late(*arguments: object, **named: object) -> object:
+        monkeypatch.undo()
+        await asyncio.to_thread(interfere)
+        return await execute(*arguments, **named)
+
+    monkeypatch.setattr(Hub, "execute", late)
+    assert user.merge("d", 5, "z")[0]["error"] == "forbidden"
+
+
+def test_without_javascript_validation_is_refused_and_never_skipped(
+    db: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    guarded(db)
+    for module in (sandbox, validation):
+        monkeypatch.setattr(module, "has_javascript", lambda: False)
+    refused = db("PUT", "/_design/more", {"validate_doc_update": OWNERS})
+    assert refused.status == 501 and "comitia[js]" in refused.json["reason"]
+    assert db("PUT", "/d", {}).status == db("POST", "/_bulk_docs", {"docs": [{}]}).status == 503
+    assert db("GET", "/d").status == 404
+
+
+def test_a_filter_sees_the_query_and_broken_code_is_named(db: Client) -> None:
+    db.put("_design/app", filters={"by": "(doc, req) => doc.n == req.query.n", "bad": "() => a.b"})
+    db.ok("POST", "/_bulk_docs", {"docs": [{"_id": f"d{n}", "n": n} for n in range(3)]})
+    assert [row["id"] for row in db.get("/_changes?filter=app/by&n=1")["results"]] == ["d1"]
+    assert "ReferenceError" in db("GET", "/_changes?filter=app/bad").json["reason"]
+    assert db("GET", "/_changes?filter=app/none").status == 404
+    broken = db("PUT", "/_design/broken", {"validate_doc_update": "function ("})
+    assert broken.error == (400, "compilation_error")
+
+
+@pytest.mark.slow
+def test_code_that_never_ends_is_stopped_while_other_writes_go_on(tmp_path: Path) -> None:
+    with couch_cluster(tmp_path, in_process=False) as cluster, ThreadPoolExecutor(3) as pool:
+        db, other = cluster.client().new_database(), cluster.client().new_database()
+        db.put("d", text="a" * 50 + "!")
+        greedy = "() => { for (const all = []; ; ) all.push('x'.repeat(1e5) + all.length) }"
+        db.put("_design/a", validate_doc_update="() => { for (;;); }", filters={"f": greedy})
+        script = pool.submit(db, "PUT", "/e", {})
+        regex = pool.submit(db, "POST", "/_find", {"selector": {"text": {"$regex": "(a+)+$"}}})
+        memory = pool.submit(db, "GET", "/_changes?filter=a/f")
+        writes = 0
+        while not (script.done() or regex.done()):
+            writes += bool(other.put(f"d{writes}"))
+        assert writes > 1
+        assert script.result().error == regex.result().error == (500, "timeout")
+        assert memory.result().status == 500
+        found = db("POST", "/_find", {"selector": {"text": {"$regex": "!$"}}})
+        assert len(json.loads(found.data)["docs"]) == 1
