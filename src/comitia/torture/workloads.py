@@ -26,6 +26,7 @@ WORKLOADS: dict[str, WorkloadSpec] = {
     "zookeeper": WorkloadSpec("comitia.torture.zookeeper.clients", "zookeeper", True),
     "etcd": WorkloadSpec("comitia.torture.etcd.clients", "etcd", True),
     "sql": WorkloadSpec("comitia.torture.sql_clients", "sql"),
+    "couchdb": WorkloadSpec("comitia.torture.couchdb_clients", "couchdb"),
     "locks": WorkloadSpec("comitia.torture.coordination_clients", "redis"),
 }
 """All workloads, by the name that `--door` takes."""
