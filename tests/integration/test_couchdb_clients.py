@@ -59,8 +59,10 @@ def test_aiocouch_writes_and_reads(server: Client) -> None:
 
 
 @contextlib.contextmanager
-def processes(data: Path, ports: list[int]) -> Iterator[LocalCluster]:
-    cluster = LocalCluster(data, Ports.free(3), {"options": "election_timeout_ms=1500"})
+def processes(data: Path, ports: list[int], name: str = "comitia") -> Iterator[LocalCluster]:
+    cluster = LocalCluster(
+        data, Ports.free(3), {"cluster": name, "options": "election_timeout_ms=1500"}
+    )
     cluster.doors, cluster.door = {"couchdb": 0}, lambda name, id: ports[id - 1]
     try:
         cluster.start_all()
@@ -107,7 +109,7 @@ def test_two_devices_stay_in_step_through_kills_and_refill_a_restored_cluster(
         with open_backup(backup) as opened:
             restored = new_cluster("comitia", protocols.load("raft"), 3, tmp_path / "restored")
             restore_backup(opened, restored)
-        with processes(restored.data, ports):
+        with processes(restored.data, ports, restored.name):
             wait(lambda: all(each("GET").status == 200 for each in members), "the database", 300)
             renewed = {Client(port, None).get("/")["uuid"] for port in ports}
             assert len(uuids) == len(renewed) == 1 and uuids != renewed

@@ -127,10 +127,11 @@ class CouchCluster:
     def run(self, coroutine: Any) -> Any:
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(90)
 
-    async def start(self, password: bool) -> None:
+    async def start(self, name: str, password: bool) -> None:
         for id in self.ports:
             config = Config(
                 node=id,
+                cluster=name,
                 data=str(self.data / f"n{id}"),
                 members={str(n): f"127.0.0.1:{port}" for n, port in self.peers.items()},
                 peer=f"127.0.0.1:{self.peers[id]}",
@@ -171,12 +172,13 @@ def couch_cluster(
     in_process: bool = True,
     password: bool = True,
     timeout_ms: int = 50_000,
+    name: str = "comitia",
 ) -> Iterator[CouchCluster]:
     cluster = CouchCluster(data, size, in_process, timeout_ms)
     thread = threading.Thread(target=cluster.loop.run_forever)
     thread.start()
     try:
-        cluster.run(cluster.start(password))
+        cluster.run(cluster.start(name, password))
         for id in cluster.ports:
             cluster.client(id).wait_until_served()
         wait(
