@@ -162,7 +162,7 @@ def test_an_answer_has_the_date_of_its_request(
         await eventually(lambda: server._server.started)
         for day in ("Monday", "Tuesday"):
             monkeypatch.setattr(
-                "comitia.node.admin.http_server.formatdate", lambda usegmt, day=day: day
+                "comitia.node.admin.http_server.formatdate", lambda now, usegmt, day=day: day
             )
             assert await asyncio.to_thread(date, listen.getsockname()[1]) == day
         await server.close()
