@@ -166,9 +166,10 @@ class StoredKeyspace(Keyspace):
             self._touch(key)
 
     def put_expiring(self, key: bytes, value: Value, deadline_ms: int) -> None:
-        self._set(*self._find(key), value, deadline_ms)
-        if self._listeners:
-            self._touch(key)
+        if self._listeners:  # notifications report the value and the deadline as two changes
+            super().put_expiring(key, value, deadline_ms)
+        else:
+            self._set(*self._find(key), value, deadline_ms)
 
     def writable(self, key: bytes, kind: type[C]) -> C:
         address, entry = self._find(key)
