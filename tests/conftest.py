@@ -41,7 +41,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--store",
         default="memory",
         choices=("memory", "disk", "uncached"),
-        help="where the tests in tests/machines/redis keep their keys; uncached is on disk, too",
+        help="where the tests in tests/machines/redis keep their keys",
     )
 
 

@@ -1,6 +1,7 @@
-"""With `--store disk` or `--store uncached`, every `Redis` of these tests has its keys on RocksDB.
+"""With `--store disk` or `--store uncached`, every `Redis` of these tests has its keys in a store.
 
-Without a cache, each command meets values that were written back and decoded again.
+`disk` uses RocksDB.  With `uncached`, each command meets values that were written back and decoded
+again; that store is a sorted dict, because each new RocksDB waits for a dozen syncs.
 """
 
 from __future__ import annotations
@@ -11,14 +12,12 @@ from itertools import chain
 
 import msgspec
 import pytest
-from stores import RecordingHost, whole_digest
+from stores import RecordingHost, SortedDisk, whole_digest
 
 from comitia.machines.redis import Redis, stored_machine
 from comitia.machines.redis.databases import read_header
 from comitia.machines.redis.stored_machine import StoredRedis
 from comitia.system.rocksdb.disk import RocksDisk
-
-CACHE_BYTES = {"disk": 1 << 20, "uncached": 0}
 
 
 @pytest.fixture(autouse=True)
@@ -28,7 +27,8 @@ def _store(request: pytest.FixtureRequest) -> Iterator[None]:
         yield
         return
     directory = request.getfixturevalue("tmp_path_factory").mktemp("store")
-    disk = RocksDisk(RecordingHost(directory), CACHE_BYTES[store])
+    host = RecordingHost(directory)
+    disk = RocksDisk(host, 1 << 20) if store == "disk" else SortedDisk(host, 0)
     closers = []
 
     class RedisOnDisk(StoredRedis):
