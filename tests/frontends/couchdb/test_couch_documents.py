@@ -215,6 +215,18 @@ def test_selectors_tell_true_from_1_and_bookmarks_page_through_a_sort(db: Client
     assert db("POST", "/_find", {"selector": {"v": {"$no": 1}}}).error == (400, "invalid_operator")
 
 
+def test_a_field_behind_a_scalar_fulfils_no_condition(db: Client) -> None:
+    for id, fields in {"absent": {}, "object": {"v": {}}, "scalar": {"v": 1}}.items():
+        db.put(id, **fields)
+    found = db.ok("POST", "/_find", {"selector": {"v.x": {"$exists": False}}})["docs"]
+    assert [each["_id"] for each in found] == ["absent", "object"]
+
+
+def test_the_replicator_sees_one_start_time_when_it_commits_a_checkpoint(db: Client) -> None:
+    committed = db.ok("POST", "/_ensure_full_commit")
+    assert committed["instance_start_time"] == db.get()["instance_start_time"]
+
+
 def test_an_index_is_a_design_document_whose_condition_counts(db: Client) -> None:
     index = {"index": {"fields": ["n"], "partial_filter_selector": {"n": 1}}, "ddoc": "i"}
     results = [db.ok("POST", "/_index", index | {"name": "n"})["result"] for _ in range(2)]

@@ -22,6 +22,11 @@ CHANGED: Final = 0, "changed", "the document has changed since its validation"
 """The result after which the front end validates a document again."""
 
 
+def instance_start_time(epoch: str) -> str:
+    """Return the value whose change, as by a restore, makes CouchDB's replicator start again."""
+    return str(int(epoch, 16))
+
+
 class Message(msgspec.Struct, array_like=True, tag=True):
     """The base class of commands and reads."""
 

@@ -93,8 +93,7 @@ def _look_up(sql: Sql, read: m.AnyRead) -> Any:
                 "sizes": dict.fromkeys(("file", "external", "active"), tables.bytes),
                 "props": {},
                 "compact_running": tables.compacting,
-                # CouchDB's replicator starts again if this changes, as it does with a restore.
-                "instance_start_time": str(int(tables.epoch, 16)),
+                "instance_start_time": m.instance_start_time(tables.epoch),
             }
     return None
 

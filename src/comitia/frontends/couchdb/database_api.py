@@ -59,7 +59,10 @@ async def drop(call: Call) -> HttpResponse:
 
 async def info(call: Call) -> HttpResponse:
     """Describe a database."""
-    return reply(await call.hub.ask(m.GetInfo(call.db)))
+    found = await call.hub.ask(m.GetInfo(call.db))
+    if found["compact_running"]:  # clients wait for its end, and its member may have failed
+        call.hub.sweep()
+    return reply(found)
 
 
 async def compact(call: Call) -> HttpResponse:
@@ -77,7 +80,9 @@ async def clean_up_views(call: Call) -> HttpResponse:
 
 async def ensure_full_commit(call: Call) -> HttpResponse:
     """Succeed: a write is durable before it is acknowledged."""
-    return reply(OK | {"instance_start_time": "0"}, 201)
+    return reply(
+        OK | {"instance_start_time": m.instance_start_time(call.database.rules.epoch)}, 201
+    )
 
 
 async def get_security(call: Call) -> HttpResponse:

@@ -29,7 +29,7 @@ T = TypeVar("T")
 SETTINGS_KEY: Final = b""
 CACHED_RULES: Final = 10_000
 SWEEP_S: Final = 3600
-"""A member that has stored pieces looks for abandoned ones this much later."""
+"""How often a member that has had a request looks for abandoned uploads and unfinished sweeps."""
 
 encode = msgspec.msgpack.encode
 
@@ -199,6 +199,7 @@ class Hub:
             [SETTINGS_KEY], m.GetSettings(), lambda rows, _: Settings(rows)
         )
         self.last_settings = settings
+        self._sweeper = self._sweeper or asyncio.create_task(self._keep_sweeping())
         return settings
 
     async def database(self, name: str) -> Database:
@@ -223,15 +224,12 @@ class Hub:
 
     # -- sweeps --
 
-    def sweep(self, now: bool = True) -> None:
-        """Let this member propose sweeps until nothing is left to remove, and then every hour.
+    def sweep(self) -> None:
+        """Let this member propose sweeps until nothing is left to remove.
 
         The work is noted in the file, so any later sweep finishes what a failed member has begun.
         """
-        if now:
-            self._sweep_due.set()
-        if self._sweeper is None:
-            self._sweeper = asyncio.create_task(self._keep_sweeping())
+        self._sweep_due.set()
 
     async def _keep_sweeping(self) -> None:
         while True:

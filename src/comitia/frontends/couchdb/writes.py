@@ -95,7 +95,6 @@ class Pieces:
         return self._name
 
     async def _store(self) -> None:
-        self._hub.sweep(now=False)
         await self._hub.execute(m.Piece(self._name, self._count, bytes(self.rest[:PIECE_BYTES])))
         del self.rest[:PIECE_BYTES]
         self._count += 1

@@ -141,7 +141,7 @@ def _parse_history(fields: dict[str, Any]) -> tuple[int, list[str]]:
     if "_revisions" in fields:
         match fields["_revisions"]:
             case {"start": int(start), "ids": list(ids)} if (
-                len(ids) <= min(start, MAX_HISTORY)
+                len(ids) <= min(start or 1, MAX_HISTORY)  # a local document has generation 0
                 and start <= MAX_GENERATION
                 and all(isinstance(each, str) and len(each) < 256 for each in ids)
             ):

@@ -15,6 +15,7 @@ Predicate: TypeAlias = Callable[[Any], bool]
 ABSENT: Final = object()
 """The value of a field that a document does not have."""
 
+_BAD_PATH: Final = object()
 _PUNCTUATION: Final = "\t\n\v\f\r _-,;:!?.'\"()[]{}@*/\\&#%`^+<=>|~$"
 _RANKS: Final = {ord(each): rank for rank, each in enumerate(_PUNCTUATION, 1)}
 """Moves ASCII's punctuation before the digits, in ICU's order."""
@@ -54,15 +55,20 @@ def field_path(field: str) -> list[str]:
     return [name.replace("\\.", ".") for name in re.split(r"(?<!\\)\.", field.replace("\\$", "$"))]
 
 
-def field_value(value: Any, path: list[str]) -> Any:
-    """Return the part of `value` at `path`, or `ABSENT`."""
+def field_value(value: Any, path: list[str], no_object: Any = ABSENT) -> Any:
+    """Return the part of `value` at `path`.
+
+    It is `ABSENT` if an object lacks a name, and `no_object` if the path meets another value.
+    """
     for name in path:
         if isinstance(value, dict):
             value = value.get(name, ABSENT)
         elif isinstance(value, list) and name.isdecimal() and len(name) < 10:
-            value = value[int(name)] if int(name) < len(value) else ABSENT
+            if int(name) >= len(value):
+                return no_object
+            value = value[int(name)]
         else:
-            return ABSENT
+            return ABSENT if value is ABSENT else no_object
     return value
 
 
@@ -95,7 +101,10 @@ def _member(name: str, argument: Any, negated: bool) -> Predicate:
     if not name.startswith("$"):
         path = field_path(name)
         test = _condition("$eq", {}, negated) if argument == {} else _selector(argument, negated)
-        return lambda value: test(field_value(value, path))
+        # Behind a value that is no object, Mango fails every condition, even `$exists: false`.
+        return lambda value: (
+            (found := field_value(value, path, _BAD_PATH)) is not _BAD_PATH and test(found)
+        )
     if name == "$not" and isinstance(argument, dict):
         return _selector(argument, not negated)
     if name in ("$and", "$or", "$nor") and isinstance(argument, list):
