@@ -47,7 +47,8 @@ class Operations:
         document = {"_id": id, "v": self.value()}
         if self.known[id] and self.rng.random() < 0.8:
             document["_rev"] = self.revision(id)
-        if self.rng.random() < 0.2:
+        # CouchDB gives the attachment of a document that is created again the generation 1.
+        if ("_rev" in document or not self.known[id]) and self.rng.random() < 0.3:
             data = b64encode(self.rng.randbytes(9)).decode()
             document["_attachments"] = {"f": {"content_type": "image/png", "data": data}}
         return document
@@ -85,8 +86,12 @@ class Operations:
         match rng.randrange(16):
             case 0 | 1:
                 return "PUT", path, self.document(id)
-            case 2:
-                return "POST", "/_bulk_docs", {"docs": [*map(self.document, rng.sample(IDS, 2))]}
+            case 2:  # CouchDB sorts the documents of a request, which shows in its feed
+                return (
+                    "POST",
+                    "/_bulk_docs",
+                    {"docs": [*map(self.document, sorted(rng.sample(IDS, 2)))]},
+                )
             case 3:
                 return "POST", "/_bulk_docs", {"docs": [self.replicated(id)], "new_edits": False}
             case 4 | 5:
@@ -165,7 +170,7 @@ def test_couchdbs_replicator_copies_in_and_out(servers: tuple[Client, Client]) -
         "a.png": ("image/png", os.urandom(1 << 21)),
     }
     attachments = {
-        name: {"content_type": content_type, "data": b64encode(data).decode()}
+        name: {"content_type": content_type, "revpos": 1, "data": b64encode(data).decode()}
         for name, (content_type, data) in files.items()
     }
     stubs = {name: {"stub": True, "revpos": 1} for name in files}

@@ -8,11 +8,12 @@ import socket
 from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 from email import message_from_bytes
+from pathlib import Path
 from random import Random
 from urllib.parse import quote
 
 import pytest
-from couch_cluster import CONFIG, Client, CouchCluster
+from couch_cluster import CONFIG, Client, CouchCluster, couch_cluster
 from timeouts import wait
 
 from comitia.engine.couchdb import executor, tables
@@ -143,23 +144,25 @@ def test_an_attachment_never_runs_as_a_page(db: Client) -> None:
 
 
 def test_sweeps_remove_dropped_databases_and_abandoned_uploads(
-    cluster: CouchCluster, db: Client, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(executor, "SWEEP_ROWS", 2)
     monkeypatch.setattr(executor, "ABANDONED_MS", -1)
-    count = "SELECT count(*) FROM pieces UNION ALL SELECT count(*) FROM revs"
-    before = cluster.rows(count)
-    for number in range(5):
-        db.put(f"d{number}", _attachments={"a": inline(b"swept %d" % number)})
-    db.ok("PUT", "/_security", {})
-    with socket.create_connection(("127.0.0.1", db.port)) as client:
-        head = f"PUT {db.prefix}/e/a HTTP/1.1\r\nHost: a\r\nContent-Length: 9999999\r\n\r\n"
-        client.sendall(head.encode() + bytes(2_500_000))
-        wait(lambda: cluster.rows("SELECT * FROM uploads"), "a piece")
-    wait(lambda: not cluster.listener().connections, "the end of the request")
-    assert db("GET", "/e").status == 404
-    db.ok("DELETE")
-    wait(lambda: cluster.rows(count) == before, "the sweeps")
+    with couch_cluster(tmp_path, password=False) as cluster:
+        db = cluster.client().new_database()
+        for number in range(5):
+            db.put(f"d{number}", _attachments={"a": inline(b"swept %d" % number)})
+        with socket.create_connection(("127.0.0.1", db.port)) as client:
+            headers = "Host: localhost\r\nContent-Length: 9999999"
+            head = f"PUT {db.prefix}/e/a HTTP/1.1\r\n{headers}\r\n\r\n"
+            client.sendall(head.encode() + bytes(2_500_000))
+            wait(lambda: cluster.rows("SELECT * FROM uploads"), "a piece")
+        wait(lambda: not cluster.listener().connections, "the end of the request")
+        assert db("GET", "/e").status == 404
+        db.ok("DELETE")
+        names = "pieces", "uploads", "blobs", "revs", "docs", "dbs WHERE name ISNULL"
+        rows = " UNION ALL ".join(f"SELECT 1 FROM {name}" for name in names)
+        wait(lambda: not cluster.rows(rows), "the sweeps")
 
 
 def test_a_large_document_travels_in_pieces_up_to_the_limit(server: Client, db: Client) -> None:
