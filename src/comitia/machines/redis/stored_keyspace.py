@@ -161,7 +161,13 @@ class StoredKeyspace(Keyspace):
 
     def put(self, key: bytes, value: Value) -> None:
         address = address_of(self.prefix, key)
-        self._set(address, self._cache.entry(address), value, None)
+        entry = self._cache.entry(address)
+        old = entry.value
+        if type(value) is bytes and entry.deadline is None and (old is None or type(old) is bytes):
+            self._count += old is None
+            self._cache.put_string(address, entry, value)
+        else:
+            self._set(address, entry, value, None)
         if self._listeners:
             self._touch(key)
 

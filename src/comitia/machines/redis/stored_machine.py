@@ -121,8 +121,11 @@ class StoredRedis(Redis, FileOwner):
             if len(args) > 1 and args[0] in (b"GET", b"SET"):
                 yield address_of(first.prefix, args[1])
                 continue
+            last = None
             for number, key in self._keys_of([args], writes=True):
-                yield address_of(cast(StoredKeyspace, self._databases[number]).prefix, key)
+                if number != last:
+                    last, db = number, cast(StoredKeyspace, self._databases[number])
+                yield address_of(db.prefix, key)
 
     # -- files --
 

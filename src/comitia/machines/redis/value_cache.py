@@ -46,6 +46,9 @@ ENTRY_BYTES: Final = 160
 """What an entry takes beyond `memory_of` its key and value; measured with CPython 3.11."""
 SHARD_BYTES, MAX_SHARDS = 256 << 10, 256
 
+_STRING_BYTES: Final = memory_of(b"", b"") - KEY_AT
+"""A string's weight beyond the lengths of its address and its value."""
+
 
 class Entry(msgspec.Struct, gc=False):
     """The cached state of one key.  Whoever changes it must call `ValueCache.changed`."""
@@ -145,10 +148,6 @@ class ValueCache:
         """Announce the addresses that are needed next; only a miss iterates over them."""
         self._expected = iter(addresses)
 
-    def _lacks(self, address: bytes) -> bool:
-        shard = address[KEY_AT - 1] & self._mask
-        return address not in self._young[shard] and address not in self._old[shard]
-
     def _load(self, address: bytes) -> Entry:
         """Read `address` and some of the expected ones from the store, and return its entry."""
         if self.size > self._ceiling:
@@ -156,8 +155,13 @@ class ValueCache:
             self._evict(keep_containers=True)
             self._ceiling = max(self.size, self.limit) + EXCESS_BYTES
         room = min(PREFETCH_BYTES, self.limit // 4) // self._recent_weight
-        ahead = islice(filter(self._lacks, self._expected), min(room, MAX_PREFETCH))
-        addresses = [*dict.fromkeys((address, *ahead))]
+        young, old, mask = self._young, self._old, self._mask
+        uncached = (
+            each
+            for each in self._expected
+            if each not in young[shard := each[KEY_AT - 1] & mask] and each not in old[shard]
+        )
+        addresses = [*dict.fromkeys((address, *islice(uncached, min(room, MAX_PREFETCH))))]
         self.misses += len(addresses)
         heaviest = max(self._recent_weight // 4, ENTRY_BYTES)
         for each, data in zip(addresses, self.store.get(addresses), strict=True):
@@ -167,10 +171,10 @@ class ValueCache:
                 entry = _decoded(each, data)
                 if entry.weight > heaviest:
                     heaviest = entry.weight
-            self._young[each[KEY_AT - 1] & self._mask][each] = entry
+            young[each[KEY_AT - 1] & mask][each] = entry
             self.size += entry.charge
         self._recent_weight = heaviest
-        return self._young[address[KEY_AT - 1] & self._mask][address]
+        return young[address[KEY_AT - 1] & mask][address]
 
     # -- writing --
 
@@ -191,6 +195,20 @@ class ValueCache:
         if self.large:
             self.large.pop(address, None)
         self._weigh(address, entry)
+
+    def put_string(self, address: bytes, entry: Entry, value: bytes) -> None:
+        """Give `entry`, which holds no container, the string `value`; a shortcut for `changed`."""
+        entry.value = value
+        if address not in self._dirty:
+            self._dirty[address] = entry
+            self._dirty_bytes += entry.charge
+        weight = len(address) + len(value) + _STRING_BYTES
+        if weight != entry.weight:
+            self.weights[address[:PREFIX]] += weight - entry.weight
+            growth = ENTRY_BYTES + weight - entry.charge
+            self.size += growth
+            self._dirty_bytes += growth
+            entry.weight, entry.charge = weight, ENTRY_BYTES + weight
 
     def _weigh(self, address: bytes, entry: Entry) -> None:
         """Update the sizes for the value that the dirty `entry` has now."""
@@ -241,12 +259,12 @@ class ValueCache:
 
     def _write_oldest(self) -> None:
         changes: dict[bytes, bytes | None] = {}
-        room = MAX_DIRTY_BYTES // 16
-        for address, entry in [*islice(self._dirty.items(), WRITE_STEP)]:
+        dirty, room = self._dirty, MAX_DIRTY_BYTES // 16
+        for address, entry in [*islice(dirty.items(), WRITE_STEP)]:
             value, deadline = entry.value, entry.deadline
-            prefix, row_bytes = address[:PREFIX], 0
+            row_bytes = 0
             if deadline != entry.stored_deadline:
-                key = address[KEY_AT:]
+                prefix, key = address[:PREFIX], address[KEY_AT:]
                 if entry.stored_deadline is not None:
                     changes[layout.index_name(prefix, entry.stored_deadline, key)] = None
                 if deadline is not None:
@@ -258,9 +276,10 @@ class ValueCache:
                 row_bytes = len(address) + len(row)
             elif entry.row_bytes:  # a short-lived key, such as a lock, never reaches the store
                 changes[address] = None
-            self.row_bytes[prefix] += row_bytes - entry.row_bytes
-            entry.row_bytes = row_bytes
-            del self._dirty[address]
+            if row_bytes != entry.row_bytes:
+                self.row_bytes[address[:PREFIX]] += row_bytes - entry.row_bytes
+                entry.row_bytes = row_bytes
+            del dirty[address]
             self._dirty_bytes -= entry.charge
             self.writes += 1
             if (room := room - entry.charge) < 0:
