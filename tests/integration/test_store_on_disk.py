@@ -121,6 +121,22 @@ def test_neither_a_slow_miss_nor_a_slow_checkpoint_causes_an_election(tmp_path: 
         assert {cluster.status(id).epoch for id in cluster.ids} == {epoch}
 
 
+def test_the_space_of_deleted_keys_returns_although_nobody_writes_any_more(tmp_path: Path) -> None:
+    def table_bytes() -> int:
+        try:
+            return sum(table.stat().st_size for table in tables_of(cluster, 1))
+        except FileNotFoundError:  # the member has just removed a checkpoint
+            return 25 << 20  # which ends neither wait
+
+    with serving(cluster := cluster_at(tmp_path, 1, store="disk")):
+        client, rng = cluster.client(1), Random(1)
+        for key in range(40):
+            client.set(key, rng.randbytes(1 << 20))
+        wait(lambda: table_bytes() > 30 << 20, "a checkpoint with the keys")
+        assert client.delete(*range(40)) == 40
+        wait(lambda: table_bytes() < 20 << 20, "free space")
+
+
 def test_a_backup_moves_between_the_stores_and_a_rescue_keeps_the_keys(tmp_path: Path) -> None:
     def backup(cluster: Cluster, name: str) -> str:
         comitia("backup", str(tmp_path / name), f"--node={cluster.http[1]}")

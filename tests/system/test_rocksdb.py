@@ -305,19 +305,18 @@ def test_a_flush_to_a_full_disk_stops_the_member(bench) -> None:
             store._database.flush()  # as RocksDB does by itself, when no caller hears of it
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
-    store.check_space()
+    store.check_space(0)
     assert "File too large" in str(bench.host.failures[0])
 
 
 def test_the_disk_is_nearly_full_when_a_second_copy_would_not_fit(bench, monkeypatch) -> None:
     store, free = bench.open(), space.RESERVE_BYTES + 500_000
     monkeypatch.setattr(space.disk, "free_bytes", lambda directory: free)
-    store.check_space()
+    store.check_space(0)
     store._space._prober.drain(60)
-    assert not store.check_space()
+    assert not any(store.check_space(0))
     store.write(rows(1000, 1000))
-    wait(store.check_space, "a full disk")
-    assert bench.host.checkpoint_requests == 1
+    assert wait(lambda: (found := store.check_space(0)).is_low and found, "a full disk")[1]
 
 
 def test_the_space_of_a_dropped_range_returns_with_a_checkpoint(bench, monkeypatch) -> None:
@@ -326,9 +325,20 @@ def test_the_space_of_a_dropped_range_returns_with_a_checkpoint(bench, monkeypat
     store.write(rows(1000, 1000))
     bench.save(store)
     store.drop(*ALL)
-    wait(lambda: store.check_space() or bench.host.checkpoint_requests, "a request")
+    wait(lambda: store.check_space(0).is_reclaimable, "reclaimable space")
     wait(lambda: store.size < 100_000, "the compaction")
     assert sum(path.stat().st_size for path in Path(bench.save(store)[0]).iterdir()) < 100_000
+
+
+def test_deleted_ranges_do_not_pile_up_in_a_small_store(bench, monkeypatch) -> None:
+    monkeypatch.setattr(space, "MAX_DROPS", 5)
+    store = bench.open()
+    for prefix in range(5):
+        store.write({bytes([prefix, 0]): b"v"})
+        store.drop(bytes([prefix]), bytes([prefix, 255]))
+    figure = store._database._db.property_int_value
+    store.drain()
+    wait(lambda: figure("rocksdb.num-entries-active-mem-table") == 0, "a flush")
 
 
 # -- memory, forks and installation --

@@ -24,6 +24,15 @@ class Checkpoint(NamedTuple):
     """What `Store.checkpoint` has returned; the store checks the directory against it."""
 
 
+class DiskSpace(NamedTuple):
+    """The result of `Store.check_space`."""
+
+    is_low: bool = False
+    """Whether the disk is nearly full."""
+    is_reclaimable: bool = False
+    """Whether a checkpoint would free space; each occasion is reported once."""
+
+
 class View(Protocol):
     """The contents of a store at one moment, which any one thread may read."""
 
@@ -71,11 +80,12 @@ class Store(Protocol):
     def size(self) -> int:
         """The bytes that the contents take on disk."""
 
-    def check_space(self) -> bool:
-        """Return whether the disk is nearly full; call this about once a second.
+    def check_space(self, data_bytes: int) -> DiskSpace:
+        """Return the state of the disk's space; call this about once a second.
 
-        It never waits, so the answer may be that of the previous call.  The store also takes the
-        opportunity to free space, and to notice failures of its background work.
+        `data_bytes` is the size of the caller's data, with changes that it has not written yet.
+        The call never waits, so the answer may be that of the previous call.  The store also takes
+        the opportunity to notice failures of its background work.
         """
 
     def close(self) -> None:

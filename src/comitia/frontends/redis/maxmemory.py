@@ -38,6 +38,7 @@ MAX_EVICTIONS: Final = 5000
 """The most keys that one check evicts."""
 SLACK_BYTES: Final = 16 << 20
 """During eviction, writes are refused once the data exceed 1.25 times the limit plus this."""
+NO_EFFECT: Final = (b"USED", b"")
 
 log = Logger("comitia")
 
@@ -120,9 +121,14 @@ class MemoryLimiter:
 
     def _check_disk(self) -> None:
         """Notice a nearly full disk: a store that cannot write stops the member, so that clients
-        could not even delete keys.
+        could not even delete keys.  Also free the space of deleted keys.
         """
-        was_low, self.low_disk = self.low_disk, self._databases.check_disk()
+        space = self._databases.check_disk()
+        if space.is_reclaimable:
+            # A member keeps only the first checkpoint of a slot, so a write without effect must
+            # come first.  Otherwise a cluster that is idle, or refuses writes, would free nothing.
+            self._service.write([NO_EFFECT], 16, lambda _: self._databases.request_checkpoint())
+        was_low, self.low_disk = self.low_disk, space.is_low
         if self.low_disk and not was_low:
             log.error("out of disk space: writes that store more are refused", service="redis")
 

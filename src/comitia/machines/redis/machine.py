@@ -31,6 +31,7 @@ from comitia.machines.redis.types.value_base import Container
 from comitia.machines.redis.value_cache import StoreStatistics
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import OnReplies
+from comitia.machines.store import DiskSpace
 
 PIECE = 8
 """Replies are flushed every `PIECE` commands, or `PIECE` times per batch if that is rarer."""
@@ -294,10 +295,14 @@ class Redis:
         cache = self._databases.cache
         return None if cache is None else cache.statistics()
 
-    def check_disk(self) -> bool:
-        """Return whether the keys are on a disk that is nearly full: see `Store.check_space`."""
-        cache = self._databases.cache
-        return cache is not None and cache.store.check_space()
+    def check_disk(self) -> DiskSpace:
+        """Return the state of the disk that holds the keys, if any: see `Store.check_space`."""
+        if (cache := self._databases.cache) is None:
+            return DiskSpace()
+        return cache.store.check_space(sum(cache.weights.values()))
+
+    def request_checkpoint(self) -> None:
+        """Ask the member for a checkpoint of the keys on disk; keys in memory need none."""
 
     def facts(self) -> Mapping[str, str]:
         """Return the key counts of each non-empty database, formatted as in the reply to INFO.

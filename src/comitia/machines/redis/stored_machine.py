@@ -82,10 +82,13 @@ class StoredRedis(Redis, FileOwner):
         cache.trim()  # expiry and listeners have used the cache, too
         self._replay_misses += cache.misses - misses
         if self._replay_misses + cache.writes > self._checkpoint_due:
-            assert self._disk is not None
             self._plan_checkpoint(cache)
-            self._disk.request_checkpoint()
+            self.request_checkpoint()
         return replies
+
+    def request_checkpoint(self) -> None:
+        assert self._disk is not None
+        self._disk.request_checkpoint()
 
     def _plan_checkpoint(self, cache: ValueCache) -> None:
         rows = CHECKPOINT_ROWS + cache.large_bytes // LARGE_BYTES_PER_ROW

@@ -6,10 +6,10 @@ take twice their size for a while, and space returns only with the next checkpoi
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from comitia.machines.store import DiskSpace
 from comitia.system import disk, time
 from comitia.system.io_thread import IOJob, IOThread
 from comitia.system.rocksdb.database import Database
@@ -20,19 +20,23 @@ COMPACTION_BYTES: Final = 4 << 30
 """The most that is kept free for compactions between two checkpoints; at most the store's size."""
 NOTICEABLE_BYTES = 16 << 20
 """Less space than this is not worth a compaction or a checkpoint of its own."""
+MAX_DROPS = 200
+"""The deleted ranges that may pile up in a small store: each one slows down all later reads."""
 RETRY_S = 10.0
 """While the disk is nearly full, a checkpoint this often flushes deletions and frees old tables."""
 
 
 class SpaceKeeper:
-    """Tells whether a database's disk is nearly full, and asks for checkpoints that free space."""
+    """Tells whether a database's disk is nearly full, and when a checkpoint would free space."""
 
-    def __init__(self, database: Database, request_checkpoint: Callable[[], None]) -> None:
-        self._database, self._request_checkpoint = database, request_checkpoint
+    def __init__(self, database: Database) -> None:
+        self._database = database
         self._prober, self._compactor = IOThread("store space"), IOThread("store compactions")
         self._probe: IOJob[int] | None = None
         self._is_low = False
         self._linked_bytes = database.size  # what the last checkpoint keeps alive
+        self._peak_bytes = 0  # of the data, since space was last reclaimable
+        self._drops = 0  # since the last compaction
         self._retry_s = 0.0
 
     def note_checkpoint(self) -> None:
@@ -41,22 +45,31 @@ class SpaceKeeper:
 
     def reclaim(self, begin: bytes, end: bytes) -> None:
         """Free the space of a range that was just deleted, in the background."""
-        if self._database.size > NOTICEABLE_BYTES:
+        self._drops += 1
+        if self._database.size > NOTICEABLE_BYTES or self._drops >= MAX_DROPS:
+            self._drops = 0
             self._compactor.submit(partial(self._database.compact, begin, end))
 
-    def check(self) -> bool:
+    def check(self, data_bytes: int) -> DiskSpace:
         """See `Store.check_space`.  Raises OSError."""
         size, probe = self._database.size, self._probe
         if probe is None or probe.wait(0):
             self._probe = self._prober.submit(partial(disk.free_bytes, self._database.directory))
             if probe is not None:
                 self._is_low = probe.result() < RESERVE_BYTES + min(size, COMPACTION_BYTES)
-        has_shrunk = size < self._linked_bytes * 3 // 4 - NOTICEABLE_BYTES
-        if has_shrunk or (self._is_low and time.monotonic() > self._retry_s):
+        # Freeing space takes two checkpoints.  The first flushes the deletions, which starts a
+        # compaction, and the second releases the tables that this compaction has replaced.
+        has_shrunk = _shrunk(data_bytes, self._peak_bytes) or _shrunk(size, self._linked_bytes)
+        if is_due := has_shrunk or (self._is_low and time.monotonic() > self._retry_s):
             self.note_checkpoint()
-            self._request_checkpoint()
-        return self._is_low
+            self._peak_bytes = 0
+        self._peak_bytes = max(self._peak_bytes, data_bytes)
+        return DiskSpace(self._is_low, is_due)
 
     def drain(self, within_s: float) -> None:
         """Wait up to `within_s` for running compactions, which keep the database from closing."""
         self._compactor.drain(within_s)
+
+
+def _shrunk(now_bytes: int, before_bytes: int) -> bool:
+    return now_bytes < before_bytes * 3 // 4 - NOTICEABLE_BYTES

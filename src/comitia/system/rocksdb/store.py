@@ -21,7 +21,7 @@ from typing import Any, Final, TypeVar
 from sortedcontainers import SortedDict
 
 from comitia.machines.file_owner import FileError, FileHost
-from comitia.machines.store import Changes, View
+from comitia.machines.store import Changes, DiskSpace, View
 from comitia.system import time
 from comitia.system.io_thread import CLOSING_S, IOJob, IOThread
 from comitia.system.rocksdb import checkpoints
@@ -48,7 +48,7 @@ class RocksStore:
     def __init__(self, database: Database, host: FileHost) -> None:
         self._database, self._host = database, host
         self._reader, self._writer = IOThread("store reads"), IOThread("store writes")
-        self._space = SpaceKeeper(database, host.request_checkpoint)
+        self._space = SpaceKeeper(database)
         self._backlog: SortedDict[bytes, bytes | None] = SortedDict()
         self._backlog_bytes = 0
         self._last_job: IOJob[Any] | None = None  # of the writer, until the backlog is cleared
@@ -153,17 +153,17 @@ class RocksStore:
         # An OSError spoils only this checkpoint: the member tries another later.
         return checkpoints.save(self._database.directory, directory)
 
-    def check_space(self) -> bool:
+    def check_space(self, data_bytes: int) -> DiskSpace:
         if self._closed or self._failure is not None:
-            return False
+            return DiskSpace()
         try:
             self._database.write({})  # it fails after a flush or a compaction has
-            return self._space.check()
+            return self._space.check(data_bytes)
         except OSError as error:
             self._fail(FileError(f"{self._database.directory}: {error.strerror}"))
         except FileError as error:
             self._fail(error)
-        return True
+        return DiskSpace(is_low=True)
 
     def close(self) -> None:
         if not self._closed:
