@@ -2,11 +2,13 @@
 
     python benchmarks/store.py [--keys 1000000] [--value-bytes 100] [--cache-mb 32] [--nodes 3]
 
-A new cluster for each store is filled with random values, which do not compress.  Then 64 clients
-read and write a thousand keys, which stay cached, and any key, which mostly misses.  Finally a node
-is killed and started again.  CPU time is the sum of all nodes, with the threads of RocksDB.  The
-files stay in the operating system's cache as far as they fit, so a real disk adds its own delay to
-each miss.  TMPDIR chooses the disk.
+A new cluster for each store is filled with random values, which do not compress.  On disk, the
+script writes these keys straight into the nodes' checkpoints, so their tables begin compacted.
+A client then adds further keys, which fills the cache and RocksDB's buffers.  Next, 64 clients read
+and write a thousand keys, which stay cached, and any key, which mostly misses.  Finally a node is
+killed and started again.  CPU time is the sum of all nodes, with the threads of RocksDB.  The files
+stay in the operating system's cache as far as they fit, so a real disk adds its own delay to each
+miss.  TMPDIR chooses the disk.
 """
 
 from __future__ import annotations
@@ -18,19 +20,33 @@ from collections.abc import Callable, Iterator
 from itertools import repeat
 from pathlib import Path
 from random import Random
+from zlib import crc32
 
+import redis
 from harness import CLIENTS, argument_parser, cpu_seconds, loopback, print_memory
 
 from comitia.bench.drivers.redis import RedisDriver
-from comitia.bench.load import run_load
+from comitia.bench.load import LoadResult, run_load
+from comitia.machines.redis.keyspace import memory_of
+from comitia.machines.redis.store_layout import PREFIX, address_of
+from comitia.machines.redis.stored_keyspace import Counters
+from comitia.machines.redis.stored_machine import CHECKPOINT_ROWS, CheckpointRecord
+from comitia.machines.snapshot_chunks import as_chunk
+from comitia.machines.store import Store
+from comitia.node.storage import snapshots
+from comitia.node.storage.datadir import SNAPSHOT_SUFFIX
 from comitia.ops.local_cluster import LocalCluster
 from comitia.ops.temporary_cluster import temporary_cluster
+from comitia.service.machine_files import offline_files
+from comitia.system.rocksdb.disk import RocksDisk
 from comitia.wire.redis.encoder import bulk_command
 
 CACHED_BYTES = 1 << 20
 """The keys that stay cached are a thousand, or fewer if their values take more than this."""
 FILL_BYTES = 100_000
 """The values of one MSET take about this much."""
+NEW_KEYS, NEW_BYTES = 300_000, 300 << 20
+"""The limits on the keys that a client adds to the filled cluster."""
 
 rng = Random(1)
 
@@ -43,19 +59,71 @@ def cpu_of(cluster: LocalCluster) -> float:
     return sum(cpu_seconds(process.pid) for process in cluster.processes.values())
 
 
-def fill(cluster: LocalCluster, keys: int, size: int) -> None:
+def send(cluster: LocalCluster, commands: Iterator[bytes], count: int) -> LoadResult:
+    driver = RedisDriver(loopback(cluster.ports[cluster.leader()].redis), commands)
+    return run_load([driver], round_trips=count).without_errors()
+
+
+def write_rows(store: Store, keys: int, size: int) -> CheckpointRecord:
+    """Write the keys of database 0 in the order of the store, so that it needs no compaction."""
+    prefix, weight = (1).to_bytes(PREFIX), memory_of(key(0), bytes(size))
+    head, step = as_chunk((None, weight, bytes(size)))[:-size], max((1 << 20) // (size + 100), 1)
+    ordered = sorted(map(key, range(keys)), key=crc32)
+    values = [head + rng.randbytes(size) for _ in range(step)]  # compression sees only 4 kB at once
+    for first in range(0, keys, step):
+        addresses = (address_of(prefix, each) for each in ordered[first : first + step])
+        store.write(dict(zip(addresses, values, strict=False)))
+        store.drain()
+    row_bytes = len(address_of(prefix, key(0))) + len(values[0])
+    return CheckpointRecord(
+        1, [Counters(0, prefix, keys, 0, keys * weight, keys * row_bytes, None)]
+    )
+
+
+def replace_checkpoint(directory: Path, slot: int, store: Store, record: CheckpointRecord) -> None:
+    """Put the contents of `store` into the checkpoint of `slot`, which has no keys."""
+    path, files = snapshots.snapshot_path(directory, slot), snapshots.files_path(directory, slot, 0)
+    chunks = [*snapshots.read_chunks(path)]
+    receipt = store.checkpoint(str(files / "primary"))
+    store.drain()
+    at = next(index for index, chunk in enumerate(chunks) if b"MANIFEST-" in chunk)
+    chunks[at : at + 2] = next(receipt), as_chunk(record)
+    path.unlink()
+    writer = snapshots.SnapshotWriter(directory, slot, compared=False, files=files)
+    writer.add_all(chunks)
+    writer.finish()
+
+
+def preload(cluster: LocalCluster, keys: int, size: int) -> None:
+    """Stop the nodes, write the keys into their checkpoints, and start them again."""
+    firsts = range(0, CHECKPOINT_ROWS + 1, 1000)  # this many misses cause a checkpoint
+    misses = (bulk_command([b"DEL", *(b"%d" % n for n in range(f, f + 1000))]) for f in firsts)
+    send(cluster, misses, len(firsts))
+    while not all(cluster.status(id).snapshot for id in cluster.ids):
+        time.sleep(0.1)
+    cluster.stop()
+    store = RocksDisk(offline_files(cluster.data / "preload"), 0).open(None)
+    record = write_rows(store, keys, size)
+    for path in [*cluster.data.glob(f"n*/snapshots/*{SNAPSHOT_SUFFIX}")]:
+        replace_checkpoint(path.parent, int(path.stem, 16), store, record)
+    store.close()
+    cluster.start_all()
+    list(cluster.wait_until_served())
+
+
+def fill(cluster: LocalCluster, name: str, numbers: range, size: int) -> None:
     step = max(min(FILL_BYTES // size, 500), 1)
 
     def mset(first: int) -> bytes:
-        numbers = range(first, min(first + step, keys))
-        return bulk_command([b"MSET", *(w for n in numbers for w in (key(n), rng.randbytes(size)))])
+        some = numbers[first : first + step]
+        return bulk_command([b"MSET", *(w for n in some for w in (key(n), rng.randbytes(size)))])
 
-    firsts, before_s = range(0, keys, step), cpu_of(cluster)
-    driver = RedisDriver(loopback(cluster.ports[cluster.leader()].redis), map(mset, firsts))
-    result = run_load([driver], round_trips=len(firsts)).without_errors()
+    keys, before_s = len(numbers), cpu_of(cluster)
+    firsts = range(0, keys, step)
+    result = send(cluster, map(mset, firsts), len(firsts))
     cpu_us = (cpu_of(cluster) - before_s) / keys * 1e6
     longest_ms = max(result.latencies_s) * 1000
-    print(f"{'new keys':12} {keys / result.seconds:9,.0f} /s {cpu_us:8.1f} µs of CPU", end="")
+    print(f"{name:12} {keys / result.seconds:9,.0f} /s {cpu_us:8.1f} µs of CPU", end="")
     print(f", longest wait {longest_ms:.0f} ms", flush=True)
 
 
@@ -99,7 +167,12 @@ def restart(cluster: LocalCluster) -> None:
 def run(cluster: LocalCluster, keys: int, size: int, count: int) -> None:
     cluster.start_all()
     list(cluster.wait_until_served())
-    fill(cluster, keys, size)
+    if cluster.settings["store"] == "disk":
+        preload(cluster, keys, size)
+    else:
+        fill(cluster, "first keys", range(keys), size)
+    epoch, added = cluster.status(cluster.leader()).epoch, min(keys, NEW_KEYS, NEW_BYTES // size)
+    fill(cluster, "new keys", range(keys, keys + added), size)
     for name, among in (("cached", min(max(CACHED_BYTES // size, 1), 1000)), ("any", keys)):
         measure(cluster, f"GET {name}", lambda n=among: [b"GET", key(rng.randrange(n))], count)
         measure(
@@ -108,9 +181,13 @@ def run(cluster: LocalCluster, keys: int, size: int, count: int) -> None:
             lambda n=among: [b"SET", key(rng.randrange(n)), rng.randbytes(size)],
             count,
         )
+    print(f"elections: {'none' if cluster.status(1).epoch == epoch else 'some'}")
     print_memory([process.pid for process in cluster.processes.values()], "memory")
     print(f"disk of one node: {disk_bytes(cluster.data / 'n1') // 10**6:,} MB")
     restart(cluster)
+    for id in cluster.ids:
+        with redis.Redis(port=cluster.ports[id].redis, host="127.0.0.1") as client:
+            assert client.dbsize() == keys + added and client.strlen(key(keys // 2)) == size
 
 
 def main() -> None:
