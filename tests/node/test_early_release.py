@@ -10,6 +10,7 @@ import pytest
 from node_cluster import Cluster, Ledger, eventually
 
 from comitia.kernel import Propose, Read
+from comitia.node.storage import durable_state
 from comitia.protocols import multipaxos, raft, viewstamped, zab
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
@@ -116,5 +117,22 @@ def test_a_decided_value_waits_for_the_disk_if(tmp_path, why):
             assert slow.application.values == before
             assert b"y" not in before and not slow.application.refusals
         await eventually(lambda: slow.application.values == [b"x", b"y"])
+
+    play(scene, tmp_path)
+
+
+def test_a_leader_gets_only_a_few_bytes_ahead_of_its_disk(tmp_path, monkeypatch):
+    monkeypatch.setattr(durable_state, "WINDOW_BYTES", 2500)
+
+    async def scene(cluster):
+        leader = await serving(cluster)
+        values = leader.application.values
+        with stalled(leader):
+            for count in range(1, 9):
+                leader.request(Propose(bytes([count]) * 1000))
+                await eventually(lambda count=count: leader.storage.busy or len(values) == count)
+            await passes()
+            assert 2 <= len(values) <= 4
+        await eventually(lambda: len(values) == 8)
 
     play(scene, tmp_path)

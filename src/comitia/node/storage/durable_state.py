@@ -48,6 +48,12 @@ WINDOW = 1024
 """The most turns in flight while a thread syncs.  Reads wait once it is reached, so it covers all
 turns of a busy member during two slow syncs.
 """
+WINDOW_BYTES = 4 << 20
+"""No further turn begins while changes of this size wait for the write in progress to end.
+
+The followers can decide values without the leader's disk.  Without this limit, a leader with a slow
+disk would queue all that they manage to write, and would then stall until it has written that too.
+"""
 SLOW_SYNC_S, FAST_SYNC_S = 0.0015, 0.0012
 """Thresholds for the 90th percentile of sync times: above the first the loop stops blocking for
 syncs, and below the second it blocks again.
@@ -107,6 +113,7 @@ class Storage:
         self._spares = IOThread("spare segment")
         self._queue: deque[tuple[list[Item], Done]] = deque()
         self._syncing = 0  # how many of the first in the queue the thread is making durable
+        self._unwritten_bytes = 0  # the size of the changes in the rest of the queue
         self._writing: IOJob[float] | None = None  # the thread's present work
         self._hang_timer: asyncio.TimerHandle | None = None  # checks whether the disk hangs
         self._busy_timer: asyncio.TimerHandle | None = None  # reports a busy disk to peers
@@ -159,10 +166,12 @@ class Storage:
 
     @property
     def busy(self) -> bool:
-        """Whether `commit` must not be called now: the disk is stuck, or `WINDOW` commits are in
-        flight.
-        """
-        return self.stuck is not None or len(self._queue) >= WINDOW
+        """Whether `commit` must not be called now: the disk is stuck, or too far behind."""
+        return (
+            self.stuck is not None
+            or len(self._queue) >= WINDOW
+            or self._unwritten_bytes >= WINDOW_BYTES
+        )
 
     @property
     def full(self) -> bool:
@@ -199,6 +208,8 @@ class Storage:
             done()
             return
         self._queue.append((items, done))
+        if change:
+            self._unwritten_bytes += len(change)
         if not self._syncing and not self.stuck:
             self._sync()
 
@@ -241,6 +252,7 @@ class Storage:
         If the disk is fast, wait briefly for the result; otherwise a callback handles it later.
         """
         count = self._syncing = len(self._queue)
+        self._unwritten_bytes = 0
         writing = self._writing = self._disk.submit(lambda: self._write(count))
         if not self.slow and writing.wait(SYNC_WAIT_S):
             self._synced(writing)
