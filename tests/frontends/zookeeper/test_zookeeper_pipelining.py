@@ -6,7 +6,9 @@ import contextlib
 import threading
 
 from zookeeper_member import Alone
-from zookeeper_raw import Raw, create, get, put, sync, until
+from zookeeper_raw import Raw, children, create, get, multi, put, sync, until
+
+from comitia.machines.zookeeper.reads import PAGE
 
 
 @contextlib.contextmanager
@@ -66,4 +68,14 @@ def test_with_local_reads_only_sync_asks_the_cluster(tmp_path):
         assert client.all(get("/a"), put("/a", b"again"), get("/a"))[2].text == "again"
         assert not asked
         client.do(sync(), get("/a"))
+        assert len(asked) == 1
+
+
+def test_with_local_reads_a_sync_behind_a_long_read_still_asks_the_cluster(tmp_path):
+    with Alone(tmp_path, zookeeper_reads="local") as member:
+        client, backend, asked = Raw(member.port), member.door.backend, []
+        client(multi(*(create(f"/{number}") for number in range(PAGE + 1))))
+        confirm = backend.sync
+        backend.sync = lambda done: (asked.append(done), confirm(done))
+        client.all(children("/"), sync(), get("/0"))
         assert len(asked) == 1

@@ -441,8 +441,10 @@ class ZooKeeperConnection(ClientSession):
             and self._may_wait_for_election()
         ):
             self.server.backend.sync(self._synced)
-        elif self._answered(replies) and (frame := self._answer()):
-            self._reply_and_continue(frame)
+        elif self._answered(replies):
+            self._confirmed = True
+            if frame := self._answer():
+                self._reply_and_continue(frame)
 
     def _reply_and_continue(self, frame: bytes) -> None:
         """Send the reply `frame` to the client, and then process its next queued request.
@@ -591,7 +593,7 @@ class ZooKeeperConnection(ClientSession):
         self._reply(frame)
         for event in events:
             self.notify(event)
-        self._awaited, self._confirmed = 0, True
+        self._awaited = 0  # a local read confirms nothing, so a `sync` behind it must still ask
         self._advance()
         self.proceed()
 
