@@ -151,8 +151,9 @@ def test_a_node_that_is_no_member_yet_does_not_ask_without_a_pause(
 
 @pytest.mark.slow
 def test_a_clean_stop_answers_what_is_under_way_and_takes_no_more(
-    stage: Stage, connect: Callable[[], Peer]
+    stage: Stage, connect: Callable[[], Peer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("comitia.service.connection.MAX_PIPELINED", 1)  # further writes wait
     clients = [connect().socket for _ in range(20)]
     idle = connect().socket
     hold(stage)

@@ -73,3 +73,11 @@ def test_writes_behind_a_lost_one_are_not_executed(stage, connect, undecided):
     assert other.call(b"SET other 1\r\n") == b"+OK\r\n"
     stage.set(lambda cluster: cluster.log.append(second))
     assert other.call(PACKED) == b":1\r\n"
+
+
+@pytest.mark.parametrize("inside", [b"PING", b"SELECT 2"], ids=["plain", "with SELECT"])
+def test_a_transaction_does_not_undo_a_select_behind_it(connect, inside):
+    client = connect()
+    client.socket.sendall(b"MULTI\r\nINCR n\r\n%b\r\nEXEC\r\nSELECT 1\r\n" % inside)
+    assert [client.reply() for _ in range(5)][-1] == b"+OK\r\n"
+    assert b" db=1 " in client.call(b"CLIENT INFO\r\n")

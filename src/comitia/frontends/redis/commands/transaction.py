@@ -67,7 +67,8 @@ def _execute(connection: ClientState) -> Action:
         if not isinstance(replies, list):
             return replies
         rest, selected = iter(replies), iter(selects)
-        connection.database = chosen
+        if selects:  # otherwise a SELECT that was pipelined behind EXEC may have run already
+            connection.database = chosen
         merged: list[Reply] = []
         for command, args in queued:
             if command.name == "UNWATCH":  # EXEC has ended the watch; later WATCHes must stay
