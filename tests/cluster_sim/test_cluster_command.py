@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import fcntl
 import os
 import socket
 import subprocess
@@ -12,6 +14,7 @@ import pytest
 from click.testing import CliRunner
 
 from comitia.cli import main
+from comitia.cluster_sim import run_directory
 from comitia.cluster_sim.faults import FAULTS
 from comitia.node.storage import wal
 
@@ -99,6 +102,56 @@ def test_a_scenario_that_needs_a_real_socket_fails_at_that_line(simulated) -> No
 
     with pytest.raises(pytest.fail.Exception, match=r"(?s)NotImplementedError.*sock_recv"):
         simulated(scenario)
+
+
+def test_a_blocking_client_fails_before_it_reaches_the_real_network(simulated) -> None:
+    async def scenario(cluster) -> None:
+        socket.create_connection(real.getsockname()).close()
+
+    with (
+        socket.create_server(("127.0.0.1", 0)) as real,
+        pytest.raises(pytest.fail.Exception, match=r"(?s)real socket.*create_connection"),
+    ):
+        simulated(scenario)
+
+
+def test_a_failed_task_that_the_scenario_never_awaits_fails_the_test(simulated) -> None:
+    async def worker() -> None:
+        raise ValueError("two holders")
+
+    async def scenario(cluster) -> None:
+        tasks.append(asyncio.create_task(worker()))
+        await asyncio.sleep(0.1)
+
+    tasks: list[asyncio.Task[None]] = []
+    with pytest.raises(pytest.fail.Exception, match="never awaited: ValueError: two holders"):
+        simulated(scenario, seconds=1)
+
+
+def test_a_cancelled_scenario_is_explained(simulated) -> None:
+    async def scenario(cluster) -> None:
+        (future := asyncio.Future()).cancel()
+        await future
+
+    with pytest.raises(pytest.fail.Exception, match="scenario: CancelledError"):
+        simulated(scenario)
+
+
+def test_a_run_removes_only_the_directories_that_killed_runs_have_left(
+    tmp_path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(run_directory, "RAM_DISK", tmp_path)
+    left, used, new = (tmp_path / f"{run_directory.PREFIX}{name}" for name in "abc")
+    for path in (left, used, new):
+        (path / "n1").mkdir(parents=True)
+    for path in (left, used):
+        os.utime(path, (0, 0))
+    fcntl.flock(lock := os.open(used, os.O_RDONLY), fcntl.LOCK_EX)
+    monkeypatch.setattr(run_directory, "NEW_S", 86_400)
+    with run_directory.run_directory() as own:
+        assert {*tmp_path.iterdir()} == {used, new, Path(own)}
+    os.close(lock)
+    assert {*tmp_path.iterdir()} == {used, new}
 
 
 def test_a_setting_that_members_do_not_have_is_named(simulated) -> None:

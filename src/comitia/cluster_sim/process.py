@@ -10,6 +10,7 @@ from contextvars import Context
 from heapq import heappop, heappush
 from math import inf
 from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary
 
 from comitia.cluster_sim.threads import SimulatedThread
 
@@ -40,6 +41,7 @@ class Process(asyncio.AbstractEventLoop):
         self.written: dict[Endpoint, None] = {}
         """The connections whose output of this turn has not left yet."""
         self.threads: dict[IOThread, SimulatedThread] = {}
+        self._tasks: WeakKeyDictionary[asyncio.Task[Any], None] = WeakKeyDictionary()
         self._ready: deque[asyncio.Handle] = deque()
         self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
         self._due = inf  # the time of the next turn that the world knows of
@@ -117,6 +119,13 @@ class Process(asyncio.AbstractEventLoop):
         timers = sum(not handle.cancelled() for _, _, handle in self._timers)
         return timers + len(asyncio.all_tasks(self))
 
+    def unnoticed_error(self) -> BaseException | None:
+        """Return the exception of the oldest task that has failed without anybody asking.
+
+        asyncio reports such an exception only when it frees the task, which may never happen here.
+        """
+        return next((task.exception() for task in self._tasks if task._log_traceback), None)
+
     # -- the event loop's interface --
 
     def time(self) -> float:
@@ -165,7 +174,9 @@ class Process(asyncio.AbstractEventLoop):
     def create_task(  # type: ignore[override]
         self, coro: Coroutine[Any, Any, Any], **options: Any
     ) -> asyncio.Task[Any]:
-        return asyncio.Task(coro, loop=self, **options)
+        task = asyncio.Task(coro, loop=self, **options)
+        self._tasks[task] = None
+        return task
 
     def run_in_executor(  # type: ignore[override]
         self, executor: object, func: Callable[..., Any], *args: Any

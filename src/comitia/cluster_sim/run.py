@@ -26,6 +26,8 @@ from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.faults import FaultInjector
 from comitia.cluster_sim.invariants import Monitor, check_replicas, report_violations
 from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan
+from comitia.cluster_sim.process import describe
+from comitia.cluster_sim.run_directory import run_directory
 from comitia.cluster_sim.world import START_S, LogLine, Violation, World
 from comitia.frontends.registry import keeps_log, server_factory
 from comitia.kernel import Protocol
@@ -47,7 +49,6 @@ PROCESSOR_LIMIT_S = 120.0
 """A run is stopped after this much real processor time, plus a second for each virtual second of
 its faults: some callback may never return.
 """
-RAM_DISK = Path("/dev/shm")
 LAZY_IMPORTS = (
     "anyio._backends._asyncio", "comitia.node.admin.http_server", "uvicorn.lifespan.off",
     "uvicorn.protocols.http.h11_impl",
@@ -107,11 +108,7 @@ def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> Run
     """
     check_supported(protocol)
     _import_everything(protocol, plan.door)
-    parent = RAM_DISK if os.access(RAM_DISK, os.W_OK) else None
-    with (
-        tempfile.TemporaryDirectory(prefix="comitia-sim-", dir=parent) as directory,
-        tempfile.TemporaryFile(dir=directory) as answer,
-    ):
+    with run_directory() as directory, tempfile.TemporaryFile(dir=directory) as answer:
         for stream in (sys.stdout, sys.stderr):
             stream.flush()  # otherwise both processes would write what is buffered
         with warnings.catch_warnings():  # the child uses no lock of this process's other threads
@@ -176,7 +173,12 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     _capture_logs(world)
     cluster = SimulatedCluster(world, protocol, Path(), plan.nodes, plan.hardware, plan.settings)
     workload = None if plan.door is None else _workload(protocol, plan, cluster)
+    clients = world.running
+    if scenario is not None:
+        sys.addaudithook(partial(_refuse_real_sockets, world))
     world.run(_main(plan, cluster, workload, scenario), plan.seconds + LIMIT_S)
+    if scenario is not None and (error := clients.unnoticed_error()) is not None:
+        world.fail("scenario", f"a task was never awaited: {describe(error)}")
     result = RunResult(None, world.fingerprint.hexdigest(), world.turns, world.events)
     if workload is not None:
         if world.violation is None:
@@ -187,6 +189,15 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     result.violation, result.virtual_s = world.violation, world.now - START_S
     result.log = tuple(world.log)
     return result
+
+
+def _refuse_real_sockets(world: World, event: str, arguments: tuple[object, ...]) -> None:
+    """Fail the run if it uses a real socket: a member's address may exist in the real network."""
+    if event in ("socket.connect", "socket.sendto"):
+        text = "a real socket cannot reach simulated members: use a client for asyncio"
+        calls = "".join(traceback.format_stack(limit=12)[:-1])
+        world.fail("scenario", f"{text}\n{calls.rstrip()}")  # even if the client hides the error
+        raise RuntimeError(text)
 
 
 def _workload(protocol: Protocol, plan: Plan, cluster: SimulatedCluster) -> TortureWorkload:

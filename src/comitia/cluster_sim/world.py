@@ -166,8 +166,11 @@ class World:
             finally:
                 asyncio._set_running_loop(None)
                 sys.set_asyncgen_hooks(*hooks)
-        if task.done() and (error := task.exception()) is not None:
-            self.fail("scenario", describe(error))
+        if task.done():
+            try:
+                task.result()
+            except BaseException as error:  # noqa: BLE001 - also a cancellation, or `pytest.fail`
+                self.fail("scenario", describe(error))
 
     def _finalize(self, generator: AsyncGenerator[Any, Any]) -> None:
         self.running.create_task(generator.aclose())
