@@ -55,6 +55,24 @@ def test_the_keys_of_the_page_work_after_a_click_on_a_slider_and_menus_open_besi
         tab.keyboard.press("Escape")
 
 
+def test_a_click_on_a_caption_or_just_beside_a_circle_opens_the_menu_of_that_node(
+    tab: Any, address: str
+) -> None:
+    tab.goto(f"{address}#raft&nodes=5&at=90")
+    for id in (1, 2, 3):  # their captions lie beside, above and below them
+        caption, body = (
+            tab.locator(f"[data-node='{id}'] {part}").bounding_box() for part in (".role", ".body")
+        )
+        for x, y in (
+            (caption["x"] + caption["width"] / 2, caption["y"] + caption["height"] / 2),
+            (body["x"] - 2, body["y"] + body["height"] / 2),
+        ):
+            tab.mouse.click(x, y)
+            playwright.expect(tab.get_by_role("menu")).to_have_accessible_name(f"n{id}")
+            tab.keyboard.press("Escape")
+            playwright.expect(tab.get_by_role("menu")).to_have_count(0)
+
+
 def test_a_lesson_draws_the_state_that_it_is_about_and_has_the_logs_in_view(
     tab: Any, address: str
 ) -> None:

@@ -69,7 +69,7 @@ async function act(node, what) {
 
 const count = number => new Intl.NumberFormat(language(), { maximumFractionDigits: number < 10 ? 1 : 0 }).format(number)
 const ms = value => (value === null || value === undefined ? '–' : `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`)
-const bytes = value => (value < 1 << 20 ? `${count(value / 1024)} kB` : value < 1 << 30 ? `${count(value / (1 << 20))} MB` : `${count(value / (1 << 30))} GB`)
+const bytes = value => (value < 1 << 20 ? `${count(value / 1024)} KiB` : value < 1 << 30 ? `${count(value / (1 << 20))} MiB` : `${count(value / (1 << 30))} GiB`)
 const clock = at => new Date(at).toLocaleTimeString(language(), { hour12: false })
 const left = at => (at < 0 ? '' : at < 120_000 ? `${Math.ceil(at / 1000)} s` : at < 7_200_000 ? `${Math.round(at / 60_000)} min` : `${Math.round(at / 3_600_000)} h`)
 

@@ -5,7 +5,7 @@ import { say } from 'i18n'
 
 /** Position `box` level with the element that `selector` matches, and beside all that `clear` matches.  On a phone, the style sheet does it. */
 function place(box, selector, clear) {
-  const of = document.querySelector(selector)?.querySelector('.body, .reach')?.getBoundingClientRect()
+  const of = document.querySelector(selector)?.querySelector('.body, line.reach')?.getBoundingClientRect()
   if (!of || !box.offsetParent) return
   const others = clear ? [...document.querySelectorAll(clear)].map(element => element.getBoundingClientRect()) : [of]
   const { width, height } = box.getBoundingClientRect(), within = box.offsetParent.getBoundingClientRect()

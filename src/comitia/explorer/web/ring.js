@@ -45,11 +45,15 @@ function Member({ node, at: [x, y], side, look, chosen, hint, timer, longest, on
   const state = [...lines.map(([, text]) => text), ...(node.up && node.paused ? [say('paused')] : [])].join(', ')
   const shift = { beside: `${x + RADIUS + 14} ${y}`, above: `${x} ${y - RADIUS - 8}`, below: `${x} ${y + RADIUS + 8}` }[side]
   const first = { beside: 0.95 - 0.6 * lines.length, above: 0.9 - 1.2 * lines.length, below: 1 }[side]
+  // A click between the circle and its caption, or on the caption, means the node too.
+  const far = RADIUS + 10 + 16 * lines.length
+  const [left, top, width, height] = { beside: [0, -18, RADIUS + 84, 36], above: [-RADIUS, -far, 2 * RADIUS, far], below: [-RADIUS, 0, 2 * RADIUS, far] }[side]
   const open = event => { event.stopPropagation(); onOpen?.(node.id) }
   return html`
     <g class="node ${node.up ? '' : node.absent ? 'absent' : 'down'} ${marked ? 'marked' : ''} ${leads ? 'leads' : ''} ${seeks ? 'seeks' : ''} ${chosen ? 'chosen' : ''} ${hint ? 'hint' : ''}"
        ...${onOpen ? { tabindex: 0, role: 'button', 'aria-haspopup': 'menu' } : { role: 'img' }} aria-label="n${node.id}: ${state}" data-node=${node.id}
        onClick=${open} onKeyDown=${event => { if (event.key === 'Enter') { event.preventDefault(); open(event) } }}>
+      ${lines.length > 0 && html`<rect class="reach" x=${x + left} y=${y + top} width=${width} height=${height} />`}
       <circle class="halo" cx=${x} cy=${y} r=${RADIUS + 7} />
       ${timer && html`<circle class="timer" cx=${x} cy=${y} r=${RADIUS + 7} pathLength="100" stroke-dasharray="${(100 * Math.min(1, timer.left / longest)).toFixed(1)} 100" transform="rotate(-90 ${x} ${y})"><title>${named('timer', timer.what)}: ${Math.round(timer.left / 1000)} ms</title></circle>`}
       <circle class="body" cx=${x} cy=${y} r=${RADIUS} style=${node.up ? `--era:${era(hue(node, look))}` : ''} />
