@@ -24,7 +24,7 @@ VIEWS = Lesson(
                 "n1 is the primary without any election. Crash it. Which node is next?",
                 "n1 未经选举就是主节点。让它崩溃。接下来由谁担任主节点？",
             ),
-            answers=(Text("n2", "n2"), Text("The first one whose patience ends", "最先超时的节点")),
+            answers=(Text("n2", "n2"), Text("The first whose timer runs out", "最先超时的节点")),
             right=0,
             goal=led_by_another,
             because=Text(

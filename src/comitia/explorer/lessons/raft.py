@@ -75,7 +75,7 @@ ELECTION = Lesson(
             ),
             answers=(
                 Text("Always n1", "总是 n1"),
-                Text("The first one whose patience ends", "最先超时的节点"),
+                Text("The first whose timer runs out", "最先超时的节点"),
                 Text("All of them", "所有节点"),
             ),
             right=1,
@@ -111,7 +111,7 @@ ELECTION = Lesson(
             because=Text(
                 "It learns of a later term and becomes a follower. Terms are Raft's clock: the "
                 "later term wins.",
-                "它得知已有更新的任期，于是成为跟随者。任期相当于 Raft 的逻辑时钟，任期较大者优先。",
+                "它发现新的任期已经开始，于是成为跟随者。任期相当于 Raft 的逻辑时钟，一切以任期大的为准。",
             ),
             hints=(Hint("start {gone}", lambda state: len(state.views) == 2 and led(state)),),
         ),
@@ -132,14 +132,14 @@ REPLICATION = Lesson(
             ),
             answers=(
                 Text("At once", "立即"),
-                Text("When two of three servers have it", "三个节点中有两个保存了它时"),
-                Text("When all servers have it", "所有节点都保存了它时"),
+                Text("When two of three servers have it", "有两个节点保存之后"),
+                Text("When all servers have it", "三个节点都保存之后"),
             ),
             right=1,
             goal=written,
             because=Text(
-                "A server only holds the dashed entries. Filled entries are committed, because a "
-                "majority has them on disk.",
+                "A dashed entry is not safe yet. A filled entry is committed, because a majority "
+                "has it on disk.",
                 "虚线框表示条目尚未提交；实心表示已提交，即多数节点已将它写入磁盘。",
             ),
             hints=(Hint("write {leader}", ready),),
@@ -243,7 +243,7 @@ PARTITION = Lesson(
             because=Text(
                 "The later term wins, and an entry that was never committed may disappear. Its "
                 "client sends the write again.",
-                "任期较大者优先，未提交的条目可能被丢弃；客户端会重新发送请求。",
+                "以任期大的为准，未提交的条目可能被丢弃；客户端会重新发送请求。",
             ),
             hints=(Hint("heal", two_lead),),
         ),
@@ -284,7 +284,7 @@ FIGURE_8 = Lesson(
             because=Text(
                 "Two of three servers have x=1. That is enough here, because a rule of Raft was "
                 "left out.",
-                "三个节点中有两个保存了 x=1。在这里这就足够了，因为 Raft 的一条规则被去掉了。",
+                "三个节点中有两个保存了 x=1，领导者就把它提交了。这是因为我们去掉了 Raft 的一条规则。",
             ),
         ),
         Task(
@@ -340,7 +340,7 @@ RULE_8 = Lesson(
             answers=(
                 Text(
                     "When two of three servers have x=1",
-                    "三个节点中有两个保存了 x=1 时",
+                    "有两个节点保存了 x=1 之后",
                 ),
                 Text("Later", "还要更晚"),
             ),

@@ -92,7 +92,7 @@ CLUSTER = Scene(
         Screen(
             Text("A majority elects the leader.", "得票过半，即可当选。"),
             Text(
-                "Each server has only one vote, so two of three can never elect two winners.",
+                "Each server has one vote and a winner needs two, so there cannot be two winners.",
                 "每台服务器只有一票，三票中要拿到两票，所以不可能有两台同时当选。",
             ),
             until=lambda state: ready(state) and settled(state),
