@@ -12,6 +12,10 @@ from typing import Any
 
 
 class QuietHandler(SimpleHTTPRequestHandler):
+    def guess_type(self, path: Any) -> str:
+        """Know only HTML, like a badly configured server."""
+        return "text/html" if str(path).endswith(".html") else "text/plain"
+
     def log_message(self, format: str, *arguments: Any) -> None:
         """Write no access log."""
 

@@ -220,3 +220,28 @@ def test_only_a_log_has_slots(
         playwright.expect(said).not_to_contain_text("slot")
     else:
         playwright.expect(said).to_contain_text(told)
+
+
+def test_a_link_is_copied_on_plain_http_where_the_browser_offers_no_clipboard(
+    tab: Any, address: str
+) -> None:
+    tab.goto(f"{address}#raft&seed=4&at=1")
+    playwright.expect(tab.locator(".scrub")).to_have_value("1")
+    tab.evaluate("""() => {
+        globalThis.realClipboard = navigator.clipboard
+        Object.defineProperty(navigator, 'clipboard', {value: undefined})
+    }""")
+    tab.get_by_role("button", name="Share").click()
+    tab.get_by_role("button", name="Copy link").click()
+    playwright.expect(tab.locator(".notice")).to_have_text("Copied")
+    assert "#raft&seed=4" in tab.evaluate("realClipboard.readText()")
+
+
+def test_only_a_language_that_the_reader_has_picked_is_remembered(tab: Any, address: str) -> None:
+    tab.goto(f"{address}?lang=zh#story=raft")
+    playwright.expect(tab.locator(".language")).to_have_value("zh")
+    tab.goto(f"{address}#story=raft")
+    playwright.expect(tab.locator(".language")).to_have_value("en")
+    tab.locator(".language").select_option("zh")
+    tab.reload()
+    playwright.expect(tab.locator(".language")).to_have_value("zh")

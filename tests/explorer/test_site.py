@@ -57,13 +57,20 @@ def site(directory: Path) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def shared_tab(browser: Any, site: str) -> Iterator[tuple[Any, list[str]]]:
+def requested() -> list[str]:
+    """The addresses that the shared tab has requested."""
+    return []
+
+
+@pytest.fixture(scope="module")
+def shared_tab(browser: Any, site: str, requested: list[str]) -> Iterator[tuple[Any, list[str]]]:
     context = browser.new_context(locale="en-GB", has_touch=True, reduced_motion="reduce")
     context.set_default_timeout(PATIENCE_MS)
     page, complaints = context.new_page(), list[str]()
     page.on("pageerror", lambda error: complaints.append(str(error)))
     page.on("console", lambda said: complaints.append(said.text))
-    own = (site, "data:")
+    own = (site, "data:", "blob:")
+    context.on("request", lambda it: requested.append(it.url))
     context.on("request", lambda it: it.url.startswith(own) or complaints.append(it.url))
     page.goto(f"{site}#raft")
     page.locator(".next li").first.wait_for(timeout=LOAD_PATIENCE_MS)
@@ -159,7 +166,7 @@ def test_an_edited_rule_breaks_an_invariant_and_its_link_asks_first(loaded: Any,
     loaded.locator(".language").select_option("zh")
     assert not re.search("[a-z]{3}", loaded.locator(".promises p").inner_text())
 
-    tab.route("**/runtime/worker.js", lambda route: None)  # this tab needs no Python
+    tab.route("**/runtime/worker.js?*", lambda route: None)  # this tab needs no Python
     tab.goto(loaded.url)
     expect(tab.get_by_role("dialog")).to_contain_text("granted = self.is_up_to_date(")
     tab.get_by_role("button", name="Keep the original").click()
@@ -188,12 +195,28 @@ def test_a_figure_in_another_page_plays_and_loads_python_only_when_touched(
     tab: Any, site: str
 ) -> None:
     workers: list[Any] = []
-    tab.route("**/runtime/worker.js", workers.append)
+    tab.route("**/runtime/worker.js?*", workers.append)
     tab.goto(f"{site}?embed#zab")
     expect(tab.locator(".node.leads")).to_have_count(1)
     assert not workers and not tab.locator(".bar").count()
-    with tab.expect_request("**/runtime/worker.js"):
+    with tab.expect_request("**/runtime/worker.js?*"):
         tab.locator(".go").click()
+
+
+def test_every_file_is_requested_by_revision_so_that_no_cache_mixes_two_exports(
+    loaded: Any, directory: Path, requested: list[str]
+) -> None:
+    revision = loaded.evaluate("async () => (await import('backend')).about.revision")
+    files = {path.name for path in directory.rglob("*.*")} - {"index.html", "licenses.txt"}
+    names = {url.rpartition("/")[2] for url in requested if url.startswith("http")}
+    assert names - {""} == {f"{name}?{revision}" for name in files}
+
+
+def test_a_browser_that_cannot_run_the_page_says_so(browser: Any, site: str) -> None:
+    with browser.new_context(java_script_enabled=False) as context:
+        tab = context.new_page()
+        tab.goto(site)
+        expect(tab.get_by_text("This page needs JavaScript")).to_be_visible()
 
 
 @pytest.mark.campaign

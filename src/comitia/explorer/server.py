@@ -98,8 +98,7 @@ class Explorer:
         name = request.path_params["name"]
         if name not in self._runtime_files:
             return error_response(404, f"the runtime has no file {name}")
-        kind = "text/javascript" if name.endswith(".js") else "application/octet-stream"
-        return Response(self._runtime_files[name], media_type=kind)
+        return Response(self._runtime_files[name], media_type="application/octet-stream")
 
 
 async def handle_json(

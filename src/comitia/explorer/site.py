@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import hashlib
 import io
 import sys
 import tarfile
@@ -49,7 +50,8 @@ def export(
     files = {f"runtime/{name}": data for name, data in runtime_files(runtime, about).items()}
     # A script, because a page that is opened from a disk may load scripts but not fetch data.
     files["recordings.js"] = b"globalThis.comitiaRecordings = %s\n" % recordings
-    files["index.html"] = page({**about, "static": True}).encode()
+    revision = hashlib.sha256(b"".join(files.values())).hexdigest()[:12]
+    files["index.html"] = page({**about, "static": True, "revision": revision}).encode()
     (directory / "runtime").mkdir(parents=True, exist_ok=True)
     for name, data in files.items():
         (directory / name).write_bytes(data)
@@ -67,12 +69,13 @@ def runtime_files(runtime: Runtime, about: dict[str, Any]) -> dict[str, bytes]:
     with zipfile.ZipFile(io.BytesIO(runtime.msgspec)) as wheel:
         library = {name: wheel.read(name) for name in wheel.namelist()}
     library |= _sources(about)
-    # Many file servers know neither `.mjs` nor `.wasm`, and compress nothing.
+    # Many file servers compress nothing.  Some refuse extensions that they do not know, such as
+    # `.mjs`, and some let the browser unpack a file whose extension says gzip.
     return {
         "worker.js": (WEB_DIRECTORY / "runtime" / "worker.js").read_bytes(),
         "pyodide.js": pyodide["pyodide.mjs"],
         "pyodide.asm.js": pyodide["pyodide.asm.mjs"],
-        "pyodide.asm.wasm.gzip": gzip.compress(pyodide["pyodide.asm.wasm"], 6, mtime=0),
+        "pyodide.asm.bin": gzip.compress(pyodide["pyodide.asm.wasm"], 6, mtime=0),
         "pyodide-lock.json": pyodide["pyodide-lock.json"],
         "python_stdlib.zip": pyodide["python_stdlib.zip"],
         "library.zip": _zipped(library),

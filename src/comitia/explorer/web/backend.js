@@ -3,6 +3,7 @@ import { say } from 'i18n'
 import { toHash } from 'share'
 
 export const about = JSON.parse(document.getElementById('about').textContent)
+const revision = about.revision ?? '' // in every address, so that no cache mixes the files of two exports
 const TIME_LIMIT_S = { search: 90, other: 10 } // for edited code, which may loop for ever
 
 export const isEdited = scenario => Object.keys(scenario?.edits ?? {}).length > 0
@@ -32,9 +33,13 @@ function stopPython() {
 function call(message, seconds) {
   let timer
   return new Promise((resolve, reject) => {
-    worker.onmessage = ({ data }) => { const body = JSON.parse(data); body.error === undefined ? resolve(body) : reject(new Error(body.error)) }
+    worker.onmessage = ({ data }) => {
+      const body = JSON.parse(data)
+      if (body.crashed) stopPython()
+      body.error === undefined ? resolve(body) : reject(Object.assign(new Error(body.error), { stopped: body.crashed }))
+    }
     worker.onerror = event => { event.preventDefault(); reject(new Error(event.message ?? 'runtime/worker.js')) }
-    if (seconds) timer = setTimeout(() => { stopPython(); reject(Object.assign(new Error(say('python.endless', { seconds })), { endless: true })) }, seconds * 1000)
+    if (seconds) timer = setTimeout(() => { stopPython(); reject(Object.assign(new Error(say('python.endless', { seconds })), { stopped: true })) }, seconds * 1000)
     worker.postMessage(message)
   }).finally(() => clearTimeout(timer))
 }
@@ -45,8 +50,10 @@ export function startPython() {
   if (location.protocol === 'file:') return Promise.resolve(new Error(say('python.file')))
   return (starting ??= (async () => {
     if (!about.static) await post('runtime', {})
-    worker = new Worker('runtime/worker.js', { type: 'module' })
-    await call({ path: 'start', own: about.own })
+    const directory = new URL('runtime/', location.href).href, script = await fetch(`${directory}worker.js?${revision}`)
+    if (!script.ok) throw new Error(`worker.js: ${script.status} ${script.statusText}`)
+    worker = new Worker(URL.createObjectURL(new Blob([await script.blob()], { type: 'text/javascript' })), { type: 'module' }) // whatever type the server gave it
+    await call({ path: 'start', directory, revision, own: about.own })
     python.ready = true
     python.onChange()
     return null
@@ -69,7 +76,7 @@ export async function awaitPython() {
 const recordings = (about.stories ?? []).map(({ scenes }) => ({ ...scenes.at(-1), moment: scenes.at(-1).starts.length - 1, reached: [] }))
 const loaded = about.static && new Promise(resolve => {
   // Without the file, every request waits for Python instead.
-  document.head.append(Object.assign(document.createElement('script'), { src: 'recordings.js', onload: resolve, onerror: resolve }))
+  document.head.append(Object.assign(document.createElement('script'), { src: `recordings.js?${revision}`, onload: resolve, onerror: resolve }))
 }).then(() => recordings.push(...(globalThis.comitiaRecordings ?? [])))
 
 /** The answer to the `run` request `question` from a recording that reaches moment `needed`, or null. */

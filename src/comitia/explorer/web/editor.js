@@ -34,7 +34,7 @@ function rerun(edits) {
     try {
       await ask('run', { scenario, actions: [], moment: 0 }) // an error here is the code's, and not an action's
       while (!answer) {
-        answer = await ask('run', { scenario, actions, moment: ui.seen + PREFETCH }).catch(error => { if (error.endless || !actions.pop()) throw error })
+        answer = await ask('run', { scenario, actions, moment: ui.seen + PREFETCH }).catch(error => { if (error.stopped || !actions.pop()) throw error })
       }
     } catch (error) { change({ error: error.message }); return }
     if (opened !== ui.opened) return

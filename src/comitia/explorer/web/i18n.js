@@ -9,12 +9,15 @@ let chosen = wanted.find(code => Object.hasOwn(catalogues, code)) ?? 'en'
 
 export const language = () => chosen
 
+const declareLanguage = () => { document.documentElement.lang = chosen === 'zh' ? 'zh-CN' : chosen }
+declareLanguage()
+
+/** Switch to the language that the reader has picked, and remember it for the next visit. */
 export function setLanguage(code) {
   chosen = code
-  document.documentElement.lang = code === 'zh' ? 'zh-CN' : code
+  declareLanguage()
   try { localStorage.setItem('comitia.language', code) } catch { /* without storage, the choice lasts until the page is closed */ }
 }
-setLanguage(chosen)
 
 /** The translation of `key`, with its {placeholders} filled in. */
 export function say(key, values = {}) {

@@ -70,7 +70,7 @@ function prefetch(until) {
       const answer = await ask('run', question({ moment: until + PREFETCH, since: trace.end }), { needed: trace.end + 1 })
       if (trace === ui.trace) take(answer)
     } catch (error) {
-      if (error.endless) ui.over = true
+      if (error.stopped) ui.over = true
       throw error
     }
     redraw()

@@ -89,8 +89,9 @@ export function save(name, type, text) {
 }
 
 export async function copy(text) {
-  try { await navigator.clipboard.writeText(text) } catch {
+  try { await navigator.clipboard.writeText(text) } catch { // a page on plain HTTP has no `clipboard`
     const field = Object.assign(document.createElement('textarea'), { value: text })
-    document.body.append(field); field.select(); document.execCommand('copy'); field.remove()
+    const parent = document.querySelector('dialog[open]') ?? document.body // nothing behind a modal dialog can be selected
+    parent.append(field); field.select(); document.execCommand('copy'); field.remove()
   }
 }
