@@ -18,6 +18,7 @@ from comitia.system.fsync import sync, sync_directory
 
 TABLE = "_comitia"
 """The table whose one row holds the file's `Position`."""
+CREATE_TABLE = f"CREATE TABLE {TABLE}(number INTEGER NOT NULL, checksum INTEGER NOT NULL)"
 IDLE_READERS = 4
 BUSY_TIMEOUT_MS = 60_000
 WAL_LIMIT_BYTES = 64 << 20
@@ -67,6 +68,7 @@ class Database:
             self.writer = self.connect(readonly=False)
             """The connection of the writer thread."""
             self.position = self._prepare()
+            self.page_bytes: int = self.writer.pragma("page_size")
         except BaseException:
             os.close(self._fd)
             raise
@@ -76,10 +78,7 @@ class Database:
         if (mode := writer.pragma("journal_mode", "wal")) != "wal":
             raise OSError(f"its file system allows no write-ahead log, only {mode}")
         if not writer.table_exists("main", TABLE):
-            writer.execute(
-                f"BEGIN; CREATE TABLE {TABLE}(number INTEGER NOT NULL, checksum INTEGER NOT NULL);"
-                f"INSERT INTO {TABLE} VALUES (0, 0); COMMIT"
-            )
+            writer.execute(f"BEGIN; {CREATE_TABLE}; INSERT INTO {TABLE} VALUES (0, 0); COMMIT")
         return Position(*writer.execute(f"SELECT number, checksum FROM {TABLE}").get)
 
     def connect(self, readonly: bool) -> apsw.Connection:
@@ -162,7 +161,6 @@ class Database:
         with closing(_configured(apsw.Connection(path, flags=flags))) as pin:
             pin.execute(f"BEGIN; SELECT * FROM {TABLE}").fetchall()
             with closing(_configured(apsw.Connection(path, flags=flags))) as other:
-                page_bytes = other.pragma("page_size")
                 busy, frames, moved = other.execute("PRAGMA wal_checkpoint(PASSIVE)").get
             if busy or frames < 0:
                 raise OSError("another program is writing to it")
@@ -170,7 +168,7 @@ class Database:
             for piece in _pieces(self._fd, os.fstat(self._fd).st_size):
                 yield SUFFIX, piece
             if moved < frames:
-                size = _WAL_HEADER_BYTES + frames * (_FRAME_HEADER_BYTES + page_bytes)
+                size = _WAL_HEADER_BYTES + frames * (_FRAME_HEADER_BYTES + self.page_bytes)
                 with self._wal.open("rb") as wal:
                     for piece in _pieces(wal.fileno(), size):
                         yield WAL_SUFFIX, piece

@@ -123,8 +123,8 @@ class ReplicatedService(BaseService):
         """The channel on which front ends query other members, for example about subscribers."""
         self.lease_queries = PeerQueries(b"L", b"T")
         """The channel of `comitia.service.lease_recovery`."""
-        self.version_queries = PeerQueries(b"V", b"W")
-        """The channel on which members compare their versions of a library, such as SQLite."""
+        self.sql_queries = PeerQueries(b"V", b"W")
+        """The channel on which members compare their versions of SQLite, and their free space."""
         self.leases: LeaseTimer | None = None
         """Times the leases of the state machine, if it has any."""
         self.on_change: Callable[[], None] = lambda: None
@@ -144,7 +144,7 @@ class ReplicatedService(BaseService):
         self._proposals.attach(host)
         self.peer_queries.attach(host)
         self.lease_queries.attach(host)
-        self.version_queries.attach(host)
+        self.sql_queries.attach(host)
 
     def detach(self) -> None:
         self._key_expiry.stop()
@@ -449,8 +449,8 @@ class ReplicatedService(BaseService):
             self.peer_queries.on_message(src, payload)
         elif self.lease_queries.handles(payload):
             self.lease_queries.on_message(src, payload)
-        elif self.version_queries.handles(payload):
-            self.version_queries.on_message(src, payload)
+        elif self.sql_queries.handles(payload):
+            self.sql_queries.on_message(src, payload)
         else:
             self._proposals.on_message(src, payload)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from typing import Any
 
 import pytest
 from node_cluster import eventually
@@ -26,6 +27,17 @@ async def failure_of(cluster: SqlCluster, id: int) -> str:
     failure = cluster.running[id].host.failure
     await eventually(failure.done)
     return str(failure.exception() or failure.result())
+
+
+async def compact_logs(cluster: SqlCluster) -> None:
+    """Make the members 1 and 2 drop the log that member 3 lacks."""
+    for host in (cluster.running[id].host for id in (1, 2)):
+        slot = host.applied
+        host.file_snapshots.request_checkpoint()
+        host.wake()
+        await eventually(
+            lambda at=host, slot=slot: at.compaction.laggards.give_up() or at.snapshot_slot >= slot
+        )
 
 
 async def test_the_lock_of_a_dead_member_expires_with_all_its_claims(tmp_path: Path) -> None:
@@ -63,15 +75,7 @@ async def test_a_member_that_lags_receives_all_databases_and_the_lock(tmp_path: 
                 "CREATE TABLE t (x); INSERT INTO t VALUES (randomblob(300000))"
             )
         await (holder := cluster.client()).script("BEGIN; INSERT INTO t VALUES (1)")
-        for host in (cluster.running[id].host for id in (1, 2)):
-            slot = host.applied
-            host.file_snapshots.request_checkpoint()
-            host.wake()
-            await eventually(
-                lambda at=host, slot=slot: (
-                    at.compaction.laggards.give_up() or at.snapshot_slot >= slot
-                )
-            )
+        await compact_logs(cluster)
         await cluster.start(3)
         await eventually(lambda: len(cluster.listener(3).machine.databases) == 2)
         assert (await cluster.client(3, timeout=0).fails("DELETE FROM t")).code == "SQLITE_BUSY"
@@ -103,6 +107,51 @@ async def test_a_nearly_full_disk_refuses_writes_and_serves_reads(
             assert "VACUUM needs" in (await db.fails("VACUUM")).message
 
 
+async def test_a_write_that_finds_only_this_disk_full_stops_the_member(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start = log_writer.LogWriter.__init__
+
+    def start_on_small_disk(writer: log_writer.LogWriter, *args: Any) -> None:
+        start(writer, *args)
+        writer._budgeted.db.pragma("max_page_count", 10)
+
+    monkeypatch.setattr(log_writer.LogWriter, "__init__", start_on_small_disk)
+    async with sql_cluster(tmp_path, 1) as cluster:
+        await (db := cluster.client()).execute("CREATE TABLE t (x)")
+        writing = asyncio.create_task(db.fails("INSERT INTO t VALUES (zeroblob(100000))"))
+        assert "disk is full" in await failure_of(cluster, 1)
+        writing.cancel()
+
+
+async def test_a_member_without_room_for_the_databases_catches_up_once_it_has_some(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with sql_cluster(tmp_path, options={"trailing_bytes": 0}) as cluster:
+        await cluster.client().execute("CREATE TABLE t (x)")
+        await cluster.stop(3)
+        await cluster.client().execute("INSERT INTO t VALUES (randomblob(3000000))")
+        await compact_logs(cluster)
+        free_bytes, checks = disk.free_bytes, []
+
+        def little_at_member_3(at: Path) -> int:
+            if at != tmp_path / "n3":
+                return free_bytes(at)
+            checks.append(at)
+            return 2_000_000
+
+        with monkeypatch.context() as patch:
+            patch.setattr("comitia.node.transport.snapshot_transfer.SEGMENT_BYTES", 1 << 20)
+            patch.setattr(disk, "free_bytes", little_at_member_3)
+            starting = asyncio.create_task(cluster.start(3))  # it waits for the snapshot
+            await eventually(lambda: checks)
+            await cluster.client().execute("INSERT INTO t VALUES (1)")
+            assert cluster.listener(3).machine.file_bytes < 3_000_000
+        await starting
+        await eventually(lambda: cluster.listener(3).machine.file_bytes > 3_000_000)
+        await cluster.assert_equal_rows()
+
+
 @pytest.mark.parametrize("statement", ["SELECT * FROM t", "DELETE FROM t WHERE x"])
 async def test_a_damaged_file_stops_only_its_member(tmp_path: Path, statement: str) -> None:
     async with sql_cluster(tmp_path) as cluster:
@@ -125,7 +174,7 @@ async def test_members_with_different_versions_of_sqlite_need_changesets(
 ) -> None:
     async with sql_cluster(tmp_path) as cluster:
         own, db = databases.sqlite_version(), cluster.client()
-        cluster.listener(2).backend.service.version_queries.answer = lambda question: b"3.0.1"
+        cluster.listener(2).backend.service.sql_queries.answer = lambda question: b"3.0.1"
         monkeypatch.setattr("comitia.service.peer_queries.TIMEOUT_S", 50)
         await eventually(lambda: len(cluster.running[1].host.reachable) == 2)
         assert f"3.0.1 and {own}" in (await db.fails("CREATE TABLE t (x)")).message

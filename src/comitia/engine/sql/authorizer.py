@@ -15,8 +15,7 @@ from typing import Final
 
 import apsw
 
-from comitia.engine.sql.errors import failure
-from comitia.engine.sql.messages import NEEDS_TRIAL
+from comitia.engine.sql.errors import failure, needs_trial
 from comitia.wire.hrana import INTERNAL_PREFIX, HranaError
 
 
@@ -82,7 +81,7 @@ class Authorizer:
         if self.alters_table and (action, name) == (apsw.SQLITE_READ, "pragma_quick_check"):
             return apsw.SQLITE_OK  # thus SQLite tests the rows against a new column's constraints
         if action == apsw.SQLITE_RECURSIVE and self.mode is Mode.UNTRIED_WRITE:
-            self.refusal = failure(NEEDS_TRIAL, "a recursive write needs a trial run")
+            self.refusal = needs_trial()
         elif reason := self._objection(action, name, second, trigger):
             self.refusal = failure("SQLITE_AUTH", f"not authorized: {reason}")
         else:

@@ -14,10 +14,10 @@ from typing import Any, Final
 import apsw
 
 from comitia.engine.database import Database
-from comitia.engine.sql import functions, messages
+from comitia.engine.sql import functions, messages, stale_indexes
 from comitia.engine.sql.authorizer import Authorizer, Mode
 from comitia.engine.sql.clock import statement_time
-from comitia.engine.sql.errors import failure
+from comitia.engine.sql.errors import failure, needs_trial
 from comitia.engine.sql.messages import MAX_RESULT, Counters, Profile, Statement, encode
 from comitia.wire.hrana import Call, Col, DescribeResult, Error, HranaError, StmtResult, Value
 from comitia.wire.sql_text import keyword
@@ -25,11 +25,13 @@ from comitia.wire.sql_text import keyword
 LARGEST_ROWID: Final = 2**63 - 1
 STATEMENT_ERRORS: Final = (apsw.Error, HranaError, KeyError, OverflowError, TypeError, ValueError)
 """What apsw raises when a statement, its arguments or its rows are wrong."""
-_PROGRESS_STEPS: Final = 20_000
+PROGRESS_STEPS: Final = 20_000
 _PRAGMA: Final = re.compile("pragma", re.IGNORECASE)
 _RETURNING: Final = re.compile("returning", re.IGNORECASE)
 _SYSTEM_TABLE: Final = re.compile("sqlite_(stat|sequence)", re.IGNORECASE)
 _ANALYZE: Final = re.compile(r"analyze\b", re.IGNORECASE)
+_VIRTUAL_TABLE: Final = re.compile(rb"^CREATE VIRTUAL", re.IGNORECASE)
+_DEFERRED: Final = re.compile(rb"DEFERRED", re.IGNORECASE)
 _CONFLICTS: Final = frozenset({
     apsw.SQLITE_CONSTRAINT_CHECK, apsw.SQLITE_CONSTRAINT_FOREIGNKEY, apsw.SQLITE_CONSTRAINT_NOTNULL,
     apsw.SQLITE_CONSTRAINT_PRIMARYKEY, apsw.SQLITE_CONSTRAINT_ROWID, apsw.SQLITE_CONSTRAINT_TRIGGER,
@@ -78,7 +80,7 @@ class Connection:
         db.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_RESULT)
         db.authorizer = self._authorizer
         db.set_update_hook(self._row_changed)
-        db.set_progress_handler(self._is_stopped, _PROGRESS_STEPS)
+        db.set_progress_handler(self._is_stopped, PROGRESS_STEPS)
         replacements: list[tuple[str, Any, int]] = [
             ("random", lambda: int.from_bytes(self._random_bytes(8), signed=True), 0),
             ("randomblob", self._randomblob, 1),
@@ -101,6 +103,11 @@ class Connection:
             functions.register(self.db, function, None)
         for function in new.functions:
             functions.register(self.db, function, self._invoke)
+
+    @property
+    def over_budget(self) -> bool:
+        """Whether the running write has done too much; see `BudgetedConnection`."""
+        return False
 
     # -- what SQLite calls --
 
@@ -143,11 +150,15 @@ class Connection:
             self.use_settings(self._settings & ~messages.DEFER_FOREIGN_KEYS)
         version = self.db.execute("PRAGMA schema_version").get
         if version != self._schema_version:
-            self.has_virtual_tables, self.has_deferred_keys = self.db.execute(
-                "SELECT max(upper(sql) GLOB 'CREATE VIRTUAL*'), max(upper(sql) GLOB '*DEFERRED*') "
-                "FROM sqlite_schema"
-            ).get
+            self.has_virtual_tables = self._schema_matches(_VIRTUAL_TABLE)
+            self.has_deferred_keys = self._schema_matches(_DEFERRED)
             self._schema_version = version
+
+    def _schema_matches(self, pattern: re.Pattern[bytes]) -> bool:
+        # The query calls no function, because a program may have replaced even upper() or GLOB.
+        query = "SELECT CAST(sql AS BLOB) FROM main.sqlite_schema"
+        definitions = self.db.execute(query).fetchall()
+        return any(isinstance(sql, bytes) and pattern.search(sql) for (sql,) in definitions)
 
     def rollback(self) -> None:
         """Roll back the transaction, unless SQLite has done so."""
@@ -170,12 +181,7 @@ class Connection:
         """Switch to the `Statement.settings`.  This makes SQLite prepare all statements again."""
         changed, db = settings ^ self._settings, self.db
         if changed & messages.CHANGESET:
-            if (
-                db.in_transaction
-                and db.execute(
-                    "SELECT 1 FROM sqlite_schema WHERE upper(sql) GLOB 'CREATE VIRTUAL*'"
-                ).fetchall()
-            ):
+            if db.in_transaction and self._schema_matches(_VIRTUAL_TABLE):
                 self.flush_virtual_tables()
                 self._reload_schema()  # they cache the inner tables, which a changeset writes
             for option in (apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER, apsw.SQLITE_DBCONFIG_DEFENSIVE):
@@ -203,8 +209,9 @@ class Connection:
         db, sql, result = self.db, statement.sql, StmtResult()
         before, size = db.total_changes(), 0
         self._reached_largest_rowid = False
-        self._authorizer.mode = mode
-        self._authorizer.alters_table = not statement.dml and keyword(sql) == "ALTER"
+        alters = not statement.dml and keyword(sql) == "ALTER"
+        reindex = stale_indexes.reindex_after(db, sql) if alters else None
+        self._authorizer.mode, self._authorizer.alters_table = mode, alters
         cursor = db.cursor()
         try:
             for args in statement.args if statement.many else (statement.args,):
@@ -217,11 +224,18 @@ class Connection:
                         raise too_large()
                 if statement.dml:
                     result.affected_row_count += db.changes()
+                if self.over_budget:
+                    raise needs_trial()
         finally:
             self._authorizer.mode, self._authorizer.alters_table = Mode.INTERNAL, False
             cursor.close(force=True)
             if self._reached_largest_rowid:  # also replaces a conflict, which might keep the row
                 raise _rowid_refusal()
+        if reindex is not None:
+            try:
+                db.execute(reindex, can_cache=False)
+            except apsw.ConstraintError as error:  # as a conflict, it would keep the new column
+                raise failure("SQLITE_ERROR", str(error)) from None
         result.last_insert_rowid = rowid = db.last_insert_rowid()
         result.total_changes = db.total_changes() - before
         changes = result.affected_row_count if statement.dml else self._counters[1]
@@ -233,7 +247,7 @@ class Connection:
         return result
 
     def _check_system_tables(self) -> None:
-        # An exhausted AUTOINCREMENT fails like a full disk, which would stop every member.
+        # An exhausted AUTOINCREMENT would fail like a full disk, which misleads the client.
         if (
             self.db.table_exists("main", "sqlite_sequence")
             and self.db.execute(
@@ -317,14 +331,14 @@ class Connection:
         """Return whether `error` comes from this member's file or resources, not from a statement.
 
         SQLite also reports damage where a program has misled it: by an FTS table that does not
-        match its content table, or by an index on a function whose results have changed.
+        match its content table, or by one of the `stale_indexes`.
         """
         number = getattr(error, "extendedresult", None)
         if number == apsw.SQLITE_CORRUPT_VTAB:
             return False
         if number == apsw.SQLITE_CORRUPT_INDEX:
-            calls = "SELECT 1 FROM sqlite_schema WHERE type = 'index' AND sql GLOB '*(*(*'"
-            return not self.db.execute(calls).fetchall()
+            own = messages.decode_profile(self.profile).functions if self.profile else []
+            return not self._schema_matches(stale_indexes.computed_keys(each.name for each in own))
         return Database.is_fatal(error)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Iterator
 from hashlib import blake2b
 from pathlib import Path
@@ -10,8 +11,8 @@ from typing import BinaryIO, Final
 
 import apsw
 
-from comitia.engine.database import Database
-from comitia.engine.messages import EngineCommand
+from comitia.engine.database import CREATE_TABLE, TABLE, Database
+from comitia.engine.messages import EngineCommand, Position
 from comitia.engine.sql.connection import LARGEST_ROWID
 from comitia.engine.sql.errors import failure
 from comitia.engine.sql.messages import Piece, encode
@@ -22,6 +23,11 @@ from comitia.wire.sql_text import quote
 _SCRATCH: Final = "-scratch"
 """A scratch file is named after its database, with this suffix and a distinguishing one."""
 _OURS: Final = f"GLOB '{INTERNAL_PREFIX}*'"
+_BAD_CONTENT: Final = (apsw.CorruptError, apsw.NotADBError)
+_MOST_STUBS: Final = 1000
+_MISSING: Final = re.compile(
+    r"no such collation sequence: (?P<collation>.+)|unknown function: (?P<function>.{1,60})\(\)"
+)
 
 
 def store_piece(db: apsw.Connection, piece: Piece) -> None:
@@ -75,53 +81,91 @@ def import_pieces(database: Database, live: apsw.Connection, command: EngineComm
     with _scratch_file(database, "import") as path:
         with Path(path).open("wb") as file:
             file.writelines(stored_pieces(live))
-        with _open_scratch(path) as source:
-            _check(source)
-            source.execute("PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF").fetchall()
-            if source.pragma("page_size") != (page_size := live.pragma("page_size")):
-                source.pragma("page_size", page_size)  # a file in WAL mode cannot change its own
-                try:
-                    source.execute("VACUUM INTO ?", (path := path + "-resized",))  # keeps rowids
-                except apsw.SQLError as error:
-                    raise _unusable(f"its pages must have {page_size} bytes ({error})") from None
-        with _open_scratch(path) as source:
-            source.execute("PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF").fetchall()
-            source.execute("BEGIN")
+        try:
+            path = _prepare(path, live, command)
+        except (apsw.Error, UnicodeError) as error:
+            if Database.is_fatal(error) and not isinstance(error, _BAD_CONTENT):
+                raise
+            raise _unusable(str(error)) from None
+        with _open_scratch(path) as source, live.backup("main", source, "main") as backup:
+            backup.step()
+        database.position = Position(command.number, command.checksum)
+
+
+def _prepare(path: str, live: apsw.Connection, command: EngineCommand) -> str:
+    """Check the file, and give it the page size of `live` and the position of `command`.
+
+    Return its path, which may be a new one.
+    """
+    with _open_scratch(path) as source:
+        _check(source)
+        source.execute("PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF").fetchall()
+        if source.pragma("page_size") != (page_size := live.pragma("page_size")):
+            source.pragma("page_size", page_size)  # a file in WAL mode cannot change its own
+            try:
+                source.execute("VACUUM INTO ?", (path := path + "-resized",))  # keeps rowids
+            except apsw.SQLError as error:
+                raise _unusable(f"its pages must have {page_size} bytes ({error})") from None
+    with _open_scratch(path) as source:
+        source.execute("PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF").fetchall()
+        with source:
             _drop_our_tables(source)
-            source.execute(
-                live.execute("SELECT sql FROM sqlite_schema WHERE name = '_comitia'").get
-            )
-            for row in live.execute("SELECT * FROM _comitia").fetchall():
-                source.execute(f"INSERT INTO _comitia VALUES ({', '.join('?' * len(row))})", row)
-            database.commit(command, source)
-            with live.backup("main", source, "main") as backup:
-                backup.step()
+            source.execute(CREATE_TABLE)
+            source.execute(f"INSERT INTO {TABLE} VALUES (?, ?)", (command.number, command.checksum))
+    return path
 
 
 def _check(source: apsw.Connection) -> None:
     """Refuse a file that would later stop the members, or make them differ."""
+    source.pragma("ignore_check_constraints", True)
+    if (encoding := source.pragma("encoding")) != "UTF-8":
+        raise _unusable(f"its encoding is {encoding}, not UTF-8; dump it and load the dump")
+    if (damage := _damage(source)) is not None:
+        raise _unusable(f"it is damaged: {damage}")
+    mentions = (
+        f"SELECT name FROM sqlite_schema WHERE lower(sql) GLOB '*{INTERNAL_PREFIX}*' "
+        "AND NOT (type = 'table' AND name IN ('_comitia', '_comitia_pieces'))"
+    )
+    if found := source.execute(mentions).fetchall():
+        raise _unusable(f"{found[0][0]} uses a name that begins with {INTERNAL_PREFIX}")
+    for table in stored_tables(source).values():
+        last = "seq" if table.name == "sqlite_sequence" else table.rowid
+        has_largest = f"SELECT 1 FROM {table.quoted} WHERE {last} = {LARGEST_ROWID}"
+        if last and source.execute(has_largest).fetchall():
+            raise _unusable(f"{table.name} has the rowid {LARGEST_ROWID}")
+
+
+def _damage(source: apsw.Connection) -> str | None:
+    """Return the first damage that SQLite finds.  Raises apsw.Error if it cannot look."""
+    if (verdict := _verdict(source, "integrity_check(1)")) is not None:
+        return None if verdict == "ok" else verdict
+    # Some tables need the program's functions or collations.  The others get the full check.
+    for name in stored_tables(source):
+        if (verdict := _verdict(source, f"integrity_check({quote(name)})")) not in ("ok", None):
+            return verdict
+    # With stubs for those, SQLite can check all pages, though not the values on them.
+    for _ in range(_MOST_STUBS):
+        try:
+            verdict = str(source.execute("PRAGMA quick_check(1)").get)
+            return verdict if verdict.startswith(("***", "wrong #")) else None
+        except apsw.SQLError as error:
+            if (missing := _MISSING.fullmatch(str(error))) is None:
+                raise
+        if missing["collation"]:
+            source.create_collation(missing["collation"], lambda first, second: 0)
+        else:
+            source.create_scalar_function(missing["function"], lambda *args: 0, deterministic=True)
+    return f"it needs more than {_MOST_STUBS} functions and collations"
+
+
+def _verdict(source: apsw.Connection, check: str) -> str | None:
+    """Return the first line of the PRAGMA `check`, or None if that needs the program's code."""
     try:
-        source.pragma("ignore_check_constraints", True)
-        if (encoding := source.pragma("encoding")) != "UTF-8":
-            raise _unusable(f"its encoding is {encoding}, not UTF-8; dump it and load the dump")
-        for check in ("integrity_check", "quick_check"):
-            with contextlib.suppress(apsw.SQLError):  # an index needs a function of the program
-                if (verdict := source.execute(f"PRAGMA {check}(1)").get) != "ok":
-                    raise _unusable(f"it is damaged: {verdict}")
-                break
-        mentions = (
-            f"SELECT name FROM sqlite_schema WHERE lower(sql) GLOB '*{INTERNAL_PREFIX}*' "
-            "AND NOT (type = 'table' AND name IN ('_comitia', '_comitia_pieces'))"
-        )
-        if found := source.execute(mentions).fetchall():
-            raise _unusable(f"{found[0][0]} uses a name that begins with {INTERNAL_PREFIX}")
-        for table in stored_tables(source).values():
-            last = "seq" if table.name == "sqlite_sequence" else table.rowid
-            has_largest = f"SELECT 1 FROM {table.quoted} WHERE {last} = {LARGEST_ROWID}"
-            if last and source.execute(has_largest).fetchall():
-                raise _unusable(f"{table.name} has the rowid {LARGEST_ROWID}")
-    except (apsw.NotADBError, apsw.CorruptError, apsw.SQLError, UnicodeError) as error:
-        raise _unusable(str(error)) from None
+        return str(source.execute(f"PRAGMA {check}").fetchall()[0][0])
+    except apsw.SQLError as error:
+        if _MISSING.fullmatch(str(error)) is None:
+            raise
+        return None
 
 
 def _unusable(reason: str) -> HranaError:

@@ -73,4 +73,5 @@ class SqlExecutor(Executor):
     def close(self) -> None:
         for session in self._sessions.values():
             session.close()
+        self._writer.close()
         self._pool.close()

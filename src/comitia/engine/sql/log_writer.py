@@ -9,6 +9,7 @@ No savepoint separates them.  If one must be undone, all are, and the earlier on
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import closing
 
 import apsw
 
@@ -16,20 +17,26 @@ from comitia.engine.database import Database
 from comitia.engine.messages import EngineCommand
 from comitia.engine.sql import copies, messages
 from comitia.engine.sql.authorizer import Mode
+from comitia.engine.sql.budget import MAX_BYTES, MAX_STEPS, SAFE_STEPS, BudgetedConnection
 from comitia.engine.sql.connection import (
     STATEMENT_ERRORS,
     Connection,
     is_conflict,
     outcome_digest,
 )
-from comitia.engine.sql.errors import failure, foreign_key_violation
+from comitia.engine.sql.errors import failure, foreign_key_violation, needs_trial
 from comitia.engine.sql.functions import replaying
 from comitia.engine.sql.messages import Outcome, Statement, Write
 from comitia.engine.sql.pool import ConnectionPool
 from comitia.machines.file_owner import FileError
+from comitia.system import disk
 from comitia.wire.hrana import Error, HranaError, StmtResult
 
 VERSION = apsw.sqlite_lib_version()
+
+
+class OutOfSteps(Exception):
+    """A write has taken more steps than its connection was given."""
 
 
 class LogWriter:
@@ -38,6 +45,7 @@ class LogWriter:
     def __init__(self, database: Database, pool: ConnectionPool) -> None:
         self._database, self._pool = database, pool
         self._connection: Connection | None = None  # it is in a transaction
+        self._budgeted = BudgetedConnection(database.connect(readonly=False))
         self._group: list[tuple[EngineCommand, Write, list[Statement]]] = []  # not committed yet
 
     def execute(self, commands: Sequence[EngineCommand]) -> list[Outcome]:
@@ -45,6 +53,10 @@ class LogWriter:
         outcomes = [self._execute(command) for command in commands]
         self._commit_group()
         return outcomes
+
+    def close(self) -> None:
+        """Close the writer's own connection."""
+        self._budgeted.db.close()
 
     def _execute(self, command: EngineCommand) -> Outcome:
         payload = messages.decode_payload(command.payload)
@@ -69,13 +81,17 @@ class LogWriter:
 
     # -- SQLite's transactions --
 
-    def _begin(self, profile: bytes) -> Connection:
+    def _begin(self, profile: bytes, budget: bool = False) -> Connection:
         """Return a connection with `profile` that is in a transaction."""
-        if self._connection is not None and self._connection.profile != profile:
+        current = self._connection
+        if current is not None and (current.profile, current is self._budgeted) != (
+            profile,
+            budget,
+        ):
             self._commit_group()
             self._release()
         if self._connection is None:
-            self._connection = self._pool.take(profile)
+            self._connection = self._budgeted if budget else self._pool.take(profile)
             self._connection.begin()
         return self._connection
 
@@ -93,7 +109,8 @@ class LogWriter:
         if (connection := self._connection) is not None:
             self._connection = None
             connection.rollback()
-            self._pool.give_back(connection)
+            if connection is not self._budgeted:
+                self._pool.give_back(connection)
 
     # -- writes --
 
@@ -101,24 +118,68 @@ class LogWriter:
         if write.version != VERSION and not write.portable:
             raise _other_version(write, "might execute the cluster's statements differently")
         statements = list(map(messages.decode_statement, write.statements))
-        connection = self._begin(write.profile)
+        connection = self._begin(write.profile, not write.tried)
         simple = not in_pieces and _is_simple(connection, write, statements)
         if self._group and not simple:
             self._commit_group()
-            connection = self._begin(write.profile)
-        outcome, stays = _run(connection, write, statements, command.time_ms)
+            connection = self._begin(write.profile, not write.tried)
+        try:
+            outcome, stays = _run_within(SAFE_STEPS, connection, write, statements, command.time_ms)
+        except (OutOfSteps, apsw.FullError) as cause:
+            # A trial run finds the other causes of "full", except in the segments of FTS5.  And a
+            # write without a budget must not be repeated in memory because it has filled the disk.
+            if write.tried and (not connection.has_virtual_tables or self._disk_is_full()):
+                raise
+            self._undo_last_write(connection)
+            self._commit_group()
+            self._release()
+            refusal = self._refusal_of_all_members(write, statements, command.time_ms)
+            if refusal is None and isinstance(cause, apsw.FullError):
+                raise
+            connection = self._begin(write.profile, not write.tried)
+            outcome, stays = Outcome(error=refusal), False
+            if refusal is None:
+                outcome, stays = _run(connection, write, statements, command.time_ms)
         if not stays:
-            connection.rollback()
-            connection.begin()
-            for earlier, its_write, its_statements in self._group:
-                _run(connection, its_write, its_statements, earlier.time_ms)
+            self._undo_last_write(connection)
         if in_pieces:
             copies.discard_pieces(connection.db)
         if simple and stays:
             self._group.append((command, write, statements))
-        else:  # committing after a failure ensures that no write runs more than twice
+        else:  # committing after a failure ensures that no write is repeated again and again
             self._commit(command)
         return outcome
+
+    def _disk_is_full(self) -> bool:
+        return disk.free_bytes(self._database.path.parent) < MAX_BYTES
+
+    def _undo_last_write(self, connection: Connection) -> None:
+        connection.rollback()
+        connection.begin()
+        for earlier, write, statements in self._group:
+            _run(connection, write, statements, earlier.time_ms)
+
+    def _refusal_of_all_members(
+        self, write: Write, statements: list[Statement], time_ms: int
+    ) -> Error | None:
+        """Return the error of a write that exceeds its budget, or finds "full" on any disk.
+
+        SQLite also says "full" if AUTOINCREMENT has no number left, or FTS5 no segment.  So this
+        executes the write on a new connection that writes to no file, and rolls it back.
+        """
+        with closing(self._database.connect(readonly=False)) as db:
+            db.execute("PRAGMA cache_spill = OFF; PRAGMA temp_store = MEMORY")
+            connection = (Connection if write.tried else BudgetedConnection)(db)
+            connection.configure(write.profile)
+            connection.begin()
+            try:
+                error = _run_within(MAX_STEPS, connection, write, statements, time_ms)[0].error
+            except OutOfSteps:
+                return needs_trial().error
+            except apsw.FullError:
+                text = "AUTOINCREMENT has no number left, or a full-text index no segment"
+                return failure("SQLITE_FULL", f"database or disk is full: {text}").error
+        return error if error == needs_trial().error else None
 
     def _vacuum(self, command: EngineCommand, profile: bytes) -> Outcome:
         """VACUUM commits by itself.  After a crash it may run again, which changes no row."""
@@ -159,6 +220,23 @@ def _is_simple(connection: Connection, write: Write, statements: list[Statement]
     settings = statements[0].settings
     defers = settings & messages.DEFER_FOREIGN_KEYS or connection.has_deferred_keys
     return statements[0].dml and not (defers and settings & messages.FOREIGN_KEYS)
+
+
+def _run_within(
+    steps: int, connection: Connection, write: Write, statements: list[Statement], time_ms: int
+) -> tuple[Outcome, bool]:
+    """Do what `_run` does, within the connection's budget if it has one.  Raises OutOfSteps."""
+    if not isinstance(connection, BudgetedConnection):
+        return _run(connection, write, statements, time_ms)
+    connection.start_budget(steps)
+    try:
+        done = _run(connection, write, statements, time_ms)
+        if connection.out_of_steps:
+            raise OutOfSteps
+        # Where the write has stopped, and so its own error, may differ between members.
+        return (Outcome(error=needs_trial().error), False) if connection.over_budget else done
+    finally:
+        connection.start_budget(None)
 
 
 def _run(

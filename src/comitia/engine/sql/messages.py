@@ -36,7 +36,7 @@ PRAGMA_SETTINGS: Final = {
 }
 
 NEEDS_TRIAL: Final = "NEEDS_TRIAL"
-"""The error code of a write that might never end, and so must have a trial run first."""
+"""The error code of a write that might never end or fill the disk, and so needs a trial run."""
 
 Counters: TypeAlias = tuple[int, int, int]
 """A client's `last_insert_rowid()`, `changes()` and `total_changes()`."""
@@ -231,6 +231,8 @@ class SessionReply(_Record):
     violations: bool = False
     """Whether deferred foreign keys are violated, so that a COMMIT must fail."""
     functions: list[Function] = []
+    growth: int = 0
+    """The bytes by which the trial run has enlarged the database."""
 
 
 class Notice(_Record):

@@ -31,13 +31,14 @@ from comitia.engine.sql.errors import failure, lock_lost, time_is_up
 from comitia.engine.sql.messages import Notice, Phase, SessionReply, SessionRequest, encode
 from comitia.engine.sql.pool import ConnectionPool
 from comitia.engine.sql.reads import NotedRead, ReadSet, fetch
-from comitia.system import time
+from comitia.system import disk, time
 from comitia.wire.hrana import Call, Chunk, Col, Error, Return, StmtResult
 
 EXPORT_CHUNK: Final = 1 << 20
 MAX_CONNECTIONS: Final = 250
 """The most that sessions may hold of one database; each has descriptors and a cache of 2 MB."""
 _POLL_S: Final = 0.1
+_MOST_PAGES: Final = 2**32 - 2
 _CLIENT_SHORTAGES: Final = (apsw.FullError, apsw.NoMemError, apsw.BusyError, apsw.InterruptError)
 """These fail only the request, because no other member executes it."""
 
@@ -53,6 +54,7 @@ class Session:
         self._noted: NotedRead | None = None  # belongs to `_rows`
         self._reads: ReadSet | None = None
         self._recorder: ChangesetRecorder | None = None
+        self._pages_at_begin: int | None = None  # of the trial run
         self._temporary_tables: bytes | None = None
         self._export: BinaryIO | None = None
         self._interrupted = 0  # the serial number of the last request that must stop
@@ -165,10 +167,20 @@ class Session:
                     "read; repeat it, or begin it with BEGIN IMMEDIATE",
                 )
             self.phase = "write"
+            self._limit_growth(connection.db)
         for sql in request.savepoints:
             connection.db.execute(sql)
             if self._recorder is not None:
                 self._recorder.schema_may_have_changed()
+
+    def _limit_growth(self, db: apsw.Connection) -> None:
+        """Make a trial run fail before it fills the disk, which the member's log needs too.
+
+        A commit needs the space twice: in SQLite's write-ahead log, and in the main file.
+        """
+        pages = self._pages_at_begin = db.execute("PRAGMA main.page_count").get
+        room = disk.free_bytes(self._database.path.parent) // 3 // self._database.page_bytes
+        db.execute(f"PRAGMA main.max_page_count = {pages + room}", can_cache=False).fetchall()
 
     def _try(self, connection: Connection, write: messages.Try, reply: SessionReply) -> None:
         db, statement = connection.db, write.statement
@@ -191,6 +203,8 @@ class Session:
                 reply.result, recorded = self._recorder.record(statement, execute)
             else:
                 reply.result, recorded = execute(), [statement]
+                if connection.has_virtual_tables:  # an error there must undo the statement too
+                    connection.flush_virtual_tables()
                 statement.expected = outcome_digest(statement, reply.result)
         except STATEMENT_ERRORS as error:
             connection.should_stop = None
@@ -206,6 +220,8 @@ class Session:
             reply.error, recorded = connection.explain(error), [statement]
         db.execute("RELEASE statement")
         reply.recorded = list(map(encode, recorded))
+        pages = db.execute("PRAGMA main.page_count").get - self._pages_at_begin
+        reply.growth = pages * self._database.page_bytes
 
     def end(self) -> None:
         """Close the result and roll back the transaction."""
@@ -213,6 +229,9 @@ class Session:
         self.phase, self._reads, self._recorder = "autocommit", None, None
         if (connection := self._connection) is not None:
             connection.rollback()
+            if self._pages_at_begin is not None:  # the log's commands may get this connection
+                self._pages_at_begin = None
+                connection.db.execute(f"PRAGMA main.max_page_count = {_MOST_PAGES}").fetchall()
             if connection.reusable:
                 self._connection = None
                 self._pool.give_back(connection)

@@ -51,7 +51,7 @@ class Classification:
     """The argument of a PRAGMA."""
     dml: bool = False
     unbounded: bool = False
-    """Whether it is a write with a query in it, which may run for ever."""
+    """Whether it is a write that has a query or builds an index, and so needs a trial run."""
     temporary: bool = False
     """Whether it creates something in the temporary schema."""
     words: frozenset[str] = frozenset()
@@ -136,11 +136,12 @@ def _write(sql: str, keyword: str) -> Classification:
         schemas = [name for name, dot in pairwise(head) if dot == "."]
         temporary = not {"temp", "temporary"}.isdisjoint(head[1:2]) or "temp" in schemas
     queries = "select" in words or "join" in words or (keyword == "UPDATE" and "from" in words)
+    creates_index = keyword == "CREATE" and "index" in words
     return Classification(
         Kind.WRITE,
         sql,
         dml=keyword not in _DEFINITIONS,
-        unbounded=queries or keyword == "WITH",
+        unbounded=queries or keyword in ("WITH", "REINDEX") or creates_index,
         temporary=temporary,
         words=words,
     )

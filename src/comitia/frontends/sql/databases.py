@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from functools import cache
 from itertools import count
-from pathlib import Path
 from typing import Any, Final
 
 from comitia.engine.machine import MAX_DATABASES
@@ -18,7 +17,6 @@ from comitia.frontends.sql.outcomes import error_for
 from comitia.machines.state_machine import Command
 from comitia.service.engine_backend import EngineBackend
 from comitia.service.machine_backend import OUTDATED, MachineBackend
-from comitia.system import disk
 from comitia.wire.hrana import OUTCOME_UNKNOWN, UNAVAILABLE, Function, HranaError
 
 PIECE: Final = 512 << 10
@@ -65,16 +63,6 @@ class Databases:
             )
         self._named.add(database)
 
-    def check_room(self, what: str, size: int | None = None) -> None:
-        """Raise HranaError unless this member's disk has room for two more copies of `size` bytes.
-
-        `size` is by default that of all databases.  A write that fills the disk stops the member.
-        """
-        needed = 2 * (self.machine.file_bytes if size is None else size)
-        if (free := disk.free_bytes(Path(self.backend.settings.data))) < needed:
-            text = f"{what} needs {needed // 10**6:,} MB, and {free // 10**6:,} MB are free"
-            raise failure("SQLITE_FULL", f"database or disk is full: {text}")
-
     def now_ms(self) -> int:
         """Return the cluster's time."""
         return self.backend.service.host.now_ms()
@@ -113,7 +101,7 @@ class Databases:
     async def _compare_versions(self) -> None:
         """Ask the other members for their SQLite; one that has another would have to stop."""
         answered: asyncio.Future[list[bytes]] = asyncio.get_running_loop().create_future()
-        self.backend.service.version_queries.ask(b"sqlite", answered.set_result)
+        self.backend.service.sql_queries.ask(b"sqlite", answered.set_result)
         found = {sqlite_version(), *(each.decode() for each in await asyncio.shield(answered))}
         if len(found := found - {""}) > 1:
             text = f"the members have different versions of SQLite, {' and '.join(sorted(found))}"

@@ -9,6 +9,7 @@ from comitia.engine.sql import messages
 from comitia.engine.sql.errors import failure, lock_lost
 from comitia.frontends.sql.classification import classify
 from comitia.frontends.sql.databases import PIECE
+from comitia.frontends.sql.free_space import require_everywhere
 from comitia.frontends.sql.locks import LocalClaim
 from comitia.frontends.sql.statements import StatementRunner
 from comitia.wire.hrana import INTERNAL_PREFIX, HranaError, Import
@@ -50,6 +51,8 @@ class FileImport:
             raise failure("SQLITE_ERROR", "cannot import from within a transaction")
         if not request.data.startswith(_MAGIC):
             raise failure("SQLITE_NOTADB", "file is not a database")
+        # The pieces, a scratch file and SQLite's write-ahead log each hold the file once.
+        await require_everywhere(self._databases.backend, "the import", 3 * _size(request.data))
         await self._databases.check_version()
         waiter = self._databases.locks.acquire(options.database, options.timeout)
         self._claim = await runner.session.wait_for_lock(waiter)
@@ -69,7 +72,9 @@ class FileImport:
             await self._databases.send_piece(claim, piece)
         self._offset += len(request.data)
         if request.last:
-            self._databases.check_room("the import", self._offset)
+            await require_everywhere(self._databases.backend, "the import", 2 * self._offset)
+            if self._claim is not claim:  # the stream was closed meanwhile
+                raise lock_lost()
             self._claim = None
             payload = messages.encode(messages.ImportPieces())
             outcome = await self._databases.commit(claim, payload, self._databases.uses_changesets)
@@ -85,3 +90,9 @@ class FileImport:
         elif self._claim is not None:
             self._databases.locks.release(self._claim)
         self._claim, self._timer, self._offset, self._index = None, None, 0, 0
+
+
+def _size(header: bytes) -> int:
+    """Return the size that the header of a SQLite file states."""
+    page_bytes = int.from_bytes(header[16:18])
+    return int.from_bytes(header[28:32]) * (65_536 if page_bytes == 1 else page_bytes)

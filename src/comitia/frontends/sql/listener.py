@@ -36,7 +36,7 @@ class SqlListener(Listener["SqlConnection"]):
         """What the HTTP handlers share between connections; it has a method `close`."""
         self._streams: dict[Stream, None] = {}
         backend.guard.follow_users(self._review_users)
-        backend.service.version_queries.answer = _answer_version
+        backend.service.sql_queries.answer = self._answer_member
 
     @cached_property
     def databases(self) -> Databases:
@@ -129,6 +129,14 @@ class SqlListener(Listener["SqlConnection"]):
         databases = sorted(self.machine.databases)
         return ClusterResult(cluster.id, members, sqlite_version(), databases, cluster.unique_id)
 
+    def _answer_member(self, question: bytes) -> bytes:
+        from comitia.frontends.sql import free_space
+        from comitia.frontends.sql.databases import sqlite_version
+
+        if question == free_space.QUESTION:
+            return msgspec.msgpack.encode(free_space.own_free_space(self.backend))
+        return sqlite_version().encode() if question == b"sqlite" else b""
+
     # -- operators --
 
     def summary(self) -> Summary:
@@ -169,9 +177,3 @@ class SqlListener(Listener["SqlConnection"]):
             stream.close()
         if self._used:
             self.databases.locks.close()
-
-
-def _answer_version(question: bytes) -> bytes:
-    from comitia.frontends.sql.databases import sqlite_version
-
-    return sqlite_version().encode() if question == b"sqlite" else b""

@@ -4,7 +4,7 @@
 |---|---|
 | a read outside a transaction | a read barrier, then this member's engine |
 | a write outside a transaction | one command in the log, without the lock |
-| one that may run for ever, or needs what only this member has | a transaction of its own |
+| one that has a query, does much, or needs what only this member has | a transaction of its own |
 | anything in a transaction | see `transaction.py` |
 """
 
@@ -20,6 +20,7 @@ from comitia.engine.sql.messages import NEEDS_TRIAL, Operation, Outcome, Session
 from comitia.frontends.sql.classification import Classification, Kind
 from comitia.frontends.sql.databases import PIECE, sqlite_version
 from comitia.frontends.sql.engine_session import EngineSession
+from comitia.frontends.sql.free_space import require_everywhere
 from comitia.frontends.sql.settings import StreamSettings, single_value
 from comitia.frontends.sql.transaction import Transaction
 from comitia.wire.hrana import UNAVAILABLE, Error, HranaError, StmtResult
@@ -165,7 +166,7 @@ class StatementRunner:
         return text.unbounded or text.temporary or calls_program
 
     def _trial_may_help(self, error: Error) -> bool:
-        """Return whether a trigger, view or index has turned out to need a trial run."""
+        """Return whether a trigger, view, index or the amount of work calls for a trial run."""
         unknown = any(each in error.message for each in _UNKNOWN_NAME) and error.errno & 0xFF == 1
         return error.code == NEEDS_TRIAL or (unknown and bool(self.settings.function_names))
 
@@ -200,7 +201,8 @@ class StatementRunner:
         self.check_writable()
         if self.transaction is not None:
             raise failure("SQLITE_ERROR", "cannot VACUUM from within a transaction")
-        self._databases.check_room("VACUUM")
+        size = self._databases.machine.file_bytes
+        await require_everywhere(self._databases.backend, "VACUUM", 2 * size, temporary=size)
         payload = messages.encode(messages.Vacuum(self.session.profile))
         outcome = await self._write_when_unlocked(payload, self._databases.uses_changesets)
         if outcome.error is not None:

@@ -8,6 +8,7 @@ from typing import Final
 
 from comitia.engine.sql import messages
 from comitia.engine.sql.errors import failure
+from comitia.frontends.sql import free_space
 from comitia.frontends.sql.batches import execute_batch
 from comitia.frontends.sql.classification import Classification, Kind, classify
 from comitia.frontends.sql.engine_session import EngineSession
@@ -78,8 +79,6 @@ class Stream:
                 )
             return await self._handle(request)
         except HranaError as error:
-            if self._runner.closed and error.error.code == "SQLITE_INTERRUPT":
-                error.error = failure(UNAVAILABLE, "this member is stopping").error
             code = error.error.code
             if stopped := self._runner.closed and code == "SQLITE_INTERRUPT":
                 code = UNAVAILABLE  # the member is stopping, and another one can serve the request
@@ -139,7 +138,9 @@ class Stream:
                 if runner.transaction is not None or offset < 0:
                     raise failure("SQLITE_MISUSE", "cannot export from within a transaction")
                 if offset == 0:
-                    self._session.databases.check_room("an export")
+                    databases = self._session.databases
+                    space = free_space.own_free_space(databases.backend)
+                    free_space.require(space, "an export", 2 * databases.machine.file_bytes)
                 return (await runner.ask(messages.ExportChunk(offset))).result
         return None
 

@@ -16,11 +16,14 @@ from comitia.engine.sql.errors import failure, foreign_key_violation, lock_lost,
 from comitia.engine.sql.messages import Operation, Phase, SessionReply
 from comitia.frontends.sql.databases import sqlite_version
 from comitia.frontends.sql.engine_session import EngineSession
+from comitia.frontends.sql.free_space import require_everywhere
 from comitia.frontends.sql.locks import LocalClaim
 from comitia.wire.hrana import UNAVAILABLE, HranaError
 
 MAX_TRANSACTION: Final = 256 << 20
 """The most bytes of the statements and arguments of one transaction."""
+UNCHECKED_GROWTH: Final = 16 << 20
+"""A transaction that enlarges the database by more commits only if all members have room."""
 MAX_SAVEPOINTS: Final = 1000
 _SQLITE_CONSTRAINT: Final = 19
 
@@ -48,7 +51,7 @@ class Transaction:
         self._claim: LocalClaim | None = None
         self._phase: Phase = "autocommit"  # that of the session in the engine
         self._recorded: list[bytes] = []
-        self._size = 0
+        self._size = self._growth = 0
         self._portable, self._temporary, self._violations = True, False, False
         self._savepoints: list[_Savepoint] = []
         self._unsent: list[str] = []  # statements about savepoints, for the engine's next request
@@ -99,6 +102,7 @@ class Transaction:
         reply = await self._ask(write)
         if reply.recorded:
             self._recorded += reply.recorded
+            self._growth = reply.growth
             self._size += sum(map(len, reply.recorded))
             self._portable = self._portable and self._databases.uses_changesets and write.changeset
         if self._size > MAX_TRANSACTION:
@@ -177,6 +181,11 @@ class Transaction:
             raise foreign_key_violation()
         try:
             self._check()
+            if self._growth > UNCHECKED_GROWTH:
+                self._idle_since_s = None
+                needed = 2 * (self._growth + self._size)
+                await require_everywhere(self._databases.backend, "the transaction", needed)
+                self._check()
             if self._temporary:  # the rollback of the trial run would undo their changes too
                 reply = await self._session.ask(messages.End(True), "write", False, self._unsent)
                 self._check()
