@@ -81,6 +81,8 @@ def test_the_shell_on_a_terminal_survives_errors_and_ctrl_c_and_keeps_a_history(
         [sys.executable, "-m", "comitia", "sql", "--url", url],
         stdin=device, stdout=device, stderr=device,
         env=os.environ | {"XDG_STATE_HOME": str(tmp_path), "NO_COLOR": "1", "TERM": "dumb"},
+        # Whoever runs tests in the background of a shell ignores SIGINT, and so would this one.
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
     )  # fmt: skip
 
     def enter(keys: str, until: str) -> str:
@@ -99,8 +101,10 @@ def test_the_shell_on_a_terminal_survives_errors_and_ctrl_c_and_keeps_a_history(
         enter("SELEC;\n", "syntax error")
         enter("SELECT 6 * 7; WITH n AS (SELECT 1 UNION ALL SELECT 1 FROM n) ", "FROM n) ")
         enter("SELECT count(*) FROM n;\n", "1 row\r\n")
-        while not select.select([terminal], [], [], 0.5)[0]:
+        for patience_s in (2, 20, 60):  # a Ctrl-C just before the statement is sent may be lost
             shell.send_signal(signal.SIGINT)
+            if select.select([terminal], [], [], patience_s)[0]:
+                break
         enter("", "main*> ")
         enter(".quit\n", "rolled back")
         assert shell.wait(60) == 0
