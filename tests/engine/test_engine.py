@@ -6,6 +6,7 @@ import contextlib
 import os
 import shutil
 import signal
+import sqlite3
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -208,6 +209,21 @@ def test_a_complete_snapshot_shows_its_moment_while_writes_go_on(
     assert read(copy, "SELECT count(*) FROM notes") == [23]
     assert read(copy, "PRAGMA integrity_check") == ["ok"]
     assert read(copy, of="stale") == []
+
+
+def test_another_program_may_read_the_file_after_a_copy_and_a_sync(
+    opened: Opener, tmp_path: Path
+) -> None:
+    """If the engine had lost its POSIX locks, that program would remove the write-ahead log."""
+    machine = opened(kind=Notes)
+    replay(machine, b"a")
+    chunks(machine.snapshot())
+    chunks(machine.checkpoint("unused"))
+    for expected in ([(b"a",)], [(b"a",), (b"b",)]):
+        with contextlib.closing(sqlite3.connect(tmp_path / "a/main.sqlite")) as other:
+            assert other.execute(ALL).fetchall() == expected
+        assert (tmp_path / "a/main.sqlite-wal").exists()
+        replay(machine, b"b")
 
 
 def test_an_abandoned_snapshot_releases_the_file(opened: Opener) -> None:

@@ -16,11 +16,13 @@ from notes_server import NotesListener
 
 from comitia import protocols
 from comitia.engine import machine as engine_machine
+from comitia.engine.messages import Position
 from comitia.frontends import registry
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.file_owner import FileError
 from comitia.node.config import Config
 from comitia.node.storage import file_snapshots, snapshots
+from comitia.node.storage.compaction import SnapshotBusy
 from comitia.ops.backup import take_backup
 from comitia.ops.rescue.surviving_data import read_surviving_data
 from comitia.ops.restore import (
@@ -192,6 +194,24 @@ def test_a_slow_command_holds_writes_back_and_then_pauses_delivery(
             held = asyncio.create_task(members.write(b"held"))
             await asyncio.to_thread(fifo.write_bytes, b"")
             assert (await slow, await held, len(replies)) == ([2, 3], 4, 2)
+
+    asyncio.run(scenario())
+
+
+def test_no_backup_is_taken_while_the_file_is_ahead_of_the_replay(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    offer(monkeypatch, InProcessNotes)
+
+    async def scenario() -> None:
+        async with cluster(tmp_path, size=1) as members:
+            await members.write(b"a")
+            machine, host = members.engine(1).machine, members.running[1].host
+            machine._client.found["main"] = Position(2, 0)
+            with pytest.raises(SnapshotBusy, match="still replaying"):
+                await anext(host.compaction.copy())
+            await members.write(b"b")
+            assert [chunk async for chunk in host.compaction.copy()]
 
     asyncio.run(scenario())
 
