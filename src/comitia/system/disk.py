@@ -5,8 +5,10 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
+import sys
 from pathlib import Path
 
 from comitia.system import seams
@@ -30,6 +32,8 @@ def allocate(fd: int, size: int) -> None:
     """Reserve space for the first `size` bytes of a file as `os.posix_fallocate` does."""
     if seams.simulator is not None:
         seams.simulator.before_write(fd, 0, size)
+    if sys.platform == "darwin":
+        raise OSError(errno.EOPNOTSUPP, "macOS has no posix_fallocate")
     os.posix_fallocate(fd, 0, size)
 
 

@@ -20,7 +20,7 @@ CHUNK = 1 << 20
 
 Values = dict[bytes, Value]
 Deadlines = dict[bytes, int]
-Part = bytes | tuple[str, msgspec.Raw]
+ValuePart = bytes | tuple[str, msgspec.Raw]
 """A string, or the kind of a container and one encoded piece of it."""
 
 
@@ -52,13 +52,13 @@ def encode_shard(values: Values, deadlines: Deadlines, number: int) -> Iterator[
 
 
 def encode_parts(
-    parts: Iterable[tuple[bytes, Part, int | None]], number: int, limit: int
+    parts: Iterable[tuple[bytes, ValuePart, int | None]], number: int, limit: int
 ) -> Iterator[bytes]:
     """Yield chunks of about `limit` bytes for the database `number`.
 
     Each of `parts` is a key, a part of its value, and its deadline.  A key's parts are consecutive.
     """
-    values: dict[bytes, Part] = {}
+    values: dict[bytes, ValuePart] = {}
     deadlines: Deadlines = {}
     size = 0
     for key, part, deadline in parts:
@@ -73,7 +73,7 @@ def encode_parts(
         yield _encoded(values, deadlines, number)
 
 
-def parts_of(value: Value) -> Iterator[Part]:
+def parts_of(value: Value) -> Iterator[ValuePart]:
     """Yield the parts in which chunks hold `value`."""
     if isinstance(value, bytes):
         yield value

@@ -23,7 +23,7 @@ from comitia.machines.redis import snapshot_chunks
 from comitia.machines.redis import store_layout as layout
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
 from comitia.machines.redis.keyspace import C, Keyspace
-from comitia.machines.redis.snapshot_chunks import Deadlines, KeyChunk, Part, Values
+from comitia.machines.redis.snapshot_chunks import Deadlines, KeyChunk, ValuePart, Values
 from comitia.machines.redis.store_layout import CURSORS, EARLIEST, KEY_AT, address_of
 from comitia.machines.redis.types.value_base import Container, Value
 from comitia.machines.redis.value_cache import Entry, ValueCache
@@ -338,7 +338,7 @@ class StoredKeyspace(Keyspace):
         self._horizon = None if counters.horizon_ms is None else (counters.horizon_ms, b"")
 
 
-def _parts(view: View, prefix: bytes, large: Values) -> Iterator[tuple[bytes, Part, int | None]]:
+def _parts(view: View, prefix: bytes, large: Values) -> Iterator[tuple[bytes, ValuePart, int | None]]:
     """Yield the keys under `prefix` for `encode_parts`; `large` has the values that rows lack."""
     for address, data in view.scan(*layout.key_range(prefix)):
         key, row = address[KEY_AT:], layout.decode(layout.ROWS, data)

@@ -337,8 +337,6 @@ def _reserve(fd: int, size: int) -> bool:
     """Preallocate `size` bytes for the file, so that a full disk raises OSError before any write.
     Return False if the file system cannot preallocate.
     """
-    if not hasattr(os, "posix_fallocate"):
-        return False
     try:
         disk.allocate(fd, size)
     except OSError as error:
