@@ -45,7 +45,7 @@ from comitia.protocols.raft import PROTOCOL
 from comitia.protocols.raft.raft import Raft
 from comitia.service import outcome
 from comitia.service.batching.coalescing import Coalescing
-from comitia.service.batching.group_commit import CallerRounds, LeaderRounds
+from comitia.service.batching.group_commit import CallerRounds
 from comitia.service.lease_expiry import LeaseExpiry
 from comitia.service.lease_recovery import LeaseRecovery
 from comitia.service.member import ClusterMember
@@ -92,7 +92,6 @@ class ObjectService(ReplicatedService):
             machine,
             deadline_ms=DAY_MS,  # each call has a deadline of its own
             coalescing=self._coalescing,
-            pacing=LeaderRounds(self.is_distant),
         )
         self.polling.enabled = False
         self._object = machine

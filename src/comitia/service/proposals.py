@@ -11,8 +11,6 @@ replaced.
 
 from __future__ import annotations
 
-import asyncio
-import math
 from collections import deque
 from collections.abc import Iterator, Sequence
 
@@ -31,7 +29,6 @@ from comitia.node.application_interface import HostAPI
 from comitia.node.flow_control import FlowControl
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.pending import RESEND_MS, InFlightBatch, PendingBatch
-from comitia.service.batching.proposal_rule import ProposalRule
 from comitia.system import time
 
 MAX_SENT = 2 << 20
@@ -63,15 +60,9 @@ class ProposalQueue:
     batches of any member that this one, as the leader, has yet to propose.
     """
 
-    def __init__(
-        self,
-        sessions: SessionTable,
-        coalescing: Coalescing,
-        pacing: ProposalRule,
-        intake: FlowControl,
-    ) -> None:
+    def __init__(self, sessions: SessionTable, coalescing: Coalescing, intake: FlowControl) -> None:
         self._intake = intake
-        self.sessions, self.coalescing, self.pacing = sessions, coalescing, pacing
+        self.sessions, self.coalescing = sessions, coalescing
         self.member: NodeId = 0
         self.leader: NodeId | None = None
         self.batches: deque[InFlightBatch] = deque()
@@ -88,7 +79,6 @@ class ProposalQueue:
         self._progress_s = 0.0  # the time of the last proposal or decision
         self.for_others = False
         """Whether batches that other members forwarded to this one are held or undecided."""
-        self._timer: asyncio.TimerHandle | None = None  # ends the wait that `pacing` has asked for
 
     def attach(self, host: HostAPI) -> None:
         """Connect this queue to `host`, which runs the consensus node.  Call this before sending
@@ -166,10 +156,6 @@ class ProposalQueue:
             self._proposed += len(value)
             found.append(Propose(value))
         self._progress_s = time.monotonic()
-        self.pacing.proposed(len(found), self._progress_s)
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
         return found
 
     @property
@@ -177,22 +163,12 @@ class ProposalQueue:
         """Whether this member, as the leader, has a queued batch that may be proposed now."""
         if not self.held or self._intake.throttled:
             return False
-        now_s = time.monotonic()
-        undecided = self._proposed > 0 and now_s <= self._progress_s + STUCK_S
-        if wait_s := self.pacing.wait_s(len(self.held), undecided, now_s):
-            if self._timer is None and wait_s < math.inf:
-                self._timer = asyncio.get_running_loop().call_later(wait_s, self._waited)
-            return False
-        if not undecided:
+        if time.monotonic() > self._progress_s + STUCK_S:
             self._proposed = 0
         return self._next_fits()
 
     def _next_fits(self) -> bool:
         return not self._proposed or self._proposed + len(self.held[0]) <= MAX_PROPOSED
-
-    def _waited(self) -> None:
-        self._timer = None
-        self._host.wake()
 
     def decided(self, size: int) -> None:
         """Record that a proposal of `size` bytes was decided or refused, so that it no longer
@@ -201,8 +177,6 @@ class ProposalQueue:
         if self._proposed:
             self._proposed = max(0, self._proposed - size)
             self._progress_s = time.monotonic()
-            if not self._proposed:
-                self.pacing.drained(len(self.held), self._progress_s)
         if not (self._proposed or self.held):
             self.for_others = False
 

@@ -35,7 +35,6 @@ from comitia.node.flow_control import INITIAL_IN_FLIGHT_BYTES
 from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.pending import MAX_BATCH, RESEND_MS, PendingBatch
-from comitia.service.batching.proposal_rule import ProposalRule
 from comitia.service.command_stats import TimedBatch
 from comitia.service.key_expiry import KeyExpiry
 from comitia.service.machine_files import MachineFiles
@@ -90,7 +89,6 @@ class ReplicatedService(BaseService):
         deadline_ms: int = TIMEOUT_MS,
         *,
         coalescing: Coalescing | None = None,
-        pacing: ProposalRule | None = None,
     ) -> None:
         """Create a service that replicates the state machine `machine`.
 
@@ -98,8 +96,7 @@ class ReplicatedService(BaseService):
         reads are linearizable, and an option of the protocol chooses between a leader lease and a
         read index.
 
-        `coalescing` and `pacing` replace the default rules for batching commands
-        (`comitia.service.batching`).
+        `coalescing` replaces the default rule for batching commands (`comitia.service.batching`).
         """
         super().__init__(deadline_ms)
         adapt(machine, StateMachine, "knows")
@@ -108,9 +105,7 @@ class ReplicatedService(BaseService):
         self.files = MachineFiles(machine)
         self.machine, self._stale = machine, reads == "stale"
         self._writes: deque[PendingBatch] = deque()  # not yet in a batch
-        self._proposals = ProposalQueue(
-            self.sessions, coalescing or Coalescing(), pacing or ProposalRule(), self.intake
-        )
+        self._proposals = ProposalQueue(self.sessions, coalescing or Coalescing(), self.intake)
         self._reads = PendingBatch()
         self._read_requests: dict[int, PendingBatch] = {}  # reads that await their index, by token
         self._token = 0

@@ -338,7 +338,9 @@ class StoredKeyspace(Keyspace):
         self._horizon = None if counters.horizon_ms is None else (counters.horizon_ms, b"")
 
 
-def _parts(view: View, prefix: bytes, large: Values) -> Iterator[tuple[bytes, ValuePart, int | None]]:
+def _parts(
+    view: View, prefix: bytes, large: Values
+) -> Iterator[tuple[bytes, ValuePart, int | None]]:
     """Yield the keys under `prefix` for `encode_parts`; `large` has the values that rows lack."""
     for address, data in view.scan(*layout.key_range(prefix)):
         key, row = address[KEY_AT:], layout.decode(layout.ROWS, data)

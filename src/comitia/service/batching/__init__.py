@@ -9,7 +9,7 @@ rule is consulted per command, and none affects what is decided.
 - `coalescing.py`: while the cluster answers fast, a server delays its next batch until its batch in
   flight is answered.
 - `group_commit.py`: for embedded objects, new calls wait until the round in flight is decided and
-  its callers have called again.  The leader also waits for that round.
+  its callers have called again.
 - `linger.py`: the BFT gateway delays its next request until the clients that were just answered
   have sent their next commands.
 

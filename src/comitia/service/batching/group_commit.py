@@ -5,8 +5,7 @@ Each thread of the program waits for its answer and then calls again.  If every 
 proposed immediately, each fsync would cover only a few commands, and later commands would queue
 behind these many fsyncs.  Instead, all commands that arrive during one round are proposed together
 in the next round.  That round starts after a short wait, in which the threads that were just
-answered can call again.  Each member groups the calls of its own threads in this way
-(`CallerRounds`), and the leader groups the batches of all members (`LeaderRounds`).
+answered can call again.  Each member groups the calls of its own threads in this way.
 
 If the members are so far apart that network latency dominates a round, commands are not delayed.
 """
@@ -17,7 +16,6 @@ import asyncio
 import math
 from collections.abc import Callable
 
-from comitia.service.batching.proposal_rule import ProposalRule
 from comitia.system import time
 
 SHARE = 4
@@ -93,34 +91,3 @@ class CallerRounds:
     def _timed_out(self) -> None:
         self._wait(0, 0.0)
         self._take()
-
-
-class LeaderRounds(ProposalRule):
-    """Group commit at the leader: it holds all members' batches until no proposal is in flight, and
-    then proposes them together.
-    """
-
-    def __init__(self, distant: Callable[[], bool]) -> None:
-        """`distant` returns whether the members are far apart on the network.  If so, the leader
-        proposes every batch at once.
-        """
-        self._distant = distant
-        self._round_s = self._began_s = self._decided_s = 0.0
-        self._expected = 0  # the number of batches that the next round should have
-        self._last = 0  # the number of batches in the previous round
-
-    def wait_s(self, held: int, undecided: bool, now_s: float) -> float:
-        if self._distant():
-            return 0.0
-        if undecided:
-            return math.inf
-        left_s = self._decided_s + self._round_s / SHARE - now_s
-        return left_s if held < self._expected and left_s > SHORTEST_S else 0.0
-
-    def proposed(self, batches: int, now_s: float) -> None:
-        self._last, self._began_s = batches, now_s
-
-    def drained(self, held: int, now_s: float) -> None:
-        self._decided_s = now_s
-        self._round_s += (now_s - self._began_s - self._round_s) / 8
-        self._expected = self._last + held
