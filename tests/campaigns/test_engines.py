@@ -133,6 +133,15 @@ def test_the_command_ships_a_file_to_dask_and_shrinks_its_failure(dask, tokens, 
     assert seeds_in(tmp_path / "out") == list(range(40))
 
 
+@pytest.mark.parametrize("engine", ["dask", pytest.param("spark", marks=pytest.mark.peer("java"))])
+def test_seeds_of_whole_servers_run_on_each_engine(engine, request, tmp_path):
+    on = request.getfixturevalue("dask").scheduler_address if engine == "dask" else "local[2]"
+    line = f"sim raft --cluster --seconds 3 --seeds 6 --out out --on {on}"
+    code, said = run(tmp_path, line)
+    assert (code, "✔ 6 of 6 seeds clean" in said) == (0, True), said
+    assert seeds_in(tmp_path / "out") == list(range(6))
+
+
 def test_a_seed_that_kills_its_worker_is_isolated(on, tokens):
     results = campaigns.seeds(tokens("KILLS_WORKER"), range(15, 18), CALM, on=on, jobs=1)
     assert (list(results.lost), results.tally.seeds) == ([16], 2)
