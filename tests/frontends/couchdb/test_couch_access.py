@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from couch_cluster import ADMIN, CONFIG, Client, CouchCluster, couch_cluster
+from couch_cluster import ADMIN, CONFIG, PASSWORD, Client, CouchCluster, couch_cluster
 
 from comitia.frontends.couchdb import auth, routes
 
@@ -80,6 +80,7 @@ TABLE = [
 ]
 
 
+@pytest.mark.slow
 def test_every_endpoint_admits_exactly_its_kinds_of_users(server: Client, db: Client) -> None:
     other, member = server.new_user()[0], server.new_user("staff")
     logins = (member[0], "wrong"), None, server.new_user(), member, server.new_user("boss"), ADMIN
@@ -105,7 +106,10 @@ def test_a_new_database_admits_only_administrators(server: Client, db: Client) -
     assert (db.of(None)("GET").status, db.of(server.new_user())("GET").status) == (401, 403)
     db.ok("PUT", "/_security", {})
     db.of(None).put("a")
-    server.ok("PUT", f"{CONFIG}/chttpd/require_valid_user", "true")
+    with db.of(None).open("GET", "/_changes?feed=continuous&since=now&heartbeat=true") as feed:
+        server.ok("PUT", f"{CONFIG}/chttpd/require_valid_user", "true")
+        db.put("secret")
+        assert list(json.loads(feed.read())) == ["last_seq", "pending"]
     assert [server.of(None)("GET", path).status for path in ("/", db.prefix, "/_up")] == [
         401,
         401,
@@ -145,6 +149,20 @@ def test_a_new_password_ends_cookies_and_feeds(server: Client, db: Client) -> No
         200,
     ]
     assert "password" not in server.get(path)
+
+
+def test_a_cookie_from_an_old_password_does_not_outlive_a_rotation(
+    cluster: CouchCluster, server: Client
+) -> None:
+    set_passwords = cluster.running[1].server.auth.set_passwords
+    try:
+        set_passwords(PASSWORD, "old")
+        session = server.of(None)("POST", "/_session", {"name": "admin", "password": "old"})
+        browser = server.of(None, Cookie=session.headers["Set-Cookie"].split(";")[0])
+        assert browser("GET", "/_all_dbs").status == 200
+    finally:
+        set_passwords(PASSWORD)
+    assert browser("GET", "/_all_dbs").status == 401
 
 
 def test_users_cannot_give_themselves_roles_or_change_others(server: Client) -> None:

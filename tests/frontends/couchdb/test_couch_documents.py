@@ -193,7 +193,7 @@ def test_odd_json_is_refused_before_it_reaches_the_engine(db: Client, name: str)
     assert db("PUT", "/d", ODD[name]).status == 400
     assert db("POST", "/_bulk_docs", b'{"docs": [{}, %b]}' % ODD[name]).status == 400
     assert db.get()["doc_count"] == 0
-    db.put("d", brackets='\\"[' * 500, large=10**700)
+    db.put("d", brackets='\\"[' * 500, large=10**499)
 
 
 def test_ids_come_back_unchanged_in_the_order_of_their_bytes(db: Client) -> None:

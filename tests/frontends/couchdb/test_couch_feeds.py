@@ -91,10 +91,11 @@ def test_a_reader_that_changes_members_gets_each_change_once(tmp_path: Path) -> 
 
 @pytest.mark.slow
 def test_a_member_without_a_majority_ends_its_feeds_and_answers_503(tmp_path: Path) -> None:
-    with couch_cluster(tmp_path, 2, timeout_ms=8000) as cluster, ThreadPoolExecutor(4) as pool:
+    with couch_cluster(tmp_path, 2) as cluster, ThreadPoolExecutor(4) as pool:
         db = cluster.client().new_database()
         with db.open("GET", "/_changes?feed=continuous&heartbeat=100") as feed:
             cluster.stop(2)
+            cluster.listener().backend.intake.deadline_ms = 500
             assert "last_seq" in json.loads(feed.read())
         requests = [(db, "GET", "/a"), (db, "PUT", "/a", {}), (db.of(("a", "b")), "GET", "/a")]
         answers = pool.map(lambda request: request[0](*request[1:]), requests)

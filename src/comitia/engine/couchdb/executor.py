@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Any, Final
 
+import apsw
 import msgspec
 
 from comitia.engine.couchdb import blobs
@@ -20,6 +22,8 @@ from comitia.wire.couchdb.documents import USERS
 from comitia.wire.couchdb.errors import CouchError, ErrorFields
 
 SWEEP_ROWS: Final = 1000
+SWEEP_PAGES: Final = 2000
+"""A sweep returns this many free pages to the file system."""
 ABANDONED_MS: Final = 3_600_000
 """A sweep removes an upload that has not grown for this long."""
 EPOCH_DIGITS: Final = 12
@@ -37,6 +41,22 @@ class CouchExecutor(Executor):
         if not database.writer.table_exists("main", "dbs"):
             self._sql(f"BEGIN; {SCHEMA} COMMIT")
         self._reader = SnapshotReader(database)
+        self._swept = False
+
+    @classmethod
+    def connect(cls, path: str, flags: int) -> apsw.Connection:
+        """Let a new file shrink.  Otherwise no deletion could end the refusals of a full disk."""
+        connection = super().connect(path, flags)
+        if not Path(path).stat().st_size:
+            connection.pragma("auto_vacuum", "incremental")
+        return connection
+
+    def execute_batch(self, commands: Sequence[EngineCommand]) -> list[Any]:
+        self._swept = False
+        results = super().execute_batch(commands)
+        if self._swept:  # the file shrinks at a checkpoint, and a full disk admits no more writes
+            self._sql("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+        return results
 
     def execute(self, command: EngineCommand) -> tuple[ErrorFields | None, Any]:
         try:
@@ -93,7 +113,8 @@ class CouchExecutor(Executor):
             case m.Compact(db):
                 self._compact(Tables(sql, db).db, 0)
             case m.Sweep():
-                return self._sweep(time_ms)
+                self._swept = True
+                return self._sweep(time_ms) or self._shrink()
         return None
 
     def _write(self, command: m.Write) -> list[str | ErrorFields]:
@@ -140,6 +161,15 @@ class CouchExecutor(Executor):
             return False
         return True
 
+    def _shrink(self) -> bool:
+        """Give up some free pages, and return whether there may be more.
+
+        Members may differ in this, but it changes no row, and only one of them uses the result.
+        """
+        before: int = self._sql("PRAGMA page_count").get
+        self._sql(f"PRAGMA incremental_vacuum({SWEEP_PAGES})").fetchall()
+        return bool(before - self._sql("PRAGMA page_count").get >= SWEEP_PAGES)
+
     def _remove_rows(self, db: int) -> None:
         """Remove some rows of a dropped database, and at last the database."""
         sql, some = self._sql, (db, SWEEP_ROWS)
@@ -159,7 +189,7 @@ class CouchExecutor(Executor):
         """Remove the old bodies of some documents after `compacted`."""
         query = (
             "SELECT doc, leaf, rowid FROM revs INDEXED BY bodies WHERE db = ? AND doc > ? "
-            "AND body NOTNULL ORDER BY doc, leaf, gen, hash LIMIT ?"
+            "AND body NOTNULL ORDER BY doc, leaf, deleted DESC, gen, hash LIMIT ?"
         )
         rows = list(self._sql(query, (db, compacted, SWEEP_ROWS)))
         size = remove_bodies(self._sql, [(rowid,) for _, leaf, rowid in rows if not leaf])

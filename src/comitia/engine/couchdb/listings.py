@@ -37,8 +37,9 @@ def changes(reader: SnapshotReader, read: m.GetChanges) -> m.ChangesPage:
                 continue
             leaves = list(tables.leaves(entry.doc)) if read.all_leaves else [entry.winner]
             if accepts is not None:
-                texts = [render_leaf(tables, entry, leaf=leaf) for leaf in leaves]
-                leaves = [leaf for leaf, ok in zip(leaves, accepts(texts), strict=True) if ok]
+                leaves = [
+                    leaf for leaf in leaves if accepts([render_leaf(tables, entry, leaf=leaf)])[0]
+                ]
             if leaves:
                 rows.append(_change(tables, entry, leaves, read.include_docs))
                 size += len(rows[-1])

@@ -260,7 +260,7 @@ class RevsDiff(Message):
     """Answers `_revs_diff`."""
 
     db: int
-    revisions: dict[str, list[Revision]]
+    offered: dict[str, list[str]]
 
 
 class IdRange(msgspec.Struct, array_like=True):

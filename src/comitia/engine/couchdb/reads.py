@@ -15,11 +15,12 @@ from comitia.engine.couchdb.rendering import JSON, as_mime, render, render_local
 from comitia.engine.couchdb.snapshot_reader import SnapshotReader
 from comitia.engine.couchdb.tables import Entry, Sql, Tables
 from comitia.wire.couchdb.documents import LOCAL, USERS, Revision, check_id, parse_revision
-from comitia.wire.couchdb.errors import CouchError, bad_request, not_found
+from comitia.wire.couchdb.errors import CouchError, bad_request, not_found, too_large
 from comitia.wire.couchdb.json_text import to_json
 from comitia.wire.couchdb.multipart import safe_content_type, write_parts
 
 JSON_HEAD: Final[m.Head] = JSON, []
+MAX_ROW_BYTES: Final = 256 << 20
 
 
 def answer(reader: SnapshotReader, read: m.AnyRead) -> Iterator[Any]:
@@ -38,7 +39,8 @@ def answer(reader: SnapshotReader, read: m.AnyRead) -> Iterator[Any]:
                 db, wanted, lambda tables, row: _bulk_get_row(tables, row, options)
             )
             yield from _enclosed(b'{"results":[', rows, b"]}")
-        case m.RevsDiff(db, revisions):
+        case m.RevsDiff(db, offered):
+            revisions = {id: [*map(parse_revision, names)] for id, names in offered.items()}
             yield from _enclosed(b"{", reader.rendered(db, revisions.items(), _missing), b"}")
         case m.AllDocs():
             yield from _enclosed(b"", listings.all_docs(reader, read), b"")
@@ -77,7 +79,7 @@ def _look_up(sql: Sql, read: m.AnyRead) -> Any:
             validates = bool(validation.validators(tables))
             return m.Rules(tables.db, tables.epoch, tables.security, tables.revs_limit, validates)
         case m.GetUser(id) if (tables := named(USERS)) and (entry := tables.entry(id)):
-            living = [leaf for leaf, deleted in tables.leaves(entry.doc).items() if not deleted]
+            living = [leaf for leaf, deleted in tables.leaves(entry.doc, 2).items() if not deleted]
             content = tables.content(entry, entry.winner)
             return content.body if content and len(living) == 1 else None
         case m.CheckDocument(db, id):
@@ -176,10 +178,12 @@ def _bulk_get_row(tables: Tables, text: bytes, options: m.Options) -> bytes:
         if since:
             options = msgspec.structs.replace(options, atts_since=[*map(parse_revision, since)])
         named = None if rev is None else [parse_revision(rev)]
-        docs = []
+        docs, size = [], 0
         for revision in resolve(tables, entry, named, options.latest):
             found = render(tables, entry, revision, options) if entry else None
             docs.append(b'{"ok":%b}' % found.json if found else failure(not_found(), str(revision)))
+            if (size := size + len(docs[-1])) > MAX_ROW_BYTES:
+                raise too_large(f"the revisions of {id} within one row", MAX_ROW_BYTES)
     except CouchError as error:
         if error.status != 400:  # a replicating client would skip the document for good
             raise

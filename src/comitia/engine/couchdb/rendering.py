@@ -51,7 +51,7 @@ def render(
         special["_local_seq"] = entry.seq
     sent = {}
     if options.attachments or options.atts_since:
-        known = max((each[0] for each, _ in history if each in options.atts_since), default=0)
+        known = max((each[0] for each in dict(history).keys() & options.atts_since), default=0)
         sent = {name: each for name, each in content.attachments.items() if each.revpos > known}
     if not multipart and sum(each.length for each in sent.values()) > MAX_INLINE_BYTES:
         raise too_large("the attachments within one JSON document", MAX_INLINE_BYTES)
@@ -95,18 +95,15 @@ def resolve(
     tables: Tables, entry: Entry | None, revisions: list[Revision] | None, latest: bool
 ) -> list[Revision]:
     """Return `revisions`, or all leaves for None; with `latest`, leaves replace their ancestors."""
-    if revisions is not None and not latest:
-        return list(dict.fromkeys(revisions))
-    leaves = list(tables.leaves(entry.doc)) if entry else []
     if revisions is None:
-        return sorted(leaves)
-    found: list[Revision] = []
-    for revision in revisions:
-        later = []
-        if entry is not None and revision not in leaves:
-            later = [leaf for leaf in leaves if revision in dict(tables.history(entry.doc, leaf))]
-        found += later or [revision]
-    return list(dict.fromkeys(found))
+        return sorted(tables.leaves(entry.doc)) if entry else []
+    found: dict[Revision, list[Revision]] = {revision: [] for revision in revisions}
+    if latest and entry and any(tables.row("leaf", entry.doc, each) == (0,) for each in found):
+        for leaf in tables.leaves(entry.doc):
+            for ancestor, _ in tables.history(entry.doc, leaf):
+                if ancestor in found:
+                    found[ancestor].append(leaf)
+    return list(dict.fromkeys(each for named, later in found.items() for each in later or [named]))
 
 
 def as_mime(

@@ -30,7 +30,7 @@ CREATE UNIQUE INDEX changes ON docs(db, seq);
 CREATE TABLE revs(
     db, doc, gen, hash TEXT, parent TEXT, leaf, deleted, attachments BLOB, body BLOB,
     UNIQUE(db, doc, gen, hash));
-CREATE INDEX bodies ON revs(db, doc, leaf, gen, hash, deleted) WHERE body NOTNULL;
+CREATE INDEX bodies ON revs(db, doc, leaf, deleted DESC, gen, hash) WHERE body NOTNULL;
 CREATE TABLE locals(db, id TEXT, number, body BLOB, PRIMARY KEY(db, id));
 -- Pieces belong to an upload, or to a blob that `uses` revisions have as an attachment.
 CREATE TABLE pieces(upload BLOB, number, data BLOB, PRIMARY KEY(upload, number));
@@ -40,6 +40,18 @@ CREATE TABLE blobs(sha256 BLOB PRIMARY KEY, upload BLOB, uses) WITHOUT ROWID;
 PAGE_ROWS: Final = 500
 LAST_CHARACTER: Final = "\U0010ffff"
 _ENTRY: Final = "SELECT id, doc, seq, gen, hash, deleted FROM docs"
+BODIES: Final = "FROM revs INDEXED BY bodies WHERE db = ? AND doc = ? AND body NOTNULL"
+_HISTORY: Final = """
+WITH RECURSIVE path(gen, hash, parent, status) AS (
+    SELECT ?3 + 1, NULL, ?4, NULL
+    UNION ALL
+    SELECT revs.gen, revs.hash, revs.parent,
+        iif(body ISNULL, 'missing', iif(deleted, 'deleted', 'available'))
+    FROM path CROSS JOIN revs
+    WHERE db = ?1 AND doc = ?2 AND revs.gen = path.gen - 1 AND revs.hash = path.parent
+    LIMIT ?5 OFFSET 1)
+SELECT gen, hash, status FROM path"""
+"""Follows the parents from a revision, without visiting the document's other branches."""
 
 decode_attachments = msgspec.msgpack.Decoder(dict[str, Attachment]).decode
 
@@ -125,15 +137,14 @@ class Tables:
 
     # -- revisions --
 
-    def leaves(self, doc: int) -> dict[Revision, bool]:
+    def leaves(self, doc: int, limit: int = -1) -> dict[Revision, bool]:
         """Return whether each leaf is deleted; the winner comes first."""
         rows = self.sql(
-            "SELECT gen, hash, deleted FROM revs INDEXED BY bodies "
-            "WHERE db = ? AND doc = ? AND leaf = 1 AND body NOTNULL",
-            (self.db, doc),
+            f"SELECT gen, hash, deleted {BODIES} AND leaf = 1 "
+            "ORDER BY deleted, gen DESC, hash DESC LIMIT ?",
+            (self.db, doc, limit),
         )
-        ordered = sorted(rows, key=lambda row: (not row[2], row[0], row[1]), reverse=True)
-        return {Revision(gen, hash): bool(deleted) for gen, hash, deleted in ordered}
+        return {Revision(gen, hash): bool(deleted) for gen, hash, deleted in rows}
 
     def row(self, columns: str, doc: int, revision: Revision) -> apsw.SQLiteValues | None:
         """Return `columns` of a revision, or None if it is unknown."""
@@ -151,31 +162,16 @@ class Tables:
 
     def history(self, doc: int, revision: Revision) -> list[tuple[Revision, str]]:
         """Return a revision and its known ancestors, each with its status for `_revs_info`."""
-        rows = self.sql(
-            "SELECT gen, hash, parent, iif(body ISNULL, 'missing', iif(deleted, 'deleted', "
-            "'available')) FROM revs WHERE db = ? AND doc = ? AND gen BETWEEN ? AND ?",
-            (self.db, doc, revision.generation - self.revs_limit + 1, revision.generation),
-        )
-        known = {(gen, hash): (parent, status) for gen, hash, parent, status in rows}
-        history = []
-        while found := known.get(revision):
-            history.append((revision, found[1]))
-            revision = Revision(revision.generation - 1, found[0])
-        return history
+        rows = self.sql(_HISTORY, (self.db, doc, *revision, self.revs_limit))
+        return [(Revision(gen, hash), status) for gen, hash, status in rows]
 
-    def ancestors(self, entry: Entry, document: Document) -> Iterator[tuple[Revision, Content]]:
-        """Yield the revisions in the history of `document` that have a body, nearest first."""
-        rows = self.sql(
-            "SELECT gen, hash FROM revs INDEXED BY bodies "
-            "WHERE db = ? AND doc = ? AND body NOTNULL ORDER BY gen DESC",
-            (self.db, entry.doc),
-        )
-        for revision in [Revision(*row) for row in rows]:
-            distance = document.generation - revision.generation
-            if distance >= 0 and document.history[distance : distance + 1] == [revision.hash]:
-                content = self.content(entry, revision)
-                assert content is not None
-                yield revision, content
+    def nearest_ancestor(self, entry: Entry, document: Document) -> tuple[Revision, Content] | None:
+        """Return the newest revision in the history of `document` that has a body."""
+        for distance, hash in enumerate(document.history):
+            revision = Revision(document.generation - distance, hash)
+            if (content := self.content(entry, revision)) is not None:
+                return revision, content
+        return None
 
     def parent_of_edit(self, entry: Entry | None, document: Document) -> Revision | None:
         """Return the leaf that an edit continues, or None for a new document.  Raises CouchError.

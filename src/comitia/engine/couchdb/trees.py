@@ -9,13 +9,15 @@ from msgspec.structs import replace
 
 from comitia.engine.couchdb import blobs
 from comitia.engine.couchdb.messages import CHANGED
-from comitia.engine.couchdb.tables import Entry, Sql, Tables, decode_attachments
+from comitia.engine.couchdb.tables import BODIES, Entry, Sql, Tables, decode_attachments
 from comitia.wire.couchdb.documents import LOCAL, Attachment, Document, Revision
 from comitia.wire.couchdb.errors import CouchError
 from comitia.wire.couchdb.revision_hash import revision_hash
 
 KEPT_GENERATIONS: Final = 10
 """A write removes the bodies that lie this far behind it, except those of leaves."""
+_IN_RANGE: Final = f"{BODIES} AND leaf = ? AND deleted IN (0, 1) AND gen BETWEEN ? AND ?"
+"""The condition on `deleted` lets SQLite find the range in the index."""
 
 
 def remove_bodies(sql: Sql, rowids: list[tuple[int]]) -> int:
@@ -74,48 +76,41 @@ class Trees(Tables):
         else:
             generation, history = document.generation, document.history
         revision = Revision(generation, history[0])
-        doc, before = (entry.doc, self.leaves(entry.doc)) if entry else (self.seq + 1, {})
-        known = self.row("parent", doc, revision) if entry else None
-        if known is None:
+        doc, leaves = (entry.doc, len(self.leaves(entry.doc, 2))) if entry else (self.seq + 1, 0)
+        if new := entry is None or self.row("1", doc, revision) is None:
             if not new_edit:
                 attachments = self._attachments(entry, document, generation, new_edit)
             self._add_leaf(doc, generation, history, document.deleted, body, attachments)
-        self._join(doc, generation, history, known is None, len(before))
-        after = self.leaves(doc) if entry else {revision: document.deleted}
-        if after != before:
-            self._note_change(document.id, doc, entry, after)
+        if self._join(doc, generation, history, new, leaves) or new:
+            (winner,) = self.leaves(doc, 1).items() if entry else [(revision, document.deleted)]
+            self._note_change(document.id, doc, entry, *winner)
         if entry is not None:
-            self._prune(doc, generation, after)
+            self._prune(doc, generation, len(history))
         return revision
 
     def _attachments(
         self, entry: Entry | None, document: Document, generation: int, new_edit: bool
     ) -> dict[str, Attachment]:
-        """Return the attachments of `document`, with those of its ancestors in place of stubs."""
-        attachments = {}
+        """Return the attachments of `document`, with those of an ancestor in place of stubs."""
+        attachments, ancestor = {}, None
+        if entry is not None and any(each.stub for each in document.attachments.values()):
+            ancestor = self.nearest_ancestor(entry, document)
         for name, given in document.attachments.items():
-            if given.stub:
-                attachments[name] = self._inherited(entry, document, name, new_edit)
+            if not given.stub:
+                if given.upload:
+                    blobs.check_upload(self.sql, given.upload)
+                revpos = generation if new_edit else min(given.revpos or generation, generation)
+                attachments[name] = replace(given, revpos=revpos)
                 continue
-            if given.upload:
-                blobs.check_upload(self.sql, given.upload)
-            revpos = generation if new_edit else min(given.revpos or generation, generation)
-            attachments[name] = replace(given, revpos=revpos)
-        return attachments
-
-    def _inherited(
-        self, entry: Entry | None, document: Document, name: str, new_edit: bool
-    ) -> Attachment:
-        stub = document.attachments[name]
-        for _, content in self.ancestors(entry, document) if entry else ():
+            old = ancestor[1].attachments.get(name) if ancestor else None
             # A revision that this server has never seen may have replaced the attachment.
-            if (old := content.attachments.get(name)) and (
-                new_edit or stub.revpos in (0, old.revpos) or stub.digest == old.digest
+            if old is None or not (
+                new_edit or given.revpos in (0, old.revpos) or given.digest == old.digest
             ):
-                return old
-            break
-        reason = f"Invalid attachment stub in {document.id} for {name}"
-        raise CouchError(412, "missing_stub", reason)
+                reason = f"Invalid attachment stub in {document.id} for {name}"
+                raise CouchError(412, "missing_stub", reason)
+            attachments[name] = old
+        return attachments
 
     def _add_leaf(
         self,
@@ -139,8 +134,8 @@ class Trees(Tables):
             (self.db, doc, generation, history[0], parent, deleted, attached, body),
         )
 
-    def _join(self, doc: int, generation: int, history: list[str], new: bool, leaves: int) -> None:
-        """Record the ancestors in `history`; those that were leaves are so no longer.
+    def _join(self, doc: int, generation: int, history: list[str], new: bool, leaves: int) -> bool:
+        """Record the ancestors in `history`, and return whether one of them was a leaf so far.
 
         This must precede the cut to `revs_limit`, or a far descendant of a leaf would become its
         rival.  It must also go on beyond a known ancestor, because an earlier history may have been
@@ -148,11 +143,11 @@ class Trees(Tables):
         """
         if not leaves:
             history = history[: self.revs_limit]
-        oldest = min(len(history), self.revs_limit) - 1
+        oldest, joined = min(len(history), self.revs_limit) - 1, False
         for distance in range(new, len(history)):
             key = self.db, doc, generation - distance, history[distance]
             parent = history[distance + 1] if distance + 1 < len(history) else None
-            known = self.row("parent", doc, Revision(*key[2:])) if leaves else None
+            known = self.row("parent, leaf", doc, Revision(*key[2:])) if leaves else None
             if known is None:
                 self.sql(
                     "INSERT INTO revs VALUES (?, ?, ?, ?, ?, 0, 0, NULL, NULL)", (*key, parent)
@@ -163,18 +158,19 @@ class Trees(Tables):
                 "WHERE db = ? AND doc = ? AND gen = ? AND hash = ?",
                 (parent, distance == 0, *key),
             )
+            joined |= bool(distance and known[1])
             if known[0] not in (None, parent):  # the stored history wins over one that differs
-                return
+                break
             if leaves == 1 and (
                 distance >= oldest
                 or self.row("1", doc, Revision(generation - oldest, history[oldest]))
             ):
-                return  # no other leaf can be joined, and the rest is known
+                break  # no other leaf can be joined, and the rest is known
+        return joined
 
     def _note_change(
-        self, id: str, doc: int, entry: Entry | None, leaves: dict[Revision, bool]
+        self, id: str, doc: int, entry: Entry | None, winner: Revision, deleted: bool
     ) -> None:
-        winner, deleted = next(iter(leaves.items()))
         if entry is not None:
             self.deleted -= entry.deleted
             self.living -= not entry.deleted
@@ -184,24 +180,27 @@ class Trees(Tables):
         row = self.db, id, doc, self.seq, *winner, deleted
         self.sql("REPLACE INTO docs VALUES (?, ?, ?, ?, ?, ?, ?)", row)
 
-    def _prune(self, doc: int, generation: int, leaves: dict[Revision, bool]) -> None:
-        """Remove old bodies, and the generations that are not within `revs_limit` of a leaf."""
+    def _prune(self, doc: int, generation: int, ancestors: int) -> None:
+        """Remove old bodies, and the generations that are not within `revs_limit` of a leaf.
+
+        Only the leaves near the written history count, because a document may have thousands.
+        """
         if generation > KEPT_GENERATIONS:
             self._remove_bodies(doc, 0, generation - KEPT_GENERATIONS)
+        low, high = generation - ancestors - self.revs_limit, generation + self.revs_limit
         kept = 0
-        for leaf in sorted(leaves):
-            if (last := leaf.generation - self.revs_limit) > kept:
+        if low > 0:
+            kept = self.sql(f"SELECT max(gen) {_IN_RANGE}", (self.db, doc, 1, 0, low)).get or 0
+        near = f"SELECT DISTINCT gen {_IN_RANGE} ORDER BY gen"
+        for (leaf,) in list(self.sql(near, (self.db, doc, 1, low + 1, high))):
+            if (last := leaf - self.revs_limit) > kept:
                 self._remove_bodies(doc, kept + 1, last)
                 self.sql(
                     "DELETE FROM revs WHERE db = ? AND doc = ? AND gen BETWEEN ? AND ?",
                     (self.db, doc, kept + 1, last),
                 )
-            kept = leaf.generation
+            kept = leaf
 
     def _remove_bodies(self, doc: int, first: int, last: int) -> None:
-        rows = self.sql(
-            "SELECT rowid FROM revs INDEXED BY bodies "
-            "WHERE db = ? AND doc = ? AND leaf = 0 AND gen BETWEEN ? AND ? AND body NOTNULL",
-            (self.db, doc, first, last),
-        )
+        rows = self.sql(f"SELECT rowid {_IN_RANGE}", (self.db, doc, 0, first, last))
         self.bytes -= remove_bodies(self.sql, list(rows))

@@ -77,10 +77,10 @@ def _old_document(tables: Tables, entry: Entry | None, document: Document) -> by
     """
     if entry is None:
         return b"null"
-    nearest = next((revision for revision, _ in tables.ancestors(entry, document)), None)
+    nearest = tables.nearest_ancestor(entry, document)
     if nearest is None and entry.deleted:
         return b"null"
-    rendition = render(tables, entry, nearest or entry.winner, PLAIN)
+    rendition = render(tables, entry, nearest[0] if nearest else entry.winner, PLAIN)
     assert rendition is not None
     return rendition.json
 

@@ -53,8 +53,8 @@ class Caller(NamedTuple):
 
     name: str | None = None
     roles: tuple[str, ...] = ()
-    salts: tuple[bytes, ...] = ()
-    """One value for each password of the user, so that cookies and feeds end with a password."""
+    salt: bytes = b""
+    """Changes with the user's passwords, which ends its cookies and feeds; empty if unknown."""
     method: str = "default"
 
     @property
@@ -65,6 +65,11 @@ class Caller(NamedTuple):
     def administers(self, database: Database) -> bool:
         """Return whether the caller administers `database`."""
         return self.is_admin or self._belongs_to(database.security.admins)
+
+    def check_login(self, settings: Settings) -> None:
+        """Raise CouchError if the settings require a login, and the caller has none."""
+        if self.name is None and settings.requires_login:
+            raise unauthorized("Authentication required.")
 
     def check_admin(self, database: Database) -> None:
         """Raise CouchError unless the caller administers `database`."""
@@ -127,20 +132,21 @@ class Logins:
         if caller.name is None:
             return self.anonymous
         now, _ = await self._look_up(caller.name)
-        if now is None or not set(caller.salts or [b""]) <= set(now.salts or [b""]):
+        if now is None or now.salt != caller.salt:
             raise unauthorized(WRONG_PASSWORD)
         return now
 
     async def _look_up(self, name: str) -> tuple[Caller | None, Account | None]:
         """Return a user, and its account unless it is a user of the cluster."""
         if self._guard.right(SERVICE, user := _cluster_name(name)) > AccessLevel.NONE:
-            return Caller(name, (ADMIN_ROLE,), tuple(self._guard.sasl_keys(user))), None
+            # All passwords count: a login with an old one must not outlive it through a new one.
+            return Caller(name, (ADMIN_ROLE,), b"".join(sorted(self._guard.sasl_keys(user)))), None
         if len(name) > MAX_NAME:
             return None, None
         if (account := await self._hub.user(USER_PREFIX + name, _parse_account)) is None:
             return None, None
         roles = tuple(role for role in account.roles if not role.startswith("_"))
-        return Caller(name, roles, (f"{account.salt} {account.derived_key}".encode(),)), account
+        return Caller(name, roles, f"{account.salt} {account.derived_key}".encode()), account
 
     async def _verifies(self, account: Account, name: str, password: str, source: str) -> bool:
         # Behind a proxy all users have one address, and one user must not lock out the others.
@@ -176,7 +182,7 @@ class Logins:
         value, age_s = "", 0
         if caller.name is not None:
             claim = f"{caller.name}:{int(time.time()):X}".encode()
-            signature = _sign(claim, caller.salts[0] if caller.salts else b"", settings)
+            signature = _sign(claim, caller.salt, settings)
             value = urlsafe_b64encode(b"%b:%b" % (claim, signature)).decode().rstrip("=")
             age_s = settings.session_s
         cookie = f"AuthSession={value}; Version=1; Max-Age={age_s}; Path=/; HttpOnly"
@@ -194,9 +200,8 @@ class Logins:
         except ValueError:
             return None
         caller, _ = await self._look_up(name)
-        for salt in caller.salts or [b""] if caller else ():
-            if caller and hmac.compare_digest(signature, _sign(claim, salt, settings)):
-                return caller._replace(salts=(salt,) if salt else (), method="cookie")
+        if caller and hmac.compare_digest(signature, _sign(claim, caller.salt, settings)):
+            return caller._replace(method="cookie")
         return None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import zlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -14,16 +14,30 @@ from comitia.frontends.couchdb.auth import Caller, Logins
 from comitia.frontends.couchdb.hub import Database, Hub
 from comitia.frontends.couchdb.settings import Settings, is_count
 from comitia.frontends.couchdb.watchers import Watchers
+from comitia.service.connection import ClientConnection
 from comitia.service.http import JSON, HttpRequest, HttpResponse
+from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.wire.couchdb.documents import Revision, parse_revision
-from comitia.wire.couchdb.errors import CouchError, bad_request, too_large
-from comitia.wire.couchdb.json_text import parse_json, to_json
+from comitia.wire.couchdb.errors import CouchError, bad_request, too_large, unavailable
+from comitia.wire.couchdb.json_text import (
+    MAX_VALUES,
+    SLICE_BYTES,
+    count_values,
+    decode_json,
+    parse_json,
+    to_json,
+)
 
 MAX_DOCUMENTS_BYTES: Final = 128 << 20
 """The most JSON in a request that writes documents."""
 MAX_QUERY_BYTES: Final = 8 << 20
 """The most JSON in any other request."""
+MAX_QUERY_VALUES: Final = 500_000
+VALUE_BYTES: Final = 40
+"""About the memory of a decoded value."""
+PAUSE_S: Final = 0.001
+"""The pause after a long text is decoded; in one turn, the member could not answer its peers."""
 UNLIMITED: Final = 1 << 60
 
 
@@ -34,6 +48,8 @@ class Service:
         self.hub = Hub(backend, machine)
         self.logins = Logins(self.hub, backend.guard)
         self.watchers = Watchers(self.hub)
+        self.decoding = asyncio.Lock()
+        """Keeps the long texts of many requests from being decoded in one turn of the loop."""
         backend.guard.follow_users(self.watchers.wake_all)
 
     def close(self) -> None:
@@ -69,6 +85,8 @@ class Call:
     """One request.  Its readers raise CouchError."""
 
     service: Service
+    listener: Listener[Any]
+    connection: ClientConnection
     request: HttpRequest
     settings: Settings
     caller: Caller
@@ -154,17 +172,55 @@ class Call:
             raise CouchError(415, "bad_content_type", "Content-Encoding must be gzip or identity")
         return gunzipped(self.request.chunks()) if encoding == "gzip" else self.request.chunks()
 
+    def keep(self, size: int = 0) -> None:
+        """Count `size` more bytes against the member's budget, and note that the request advances.
+
+        The budget closes connections, which frees nothing unless their large requests end here.
+        """
+        self.request.kept_bytes += size
+        if self.request.kept_bytes > PIECE_BYTES:
+            budget = self.listener.budget.unfinished
+            budget.progressed(self.connection)
+            if not self.connection.lost:
+                budget.note(self.connection)
+            if self.connection.lost:
+                raise unavailable("the connection has ended")
+
     async def read(self, limit: int, chunks: AsyncIterator[bytes] | None = None) -> bytes:
         """Return the body, or the part of it in `chunks`, if it has at most `limit` bytes."""
-        kept = []
+        kept, size = [], 0
         async for chunk in chunks or self.chunks():
-            kept.append(chunk)
-            self.request.kept_bytes += len(chunk)
-            if self.request.kept_bytes > limit:
+            if (size := size + len(chunk)) > limit:
                 raise too_large("the body of this request", limit)
+            kept.append(chunk)
+            self.keep(len(chunk))
         return b"".join(kept)
 
-    async def json(self, expected: Any, limit: int = MAX_QUERY_BYTES) -> Any:
+    async def json(self, expected: Any, limit: int = MAX_QUERY_BYTES, if_empty: bytes = b"") -> Any:
         """Return the body, which must be JSON of the type `expected`."""
         self.require_json()
-        return parse_json(await self.read(limit), expected)
+        text = await self.read(limit) or if_empty
+        return await self.decode(text, expected, count_values(text, MAX_QUERY_VALUES))
+
+    async def document(self, text: bytes) -> dict[str, Any]:
+        """Return the members of the document in `text`."""
+        fields: dict[str, Any] = (
+            parse_json(text, dict)
+            if len(text) <= SLICE_BYTES
+            else await self.decode(text, dict, count_values(text, MAX_VALUES))
+        )
+        return fields
+
+    async def decode(self, text: bytes, expected: Any, counts: Iterator[int]) -> Any:
+        """Return the value of `text` once `counts` has measured it; other work runs meanwhile."""
+        count = next(counts, 0)
+        if len(text) <= SLICE_BYTES:
+            return decode_json(text, expected)
+        async with self.service.decoding:
+            for count in counts:  # noqa: B007 - the last one is the total
+                self.keep()
+                await asyncio.sleep(0)
+            self.keep(VALUE_BYTES * count)
+            value = decode_json(text, expected)
+            await asyncio.sleep(PAUSE_S)
+        return value

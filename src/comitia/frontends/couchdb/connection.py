@@ -48,7 +48,7 @@ class CouchConnection(HttpConnection):
         return response
 
     async def _answer(self, request: HttpRequest) -> HttpResponse:
-        service = self._service
+        service, listener = self._service, self._listener
         self._check_host(request)
         origin = request.headers.get("origin")
         preflight = request.method == "OPTIONS" and origin is not None
@@ -65,13 +65,15 @@ class CouchConnection(HttpConnection):
         source, encrypted = self.address.rpartition(":")[0], self._encrypted
         caller = await service.logins.identify(request.headers, source, settings)
         if caller.name is not None:
-            self._listener.note_stranger(self.id, False)
+            listener.note_stranger(self.id, False)
         parameters = {name: values[-1] for name, values in request.query.items()}
         path = _parse_path(request.path)
-        call = Call(service, request, settings, caller, source, encrypted, path, parameters)
+        call = Call(
+            service, listener, self, request, settings, caller, source, encrypted, path, parameters
+        )
         response = await routes.dispatch(call)
         # A cookie that does not end with its password must at least expire.
-        if caller.method == "cookie" and caller.salts and request.method == "GET":
+        if caller.method == "cookie" and caller.salt and request.method == "GET":
             response.headers = [
                 *response.headers,
                 service.logins.cookie(caller, settings, encrypted),

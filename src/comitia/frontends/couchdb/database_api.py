@@ -12,7 +12,7 @@ from comitia.frontends.couchdb.call import UNLIMITED, Call, reply
 from comitia.frontends.couchdb.hub import Security, database_key
 from comitia.service.http import HttpResponse
 from comitia.system import random
-from comitia.wire.couchdb.documents import MAX_HISTORY, USERS, parse_revision
+from comitia.wire.couchdb.documents import MAX_HISTORY, USERS
 from comitia.wire.couchdb.errors import CouchError, bad_request, not_implemented
 from comitia.wire.couchdb.json_text import parse_json, to_json
 
@@ -114,8 +114,7 @@ async def put_revs_limit(call: Call) -> HttpResponse:
 async def revs_diff(call: Call) -> HttpResponse:
     """Tell a replicator which of its revisions are unknown here."""
     offered = await call.json(dict[str, list[str]])
-    revisions = {id: [*map(parse_revision, revs)] for id, revs in offered.items()}
-    return await call.hub.respond(m.RevsDiff(call.db, revisions), call.request)
+    return await call.hub.respond(m.RevsDiff(call.db, offered), call.request)
 
 
 async def bulk_get(call: Call) -> HttpResponse:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final
+from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -22,12 +22,9 @@ from comitia.wire.couchdb.documents import (
     check_id,
     parse_revision,
 )
-from comitia.wire.couchdb.errors import CouchError, bad_request, conflict, not_found
-from comitia.wire.couchdb.json_text import parse_json
+from comitia.wire.couchdb.errors import CouchError, bad_request, conflict, not_found, too_large
+from comitia.wire.couchdb.json_text import SLICE_BYTES, count_documents
 from comitia.wire.couchdb.multipart import MultipartReader
-
-SLICE_BYTES: Final = 64 << 10
-"""`_bulk_docs` lets the member do other work whenever it has parsed this much."""
 
 
 class Bulk(msgspec.Struct):
@@ -70,7 +67,8 @@ async def get(call: Call) -> HttpResponse:
 
 async def post(call: Call) -> HttpResponse:
     """Write a document that names its id, or gets a random one."""
-    fields = await call.json(dict, MAX_DOCUMENTS_BYTES)
+    call.require_json()
+    fields = await call.document(await call.read(MAX_DOCUMENTS_BYTES))
     revision = await writes.write_one(call, fields)
     return _written(fields["_id"], revision, 201)
 
@@ -81,17 +79,19 @@ async def put(call: Call) -> HttpResponse:
     if call.content_type == "multipart/related":
         chunks = call.chunks()
         parts = MultipartReader(call.request.headers["content-type"], chunks)
-    fields = parse_json(await call.read(MAX_DOCUMENTS_BYTES, parts.part() if parts else None), dict)
+    text = await call.read(MAX_DOCUMENTS_BYTES, parts.part() if parts else None)
+    fields = await call.document(text)
     if (revision := _named_revision(call, fields.get("_rev"))) is not None:
         fields["_rev"] = str(revision)
-    document = await writes.prepare(call, fields | {"_id": id}, new_edit, parts is not None)
+    fields["_id"] = id
+    document = await writes.prepare(call, fields, new_edit, parts is not None)
     if parts is not None:
         for each in document.attachments.values():
             if each.follows:  # parts belong to attachments by their position
                 await writes.upload(
                     call, each, gunzipped(parts.part()) if each.gzip else parts.part()
                 )
-        await call.read(MAX_DOCUMENTS_BYTES, chunks)
+        await call.read(SLICE_BYTES, chunks)  # what follows the last part
     return _written(id, await writes.store_one(call, document, new_edit), 201)
 
 
@@ -106,24 +106,36 @@ async def delete(call: Call) -> HttpResponse:
     return _written(id, await writes.write_one(call, fields), 200)
 
 
+async def _read_bulk(call: Call) -> tuple[list[Document], bool]:
+    """Return the documents of `_bulk_docs`, and whether they are new edits."""
+    call.require_json()
+    body = await call.read(MAX_DOCUMENTS_BYTES)
+    bulk: Bulk = await call.decode(body, Bulk, count_documents(body))
+    documents, kept_bytes = [], call.request.kept_bytes
+    size = unpaused = 0
+    for text in bulk.docs:
+        document = await writes.prepare(call, await call.document(bytes(text)), bulk.new_edits)
+        documents.append(document)
+        call.request.kept_bytes = kept_bytes  # the decoded values are gone
+        if (size := size + document.size) > MAX_DOCUMENTS_BYTES:  # a history grows in memory
+            raise too_large("the documents of a request", MAX_DOCUMENTS_BYTES)
+        if (unpaused := unpaused + len(text) + 200) > SLICE_BYTES:
+            unpaused = 0
+            call.keep()
+            await asyncio.sleep(0)
+    return documents, bulk.new_edits
+
+
 async def bulk_docs(call: Call) -> HttpResponse:
     """Write many documents, each by itself; a malformed one fails the request before any write."""
-    call.require_json()
-    bulk: Bulk = parse_json(await call.read(MAX_DOCUMENTS_BYTES), Bulk, checks_depth=False)
-    documents: list[Document] = []
-    parsed = 0
-    for text in bulk.docs:
-        documents.append(await writes.prepare(call, parse_json(bytes(text), dict), bulk.new_edits))
-        if (parsed := parsed + len(text) + 200) > SLICE_BYTES:
-            parsed = 0
-            await asyncio.sleep(0)
+    documents, new_edits = await _read_bulk(call)
     rows: list[dict[str, Any]] = []
-    results = await writes.store(call, documents, bulk.new_edits)
+    results = await writes.store(call, documents, new_edits)
     for document, result in zip(documents, results, strict=True):
         if isinstance(result, str):
-            rows += [{"ok": True, "id": document.id, "rev": result}] * bulk.new_edits
+            rows += [{"ok": True, "id": document.id, "rev": result}] * new_edits
         elif result.status in (401, 403, 409):
-            named = {} if bulk.new_edits else {"rev": str(document.revision)}
+            named = {} if new_edits else {"rev": str(document.revision)}
             rows.append({"id": document.id} | named | result.as_json())
         else:  # in a row, a replicating client would take it for a final refusal
             raise result

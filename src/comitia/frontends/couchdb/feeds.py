@@ -9,13 +9,13 @@ from typing import Any, Final
 import msgspec
 
 from comitia.engine.couchdb import messages as m
-from comitia.frontends.couchdb.call import MAX_QUERY_BYTES, UNLIMITED, Call
+from comitia.frontends.couchdb.call import UNLIMITED, Call
 from comitia.frontends.couchdb.settings import is_count
 from comitia.frontends.couchdb.watchers import Watcher
 from comitia.service.http import Chunks, HttpResponse, gathered
 from comitia.wire.couchdb.documents import DESIGN, USERS
 from comitia.wire.couchdb.errors import CouchError, bad_request, not_implemented
-from comitia.wire.couchdb.json_text import parse_json, to_json
+from comitia.wire.couchdb.json_text import to_json
 
 DEFAULT_MS: Final = 60_000
 MIN_HEARTBEAT_MS: Final = 10
@@ -24,10 +24,7 @@ MAX_WAIT_MS: Final = 86_400_000
 
 async def changes(call: Call) -> HttpResponse:
     """Report the changes of a database."""
-    body = {}
-    if call.request.method == "POST":
-        call.require_json()
-        body = parse_json(await call.read(MAX_QUERY_BYTES) or b"{}", dict)
+    body = await call.json(dict, if_empty=b"{}") if call.request.method == "POST" else {}
     feed = Feed(call, body)
     chunks = feed.chunks()
     await anext(chunks)  # an error of the first page becomes the status
@@ -152,6 +149,7 @@ class Feed:
         page = m.ChangesPage(*await call.hub.ask(self._read))
         # This follows the read, so that nothing written after a revocation reaches the user.
         caller = await call.service.logins.refreshed(call.caller)
+        caller.check_login(await call.hub.settings())
         caller.check_member(database := await call.hub.database(call.database.name))
         if database.name == USERS:
             caller.check_admin(database)

@@ -30,6 +30,9 @@ SETTINGS_KEY: Final = b""
 CACHED_RULES: Final = 10_000
 SWEEP_S: Final = 3600
 """How often a member that has had a request looks for abandoned uploads and unfinished sweeps."""
+SANDBOX_READS: Final = 8
+"""The reads that may run users' code at once; the engine would refuse many more."""
+SANDBOX_WAIT_S: Final = 30
 
 encode = msgspec.msgpack.encode
 
@@ -37,6 +40,12 @@ encode = msgspec.msgpack.encode
 def database_key(name: str) -> bytes:
     """Return the key of a database's rules."""
     return b"/" + name.encode()
+
+
+def _needs_sandbox(read: m.AnyRead) -> bool:
+    if isinstance(read, m.GetChanges):
+        return bool(read.filter.design) or b'"$regex"' in read.filter.selector
+    return isinstance(read, m.Validate | m.CheckDesign)
 
 
 class Group(msgspec.Struct):
@@ -77,6 +86,7 @@ class Hub:
         self._shared: dict[tuple[int, bytes], asyncio.Task[Any]] = {}
         self._sweeper: asyncio.Task[None] | None = None
         self._sweep_due = asyncio.Event()
+        self._sandbox_turns = asyncio.Semaphore(SANDBOX_READS)
 
     async def barrier(self) -> None:
         """Wait until reads and cached rules reflect every write that was acknowledged so far."""
@@ -116,9 +126,21 @@ class Hub:
         """Return the value of a read.  Equal reads of the same state share one request."""
         key = self.machine.number, encode(read)
         if (task := self._shared.get(key)) is None:
-            task = self._shared[key] = asyncio.create_task(self._value(key[1]))
+            value = self._value_in_turn if _needs_sandbox(read) else self._value
+            task = self._shared[key] = asyncio.create_task(value(key[1]))
             task.add_done_callback(lambda _: self._shared.pop(key))
         return await task
+
+    async def _value_in_turn(self, read: bytes) -> Any:
+        try:
+            async with asyncio.timeout(SANDBOX_WAIT_S):
+                await self._sandbox_turns.acquire()
+        except TimeoutError:
+            raise unavailable("too many requests wait for JavaScript or $regex") from None
+        try:
+            return await self._value(read)
+        finally:
+            self._sandbox_turns.release()
 
     async def _value(self, read: bytes) -> Any:
         (value,) = [item async for item in self._items(read)]

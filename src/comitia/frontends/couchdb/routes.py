@@ -18,7 +18,7 @@ from comitia.frontends.couchdb.auth import require_admin
 from comitia.frontends.couchdb.call import Call, reply
 from comitia.service.http import HttpResponse
 from comitia.wire.couchdb.documents import DESIGN, USERS
-from comitia.wire.couchdb.errors import not_implemented, unauthorized
+from comitia.wire.couchdb.errors import not_implemented
 
 
 class Access(Enum):
@@ -126,8 +126,8 @@ async def dispatch(call: Call) -> HttpResponse:
         error = {"error": "method_not_allowed", "reason": f"Only {allowed} allowed"}
         return reply(error, 405, ("Allow", allowed))
     access, handler = route
-    if access is not ALWAYS and caller.name is None and call.settings.requires_login:
-        raise unauthorized("Authentication required.")
+    if access is not ALWAYS:
+        caller.check_login(call.settings)
     if access is ADMIN:
         require_admin(caller)
     elif access not in (ALWAYS, ANYONE):
@@ -138,4 +138,6 @@ async def dispatch(call: Call) -> HttpResponse:
             caller.check_member(database)
             if access is DATABASE_ADMIN or database.name == USERS:
                 caller.check_admin(database)
+            # A public database needs no login, so its clients get the budget of those with one.
+            call.listener.note_stranger(call.connection.id, False)
     return await handler(call)

@@ -16,7 +16,14 @@ from comitia.frontends.couchdb import users
 from comitia.frontends.couchdb.call import Call
 from comitia.frontends.couchdb.hub import RulesChanged, database_key
 from comitia.system import random
-from comitia.wire.couchdb.documents import DESIGN, USERS, Attachment, Document, parse_document
+from comitia.wire.couchdb.documents import (
+    DESIGN,
+    USERS,
+    Attachment,
+    Document,
+    decode_base64,
+    parse_document,
+)
 from comitia.wire.couchdb.errors import CouchError, bad_request, too_large, unavailable
 from comitia.wire.couchdb.json_text import to_json
 
@@ -43,15 +50,15 @@ async def prepare(
         if attachment.follows and not has_parts:
             raise bad_request(f"the attachment {name} follows, but the request has no parts")
         if not (attachment.stub or attachment.follows):
-            await upload(call, attachment, _sliced(attachment.data))
+            await upload(call, attachment, _decoded(name, attachment.data))
     if document.id.startswith(DESIGN) and call.caller.administers(call.database):
         await call.hub.ask(m.CheckDesign(b"{}" if document.deleted else document.body))
     return document
 
 
-async def _sliced(data: bytes) -> AsyncIterator[bytes]:
-    for start in range(0, len(data), PIECE_BYTES):
-        yield data[start : start + PIECE_BYTES]
+async def _decoded(name: str, text: bytes) -> AsyncIterator[bytes]:
+    for data in decode_base64(name, text):
+        yield data
 
 
 async def upload(call: Call, attachment: Attachment, chunks: AsyncIterator[bytes]) -> None:
@@ -79,7 +86,7 @@ class Pieces:
     """Stores data in the log as they arrive, in pieces of `PIECE_BYTES`."""
 
     def __init__(self, call: Call) -> None:
-        self._hub, self._name, self._count = call.hub, random.token_bytes(16), 0
+        self._call, self._name, self._count = call, random.token_bytes(16), 0
         self.rest = bytearray()
 
     async def add(self, data: bytes) -> None:
@@ -95,7 +102,9 @@ class Pieces:
         return self._name
 
     async def _store(self) -> None:
-        await self._hub.execute(m.Piece(self._name, self._count, bytes(self.rest[:PIECE_BYTES])))
+        self._call.keep()
+        data = bytes(self.rest[:PIECE_BYTES])
+        await self._call.hub.execute(m.Piece(self._name, self._count, data))
         del self.rest[:PIECE_BYTES]
         self._count += 1
 
@@ -123,6 +132,7 @@ async def store(call: Call, documents: list[Document], new_edits: bool) -> list[
         while waiting and size < PIECE_BYTES and len(batch) < BATCH_DOCUMENTS:
             number, batch[number] = waiting.popleft()
             size += batch[number].size
+        call.keep()
         settled = await _attempt(call, batch, new_edits)
         results |= settled
         waiting.extendleft(each for each in reversed(batch.items()) if each[0] not in settled)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode
+from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from comitia.wire.couchdb.errors import CouchError, bad_request
-from comitia.wire.couchdb.json_text import to_json
+from comitia.wire.couchdb.errors import CouchError, bad_request, too_large
+from comitia.wire.couchdb.json_text import SLICE_BYTES, to_json
 
 DESIGN: Final = "_design/"
 LOCAL: Final = "_local/"
@@ -18,6 +19,10 @@ BINARY: Final = "application/octet-stream"
 MAX_ID_BYTES: Final = 8 << 10
 MAX_GENERATION: Final = 1 << 53
 MAX_HISTORY: Final = 100_000
+MAX_ATTACHMENTS: Final = 10_000
+MAX_CONTENT_TYPE: Final = 1000
+MAX_METADATA_BYTES: Final = 8 << 20
+"""The most `Document.metadata_bytes`; unlike data, they cannot travel in pieces."""
 
 _REVISION = re.compile(r"([0-9]{1,16})-(.{0,255})", re.DOTALL)
 MD5_HEX: Final = re.compile(r"[0-9a-fA-F]{32}")
@@ -46,6 +51,7 @@ class Attachment(msgspec.Struct, omit_defaults=True):
     sha256: bytes = b""
     """Finds the stored data.  The front end computes it, because MD5 digests can collide."""
     data: bytes = b""
+    """`parse_document` leaves these in Base64, for `decode_base64`."""
     upload: bytes = b""
     """Names the pieces that earlier commands have stored, instead of `data`."""
     stub: bool = False
@@ -75,10 +81,18 @@ class Document(msgspec.Struct, array_like=True):
         return Revision(self.generation, self.history[0]) if self.history else None
 
     @property
+    def metadata_bytes(self) -> int:
+        """About the memory that the id, the history and the list of attachments need."""
+        size = 100 + len(self.id) + sum(map(len, self.history)) + 40 * len(self.history)
+        for name, each in self.attachments.items():
+            size += 200 + len(name) + len(each.content_type) + len(each.digest)
+        return size
+
+    @property
     def size(self) -> int:
         """About the bytes that the document adds to a command."""
-        attached = sum([len(each.data) + 200 for each in self.attachments.values()])
-        return len(self.id) + len(self.body) + 40 * len(self.history) + attached + 100
+        attached = sum([len(each.data) for each in self.attachments.values()])
+        return self.metadata_bytes + len(self.body) + attached
 
 
 def parse_revision(text: object) -> Revision:
@@ -112,11 +126,11 @@ def check_id(id: object) -> str:
 
 def parse_document(fields: dict[str, Any], new_edit: bool) -> Document:
     """Return the document with these `fields`, which include `_id`.  Raises CouchError."""
-    id, body = check_id(fields["_id"]), {}
-    for name, value in fields.items():
-        if name[:1] != "_" or name.startswith("_replication_"):
-            body[name] = value
-        elif name not in _SPECIAL:
+    id, body = check_id(fields["_id"]), fields.copy()
+    for name in [name for name in fields if name[:1] == "_"]:
+        if name in _SPECIAL:
+            del body[name]
+        elif not name.startswith("_replication_"):
             raise _invalid(f"Bad special document member: {name}")
     if not isinstance(deleted := fields.get("_deleted", False), bool):
         raise _invalid("Bad special document member: _deleted")
@@ -130,7 +144,11 @@ def parse_document(fields: dict[str, Any], new_edit: bool) -> Document:
         raise bad_request(
             "When `new_edits: false`, the document needs `_rev` or `_revisions` specified"
         )
-    return Document(id, generation, history, deleted, to_json(body), attachments)
+    document = Document(id, generation, history, deleted, to_json(body), attachments)
+    if document.metadata_bytes > MAX_METADATA_BYTES:
+        what = f"the history and the list of attachments of {id}"
+        raise too_large(what, MAX_METADATA_BYTES, "document_too_large")
+    return document
 
 
 def _invalid(reason: str) -> CouchError:
@@ -162,11 +180,16 @@ def check_attachment_name(name: str) -> None:
 def _parse_attachments(given: object) -> dict[str, Attachment]:
     if not isinstance(given, dict) or not all(isinstance(each, dict) for each in given.values()):
         raise _invalid("Bad special document member: _attachments")
+    if len(given) > MAX_ATTACHMENTS:
+        reason = f"a document may have {MAX_ATTACHMENTS:,} attachments"
+        raise CouchError(413, "document_too_large", reason)
     attachments = {}
     for name, fields in given.items():
         check_attachment_name(name)
         attachment = attachments[name] = Attachment()
         if isinstance(content_type := fields.get("content_type"), str):
+            if len(content_type) > MAX_CONTENT_TYPE:
+                raise bad_request(f"a content type may have {MAX_CONTENT_TYPE:,} characters")
             attachment.content_type = content_type
         if type(revpos := fields.get("revpos")) is int and 0 < revpos <= MAX_GENERATION:
             attachment.revpos = revpos
@@ -174,9 +197,21 @@ def _parse_attachments(given: object) -> dict[str, Attachment]:
             attachment.stub, attachment.digest = True, str(fields.get("digest", ""))
         elif fields.get("follows") is True:
             attachment.follows, attachment.gzip = True, fields.get("encoding") == "gzip"
+        elif isinstance(data := fields.get("data"), str):
+            attachment.data = data.encode()
         else:
-            try:
-                attachment.data = b64decode("".join(fields["data"].split()), validate=True)
-            except (KeyError, AttributeError, ValueError):
-                raise bad_request(f"Invalid attachment data for {name}") from None
+            raise bad_request(f"Invalid attachment data for {name}")
     return attachments
+
+
+def decode_base64(name: str, text: bytes) -> Iterator[bytes]:
+    """Yield the data of the attachment `name` in slices.  Raises CouchError."""
+    rest = b""
+    for end in range(SLICE_BYTES, len(text) + SLICE_BYTES, SLICE_BYTES):
+        rest += text[end - SLICE_BYTES : end].translate(None, b" \t\r\n")
+        whole = len(rest) if end >= len(text) else len(rest) // 4 * 4
+        try:
+            data, rest = b64decode(rest[:whole], validate=True), rest[whole:]
+        except ValueError:
+            raise bad_request(f"Invalid attachment data for {name}") from None
+        yield data

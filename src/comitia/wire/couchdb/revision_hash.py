@@ -70,6 +70,5 @@ def _integer(value: int) -> bytes:
         return b"a%c" % value
     if -(1 << 31) <= value < 1 << 31:
         return struct.pack(">ci", b"b", value)
-    size = (value.bit_length() + 7) // 8
-    head = b"n%c" % size if size < 256 else _header(b"o", size)
-    return head + bytes([value < 0]) + abs(value).to_bytes(size, "little")
+    size = (value.bit_length() + 7) // 8  # `MAX_DIGITS` keeps this below 256
+    return b"n%c%c" % (size, value < 0) + abs(value).to_bytes(size, "little")

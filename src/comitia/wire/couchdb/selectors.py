@@ -44,9 +44,9 @@ def sort_key(value: Any) -> tuple[Any, ...]:
             letters = "".join([each for each in accented if not unicodedata.combining(each)])
         return 2, letters.translate(_RANKS), accented, value.swapcase()
     if isinstance(value, list):
-        return 3, [sort_key(item) for item in value]
+        return 3, tuple(map(sort_key, value))
     if isinstance(value, dict):
-        return 4, [(sort_key(name), sort_key(item)) for name, item in value.items()]
+        return 4, tuple([(sort_key(name), sort_key(item)) for name, item in value.items()])
     return 1, value
 
 
@@ -130,7 +130,7 @@ def _test(name: str, argument: Any) -> Predicate:
             compare, key = _COMPARISONS[name], sort_key(argument)
             return lambda value: compare(sort_key(value), key)
         case "$in" | "$nin", list():
-            keys, wanted = [sort_key(each) for each in argument], name == "$in"
+            keys, wanted = set(map(sort_key, argument)), name == "$in"
             return lambda value: (
                 wanted
                 == any(
@@ -139,13 +139,10 @@ def _test(name: str, argument: Any) -> Predicate:
                 )
             )
         case "$all", list():
-            keys = [sort_key(each) for each in argument]
+            keys = set(map(sort_key, argument))
             return lambda value: (
                 isinstance(value, list)
-                and (
-                    argument == [value]
-                    or (bool(keys) and all(map([*map(sort_key, value)].__contains__, keys)))
-                )
+                and (argument == [value] or (bool(keys) and keys <= set(map(sort_key, value))))
             )
         case "$type", str():
             return lambda value: _TYPES[type(value)] == argument
