@@ -14,7 +14,7 @@ from test_cluster_monitor import said, told
 from comitia import protocols
 from comitia.explorer.lessons import LESSONS
 from comitia.explorer.page import WEB_DIRECTORY
-from comitia.explorer.session import Scenario, Session
+from comitia.explorer.session import Scenario, Session, load_protocol, protocol_names
 from comitia.frontends.etcd.monitoring import ADVICE
 from comitia.ops.cluster_health import assess_health
 from comitia.system.operator_statistics import Summary, Usage
@@ -40,8 +40,8 @@ def test_what_is_said_in_english_is_said_in_chinese_of_the_same_things(page: str
 
 def test_every_invariant_and_every_field_that_is_shown_first_has_a_chinese_name() -> None:
     known = words("zh")
-    for name in protocols.names():
-        protocol = protocols.load(name)
+    for name in protocol_names():
+        protocol = load_protocol(name)
         names = [f"promise.{type(promise()).__name__}" for promise in protocol.invariants]
         names += [f"field.{field}" for field in protocol.look.fields]
         names += [f"state.{state}" for state in protocol.look.states]

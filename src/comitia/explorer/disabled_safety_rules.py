@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from comitia.explorer.mysql_failover import Controller
 from comitia.kernel import Protocol
 from comitia.protocols.raft.raft import Raft
 from comitia.sim.mutants import Mutant, edited
 
 _ADVANCE: Any = Raft.advance_commit_index
+_PLANNER: Any = Controller.planner
 
 RULES: Final[Mapping[tuple[str, str], Callable[[], Mutant]]] = {
     ("raft", "own-term"): lambda: edited(
@@ -17,6 +19,13 @@ RULES: Final[Mapping[tuple[str, str], Callable[[], Mutant]]] = {
         _ADVANCE,
         " and self.log[index].term == self.current_term",
         "",
+    ),
+    ("mysql_failover", "whole-ack-set"): lambda: edited(
+        "a failover does without the replicas that do not answer",
+        _PLANNER,
+        "    return Planner(self.topology,",
+        "    answered = tuple(each for each in self.topology.ack_set if each.name in survey.seen)\n"
+        "    return Planner(replace(self.topology, ack_set=answered),",
     ),
 }
 

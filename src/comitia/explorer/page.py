@@ -18,7 +18,7 @@ import msgspec
 
 from comitia import __version__, protocols
 from comitia.explorer.lessons import LESSONS
-from comitia.explorer.session import Scenario, Session
+from comitia.explorer.session import Scenario, Session, load_protocol, protocol_names
 from comitia.explorer.stories import STORIES
 from comitia.history.trace import Header, TraceEvent, plain
 from comitia.kernel import Node, Protocol
@@ -116,11 +116,11 @@ def protocols_data(own: Protocol | None = None) -> dict[str, Any]:
     `own` is a protocol that the user wrote.  It replaces the built-in one of the same name, or else
     is listed first.
     """
-    known = [protocols.load(name) for name in protocols.names()]
-    if own is not None and own.name not in protocols.names():
+    known = [load_protocol(name) for name in protocol_names()]
+    if own is not None and own.name not in protocol_names():
         known.insert(0, own)
     elif own is not None:
-        known[protocols.names().index(own.name)] = own
+        known[protocol_names().index(own.name)] = own
     return {
         "version": __version__,
         "protocols": [describe_protocol(protocol) for protocol in known],

@@ -14,6 +14,7 @@ from typing import Any, Final, Literal, NamedTuple, Self
 import msgspec
 
 from comitia import protocols
+from comitia.explorer import mysql_failover
 from comitia.explorer.disabled_safety_rules import without
 from comitia.explorer.manual_simulation import ImpossibleAction, ManualSimulation, start_simulation
 from comitia.explorer.rule_source import compile_edit, publish_source
@@ -75,6 +76,19 @@ class Action(NamedTuple):
         return " ".join((str(self.at), self.verb, *self.arguments))
 
 
+def protocol_names() -> tuple[str, ...]:
+    """Return the names of all protocols that the explorer runs."""
+    return (*protocols.names(), mysql_failover.PROTOCOL.name)
+
+
+def load_protocol(name: str) -> Protocol:
+    """Return the protocol `name`, which may be one that only the explorer has.
+
+    Raises LookupError.
+    """
+    return mysql_failover.PROTOCOL if name == mysql_failover.PROTOCOL.name else protocols.load(name)
+
+
 class Session:
     """Simulates one scenario up to any step, with any list of user actions.
 
@@ -88,7 +102,7 @@ class Session:
         """
         self.scenario = scenario
         try:
-            self.protocol = protocol or protocols.load(scenario.protocol)
+            self.protocol = protocol or load_protocol(scenario.protocol)
         except LookupError as error:
             raise ValueError(str(error)) from error
         if scenario.without:

@@ -23,7 +23,16 @@ from comitia.explorer.runtime import PYODIDE, Runtime
 from comitia.explorer.session import Scenario
 from comitia.kernel import Protocol
 
-PACKAGES: Final = ("_deprecated", "explorer", "history", "kernel", "protocols", "quorums", "sim")
+PACKAGES: Final = (
+    "_deprecated",
+    "explorer",
+    "failover",
+    "history",
+    "kernel",
+    "protocols",
+    "quorums",
+    "sim",
+)
 """The packages of Comitia that the browser gets; an import contract keeps `api.py` within them."""
 RECORDED_MOMENTS: Final = 240
 """How much of each protocol's first run plays without Python."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from comitia.explorer.lesson import Lesson
 from comitia.explorer.lessons import (
     leader_change,
+    mysql,
     paxos,
     pbft,
     raft,
@@ -21,6 +22,7 @@ LESSONS: tuple[Lesson, ...] = (
     *two_phase_commit.LESSONS,
     *pbft.LESSONS,
     *redlock.LESSONS,
+    *mysql.LESSONS,
 )
 
 

@@ -1,0 +1,100 @@
+"""Lessons on the failover of MySQL, which must hear from every replica that acknowledges writes."""
+
+from __future__ import annotations
+
+from comitia.explorer.lesson import Hint, Lesson, Task, Text
+from comitia.explorer.lessons.goals import broken, now, written
+from comitia.explorer.session import Scenario
+from comitia.explorer.simulated_state import ClusterState
+
+PARTITION = (Hint("cut 1,2 3,4", now),)
+
+
+def partitioned(state: ClusterState) -> bool:
+    """Return whether the network has just been cut."""
+    return state.event.kind == "partition"
+
+
+def blocked(state: ClusterState) -> bool:
+    """Return whether a write has succeeded, and the controller refuses to fail over."""
+    return written(state) and state.views.get(4, {}).get("role") == "controller, blocked"
+
+
+def replaced(state: ClusterState) -> bool:
+    """Return whether another server is the primary, and has the first write."""
+    return any(id != 1 and state.holds(id, "x=1") for id in state.leaders())
+
+
+WAITS = Lesson(
+    name="mysql-failover",
+    title=Text("A failover that waits", "宁可等待的故障转移"),
+    scenario=Scenario(protocol="mysql_failover"),
+    before=PARTITION,
+    begins=partitioned,
+    tasks=(
+        Task(
+            says=Text(
+                "The primary n1 commits once n2 or n3 has a write. The controller n4 now reaches "
+                "only n3. Click n1, write, and play on. Does n4 promote n3?",
+                "只要 n2 或 n3 收到写入，主节点 n1 就会提交。现在控制器 n4 只能联系到 n3。"
+                "点击 n1 并写入，然后继续播放。n4 会把 n3 提升为主节点吗？",
+            ),
+            answers=(Text("Yes", "会"), Text("No", "不会")),
+            right=1,
+            goal=blocked,
+            because=Text(
+                "n1 and n2 have committed x=1 without n3. Either replica may have the only other "
+                "copy of a write, so the controller must hear from both.",
+                "n1 和 n2 没有经过 n3 就提交了 x=1。一次写入的另一份副本可能只在任意一个从节点上，"
+                "因此控制器必须得到两个从节点的答复。",
+            ),
+            hints=(Hint("write 1", now),),
+        ),
+        Task(
+            says=Text(
+                "Crash n1, restore all links, and play on.",
+                "让 n1 崩溃，恢复所有链路，然后继续播放。",
+            ),
+            goal=replaced,
+            because=Text(
+                "The controller stops both replicas from acknowledging, asks what they have, and "
+                "promotes the one with x=1. Paxos does the same: first a promise, then a report.",
+                "控制器先让两个从节点停止确认，再询问它们收到了什么，最后提升拥有 x=1 的那一个。"
+                "Paxos 也是如此：先承诺，再报告。",
+            ),
+            hints=(Hint("crash 1", now), Hint("heal", now)),
+        ),
+    ),
+)
+
+TOO_FEW = Lesson(
+    name="mysql-too-few-replicas",
+    title=Text("Too few replicas answer", "答复的从节点不够"),
+    scenario=Scenario(
+        protocol="mysql_failover", without="whole-ack-set", after_violation="continue"
+    ),
+    before=PARTITION,
+    begins=partitioned,
+    tasks=(
+        Task(
+            says=Text(
+                "The same partition, but now the controller n4 promotes whichever replica answers. "
+                "Click n1, write, and play on. Does the new primary have the write?",
+                "还是同样的网络分区，但这次只要有从节点答复，控制器 n4 就会提升它。"
+                "点击 n1 并写入，然后继续播放。新的主节点上有这次写入吗？",
+            ),
+            answers=(Text("Yes", "有"), Text("No", "没有")),
+            right=1,
+            goal=lambda state: written(state) and broken(state),
+            because=Text(
+                "The client was told that x=1 is committed, but applications now go to n3, which "
+                "never had it. The replica that acknowledged was not among those that answered.",
+                "客户端已被告知 x=1 提交成功，但应用现在连接的 n3 从未收到它。"
+                "确认这次写入的从节点，恰好不在答复控制器的从节点之中。",
+            ),
+            hints=(Hint("write 1", now),),
+        ),
+    ),
+)
+
+LESSONS = (WAITS, TOO_FEW)
