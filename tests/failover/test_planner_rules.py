@@ -450,3 +450,57 @@ def test_after_a_restart_of_all_servers_mysql_continues_but_a_crashed_mariadb_do
         group.kill(*group.policy.servers)
         group.start(*group.policy.servers)
         assert group.settle().epoch == (1 if mariadb else 2)
+
+
+def test_an_old_primary_that_has_taken_writes_alone_is_not_erased():
+    group = Group(mariadb=False)
+    group.kill("db1")
+    group.settle()
+    group.start("db1")
+    group.change("db1", read_only=False)
+    group.world = group.world.write("db1")
+    group.settle()
+    assert group.world.server("db1").read_only and group.world.server("db1").log == (("db1", 1),)
+    assert "comitia mysql rebuild db1" in group.alarms()["SERVER"]
+
+
+def test_an_interrupted_demotion_does_not_keep_the_old_primary_from_being_rebuilt():
+    group = Group(mariadb=False)
+    group.cut(["db1"], [CONTROLLER, "db2", "db3"])
+    group.settle()
+    group.cut([], [])
+    plan = group.planner({"db1": {"semi_sync": "off", "offline": True}}).plan()
+    assert plan.decision is None and Demote("db1") in plan.actions
+
+
+def test_commits_that_a_restarted_primary_answered_while_it_shut_down_are_kept():
+    group = Group(mariadb=False)
+    group.write()
+    group.world = group.world.execute("db1", ("set", "semi_sync", "off"))
+    for name in ("db2", "db3"):
+        group.change(name, receiving=False)
+    group.kill("db1")
+    group.start("db1")
+    assert group.settle().serving == "db1" and group.world.acknowledged
+    assert all(each.log for each in group.world.servers)
+
+
+def test_a_failover_does_not_drop_a_cancelled_commit_that_the_primary_has_answered(group):
+    group.write()
+    group.change("db1", waiting=0)
+    assert (
+        "cancelled commit"
+        in group.step(group.planner({"db1": {"bypassed": 1}}).plan()).decision.text
+    )
+    assert group.planner({"db1": {"bypassed": 1}}).plan().decision is None
+    group.kill("db1")
+    assert group.settle().serving == ""
+    group.start("db1")
+    assert group.world.server(group.settle().serving).log
+
+
+def test_a_replica_is_no_longer_errant_once_the_primary_has_its_transactions(group):
+    group.change("db2", log=(("db2", 1),), written=1)
+    assert group.settle().members == ("db3",)
+    group.change("db1", log=(("db2", 1),))
+    assert "db2" in group.settle().members and group.alarms() == {}

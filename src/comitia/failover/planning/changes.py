@@ -72,7 +72,12 @@ class Changes(Situation):
             # A member that reports before it has stopped may acknowledge one more write.
             if any(each.receiving for each in reports):
                 return Plan(actions=actions)
-            return self._fenced(change, [each.received for each in reports], "the ack set")
+            received = [each.received for each in reports]
+            old = self.primary
+            if old and old.boot != topology.boot and self.intact(old):
+                # While MySQL shuts down, it answers the commits that wait for an acknowledgement.
+                return self._fenced(change, [*received, old.logged], "it and the ack set")
+            return self._fenced(change, received, "the ack set")
         if not any(map(self._lost, topology.members)) and topology.protected:
             return Plan(actions=actions)  # the missing member is only busy with its own fence
         if self.primary is None or not self.primary_can_testify():
@@ -172,6 +177,7 @@ class Changes(Situation):
             crash=found.crash,
             ack_set=self.ack_set_for(name),
             floor=(found.logged,),
+            bypassed=found.bypassed,
             protected=True,
             change=self.advanced(change, "promote"),
             rebuildable=tuple(sorted(rebuildable - {name})),

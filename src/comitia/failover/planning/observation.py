@@ -65,6 +65,12 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     semi_sync: SemiSync = "off"
     waiting: int = 0
     """The number of commits that wait for an acknowledgement."""
+    bypassed: int = 0
+    """Counts the commits that it has answered without an acknowledgement, as MariaDB does after a
+    client's KILL QUERY.
+    """
+    offline: bool = False
+    """Whether it admits no applications, because the controllers are making it read-only."""
     admitted: frozenset[str] = frozenset()
     """The replicas whose accounts are unlocked here, or still have a connection."""
     strangers: bool = False

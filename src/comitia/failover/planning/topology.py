@@ -59,6 +59,8 @@ class Topology(msgspec.Struct, frozen=True, kw_only=True):
     """The only replicas that may acknowledge the primary's writes."""
     floor: tuple[Position, ...] = ()
     """Transactions that every later primary must have, whatever the ack set reports."""
+    bypassed: int = 0
+    """The primary's `Observation.bypassed` when the floor last included all such commits."""
     protected: bool = False
     """Whether the primary acknowledges a write only after a member of the ack set has it."""
     change: Change | None = None

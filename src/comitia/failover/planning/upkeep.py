@@ -26,7 +26,7 @@ class Upkeep(Situation):
     def maintain(self, primary: Observation) -> Plan:
         """Return the next plan, given the observation of a primary that has not restarted."""
         topology = self.topology
-        if plan := self._protection(primary):
+        if plan := self._protection(primary) or self._raise_floor(primary):
             return plan
         if primary.read_only or primary.source:
             copiers = [name for name, found in self.replicas.items() if not found.acknowledges]
@@ -76,7 +76,25 @@ class Upkeep(Situation):
             f"{topology.primary} is protected: every commit waits for a replica",
             protected=True,
             floor=(primary.logged,),
+            bypassed=primary.bypassed,
         )
+
+    def _raise_floor(self, primary: Observation) -> Plan | None:
+        """Record the transactions that a failover must keep although no member may report them."""
+        topology = self.topology
+        if topology.protected and primary.bypassed != topology.bypassed:
+            return self.decide(
+                f"{topology.primary} has answered a cancelled commit without a replica; "
+                f"a failover now needs {primary.logged}",
+                floor=(primary.logged,),
+                bypassed=primary.bypassed,
+            )
+        for name, found in self.replicas.items():
+            # The usual repair of errant transactions: empty ones with their GTIDs on the primary.
+            if self.errant(name) and not found.damaged and primary.executed.covers(found.written):
+                text = f"{topology.primary} now has the transactions of {name} ({found.written})"
+                return self.decide(text, floor=(*topology.floor, found.written))
+        return None
 
     def _arm(self, primary: Observation) -> Arm | None:
         topology = self.topology
@@ -153,9 +171,13 @@ class Upkeep(Situation):
     def _rejoined(self) -> Plan | None:
         rebuildable = self.topology.rebuildable
         for name in rebuildable:
+            others, found = tuple(each for each in rebuildable if each != name), self.seen.get(name)
             if self.follows(name) and not self.errant(name):
-                others = tuple(each for each in rebuildable if each != name)
                 return self.decide(f"{name} has rejoined as a replica", rebuildable=others)
+            if found and not (found.read_only or found.offline) and found.semi_sync != "strict":
+                # It has restarted without read_only, and may have the only copy of writes.
+                text = f"{name} takes writes alone; only an operator may give up its data"
+                return self.decide(text, rebuildable=others)
         return None
 
     # -- the replicas --
