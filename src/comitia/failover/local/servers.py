@@ -55,6 +55,14 @@ _SMALL = {
         "mysqlx=OFF",
     ],
 }
+_HOOK = """\
+#!/bin/sh
+[ "$1" = primary ] && exit
+cd {directory}/"$2" || exit
+[ "$1" = rebuild ] && touch rebuild
+kill -9 "$(cat pid)"
+"""
+"""Kills a server for the events `restart` and `rebuild`; `LocalServers.start` does the rest."""
 _PACKAGES = {
     "mariadb": "MariaDB is not installed: apt install mariadb-server-core, or brew install mariadb",
     "mysql": "MySQL 8.4 is not installed: micromamba create -p DIR -c conda-forge mysql-server=8.4,"
@@ -151,16 +159,17 @@ class LocalServers:
             if not (self.directory / name).exists():
                 shutil.copytree(self._template / "data", self.directory / name / "data")
         self.hook = self.directory / "hook"
-        self.hook.write_text(
-            '#!/bin/sh\ncase "$1" in\n  primary) ;;\n'
-            f'  restart) kill -9 "$(cat {shlex.quote(str(self.directory))}/"$2"/pid)" ;;\n'
-            "  *) exit 1 ;;\nesac\n"
-        )
+        self.hook.write_text(_HOOK.format(directory=shlex.quote(str(self.directory))))
         self.hook.chmod(0o700)
 
     def start(self, name: str) -> None:
         """Start the server `name`, without waiting for it."""
         home = self.directory / name
+        if (home / "rebuild").exists():
+            # The template serves as the backup: the primary's binary log has all writes since.
+            shutil.rmtree(home / "data", ignore_errors=True)
+            shutil.copytree(self._template / "data", home / "data")
+            (home / "rebuild").unlink()
         lines = [
             "[mysqld]",
             f'datadir="{home / "data"}"',
