@@ -11,6 +11,7 @@ from comitia.failover.planning.actions import Decision
 from comitia.failover.planning.position import Position
 from comitia.failover.planning.topology import Member, Topology
 from comitia.failover.servers.connection import parse_server
+from comitia.failover.servers.inspection import check_space
 from comitia.system.addresses import Address
 from comitia.system.ports import free_block
 
@@ -48,6 +49,14 @@ def test_a_server_is_a_host_with_an_optional_name_and_port():
     assert parse_server("db1") == ("db1", Address("db1", 3306))
     assert parse_server("[::1]") == ("[::1]", Address("::1", 3306))
     assert parse_server("a=10.0.0.7:3307") == ("a", Address("10.0.0.7", 3307))
+
+
+def test_check_names_a_nearly_full_disk_only_if_the_server_writes_to_it():
+    free_kib = {"/": 1024, "/data": 50_000, "/data/log": 2048, "/data/my": 0}
+    disks = [{"path": path, "total": 100_000, "available": n} for path, n in free_kib.items()]
+    (finding,) = check_space(disks, ["/data/mysql/", "/data/log/binlog"])
+    assert finding.text == "only 2 MiB are free on /data/log" and not finding.blocking
+    assert check_space([], ["/data/mysql/"]) == []
 
 
 def test_a_decision_of_an_earlier_leader_has_no_effect():

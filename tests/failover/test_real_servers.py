@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -16,6 +17,8 @@ import pytest
 from database_servers import NAMES, PATIENCE_S, Deployment, comitia, example
 from timeouts import wait, wait_for_port
 
+from comitia.explorer.dashboard import Dashboard
+from comitia.explorer.server import listen_on
 from comitia.failover.local.servers import APPLICATION, find_program, grants
 from comitia.failover.planning.actions import Admit, Evict
 from comitia.failover.servers.connection import Connection, ConnectionLost, Login
@@ -64,6 +67,10 @@ def write(db):
 
 def has(db, name, number):
     return bool(db.sql(name, f"SELECT 1 FROM shop.t WHERE id = {number}"))
+
+
+def sessions_of_controllers(admin):
+    return [row["Id"] for row in admin.rows("SHOW PROCESSLIST") if row["User"] == "ha"]
 
 
 def replaced(db, old):
@@ -170,9 +177,8 @@ def test_too_many_connections_cause_no_failover(db):
         for _ in range(15):
             stack.enter_context(Connection(db.servers.addresses[primary], APPLICATION))
         admin.run("SET GLOBAL max_connections = 10")
-        for row in admin.rows("SHOW PROCESSLIST"):
-            if row["User"] == "ha":
-                admin.rows("KILL %s", row["Id"])
+        for session in sessions_of_controllers(admin):
+            admin.rows("KILL %s", session)
         db.until(lambda r: "Too many connections" in r.alarms.get("SERVER", ""), "the alarm")
     db.healthy()
     assert db.client.report().topology.epoch == epoch
@@ -216,6 +222,86 @@ def test_a_replica_with_a_filter_or_a_delay_leaves_the_ack_set(db, kind):
         assert reason in check_servers(db.servers.addresses, db.servers.login)[name][0].text
         configure(off)
         db.healthy()
+
+
+def test_a_replica_with_a_named_channel_is_named_and_gets_no_second_one(db, kind):
+    primary, name, other = db.healthy()
+    port = db.servers.addresses[primary].port
+    change, channel, status = {
+        "mariadb": (
+            f"CHANGE MASTER 'x' TO master_host = '127.0.0.1', master_port = {port}",
+            "'x' ALL",
+            "ALL SLAVES",
+        ),
+        "mysql": (
+            f"CHANGE REPLICATION SOURCE TO source_host = '127.0.0.1', source_port = {port} "
+            "FOR CHANNEL 'x'",
+            "ALL FOR CHANNEL 'x'",
+            "REPLICA",
+        ),
+    }[kind]
+    db.client.request("pause")
+    db.sql(name, "STOP REPLICA", "RESET REPLICA ALL", change)
+    db.client.request("resume")
+    db.until(lambda r: r.topology.members == (other,), "the ack set to shrink")
+    refusal = re.compile("cannot let .* channel 'x'")
+    db.until(lambda r: any(map(refusal.match, r.servers[NAMES.index(name)].troubles)), "the reason")
+    assert len(db.sql(name, f"SHOW {status} STATUS")) == 1
+    db.sql(name, f"RESET REPLICA {channel}")
+    db.healthy()
+
+
+def test_a_cancelled_commit_that_mariadb_answers_without_a_replica_raises_the_floor(db, kind):
+    primary, *replicas = db.healthy()
+    floor = db.client.report().topology.floor
+    with db.servers.connect(primary) as admin, db.connect() as app, ThreadPoolExecutor() as threads:
+        session = app.value("SELECT CONNECTION_ID()")
+        db.client.request("pause")
+        wait(lambda: len(sessions_of_controllers(admin)) == 1, "the write probe to end")
+        for name in replicas:
+            db.sql(name, "STOP REPLICA IO_THREAD")
+        writing = threads.submit(app.rows, "INSERT INTO shop.t VALUES (%s)", next(numbers))
+        waiting = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%wait_sessions'"
+        wait(lambda: admin.rows(waiting)[0]["Value"] != "0", "the commit to wait")
+        admin.rows("KILL QUERY %s", session)
+        if kind == "mariadb":  # MySQL keeps waiting
+            writing.result()
+        db.client.request("resume")
+        db.healthy()
+    if kind == "mariadb":
+        db.until(lambda r: r.topology.floor != floor and r.topology.bypassed, "the floor")
+
+
+def test_a_policy_against_reusing_passwords_does_not_block_a_switch(db, kind):
+    if kind == "mariadb":
+        policy = "SET GLOBAL default_password_lifetime = %d"  # its other policies are plugins
+    else:
+        policy = "SET GLOBAL password_history = %d"
+    first, second, _ = db.healthy()
+    for name in NAMES:
+        db.sql(name, policy % 5)
+    for target in (second, first, second):
+        db.switch(target)
+        assert has(db, db.healthy()[0], write(db))
+    for name in NAMES:
+        db.sql(name, policy % 0)
+
+
+@pytest.mark.peer("chromium")
+def test_the_dashboard_shows_the_roles_and_the_duration_of_each_step(db):
+    playwright = pytest.importorskip("playwright.sync_api")
+    _, target, _ = db.healthy()
+    db.switch(target)
+    listener = listen_on(None)
+    Dashboard(list(db.controllers.nodes)).serve_in_background(listener)
+    arguments = ["--no-sandbox", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
+    with playwright.sync_playwright() as running:
+        browser = running.chromium.launch(executable_path="/usr/bin/chromium", args=arguments)
+        tab = browser.new_page()
+        tab.goto(f"http://127.0.0.1:{listener.getsockname()[1]}/", wait_until="domcontentloaded")
+        for text in (f"{target} primary", rf"{target} takes writes \[promote: \d+ ms"):
+            shown = playwright.expect(tab.locator("main"))
+            shown.to_contain_text(re.compile(text), timeout=1000 * PATIENCE_S)
 
 
 def test_a_new_leader_ends_the_session_of_the_old_one(db):
@@ -328,8 +414,9 @@ def test_a_replica_with_a_write_of_its_own_is_named_and_never_promoted(spoilt, k
     assert replaced(db, primary) == other and has(db, errant, -1)
     write(db)  # although no replica is left
     assert not db.client.report().topology.protected
-    if kind == "mysql":
-        wait(lambda: not db.client.report().topology.change, "the end of the change")
-        db.client.request("rebuild", server=errant)
-        db.healthy()
-        assert not has(db, errant, -1)
+    wait(lambda: not db.client.report().topology.change, "the end of the change")
+    db.client.request("rebuild", server=errant)  # MySQL clones, and MariaDB needs the hook
+    db.healthy()
+    number = write(db)
+    wait(lambda: db.sql(errant, "SHOW TABLES FROM shop") and has(db, errant, number), "the data")
+    assert not has(db, errant, -1)

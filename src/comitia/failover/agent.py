@@ -179,8 +179,10 @@ class WriteProbe:
 
     INTERVAL_S = 1.0
     _NO_TABLE = (1049, 1146)
-    _NOT_ALLOWED = (1040, 1044, 1045, 1142, 1203, 1226, 1227)
-    """Errors about the controller's account or connection, which say nothing about the disk."""
+    _NOT_ALLOWED = (1044, 1142, 1143, 1226, 1227, 1820)
+    """Errors about the controller's account.  Like a refused login, they say nothing about the
+    disk.
+    """
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -190,15 +192,18 @@ class WriteProbe:
     async def run(self, name: str) -> None:
         """Probe the server `name` until this task is cancelled."""
         while True:
+            logged_in = False
             try:
                 async with Link(self._settings.servers[name], self._settings.login) as link:
+                    logged_in = True
                     while True:
                         await link.call(self._write, link, timeout_s=None)
                         self.succeeded_ms, self.failure = monotonic_ms(), ""
                         await asyncio.sleep(self.INTERVAL_S)
             except (ConnectionLost, ServerError) as error:
                 self.failure = str(error)
-                if isinstance(error, ServerError) and error.code in self._NOT_ALLOWED:
+                code = error.code if isinstance(error, ServerError) else None
+                if code is not None and (not logged_in or code in self._NOT_ALLOWED):
                     self.succeeded_ms = monotonic_ms()
             await asyncio.sleep(self.INTERVAL_S)
 

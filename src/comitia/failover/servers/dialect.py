@@ -10,6 +10,7 @@ import msgspec
 from comitia.failover.planning import actions
 from comitia.failover.planning.observation import Observation, SemiSync
 from comitia.failover.planning.position import Position
+from comitia.failover.planning.situation import ACK_SET_SIZE
 from comitia.failover.servers.connection import Connection, Row, ServerError, replication_user
 from comitia.system.addresses import Address
 
@@ -29,7 +30,7 @@ class Finding(msgspec.Struct, frozen=True):
     fix: str
     """The line to add to the server's configuration, or the statement to run."""
     blocking: bool = True
-    """False for what only matters at the server's next start."""
+    """False for what blocks no failover, such as a setting for the server's next start."""
 
 
 class Positions(NamedTuple):
@@ -63,6 +64,7 @@ class Dialect:
         self._wait_no_replica = f"{self._source}_wait_no_{self.REPLICA}"
         self.variables: dict[str, str] = {}
         self.findings: list[Finding] = []
+        self._foreign_channel = ""
         self._admission: tuple[object, tuple[frozenset[str], bool]] | None = None
         self._id = connection.value("SELECT CONNECTION_ID()")
         # Both values come from the start of this statement, so the difference is exact.
@@ -110,6 +112,8 @@ class Dialect:
     def _check_settings(self) -> Iterator[Finding]:
         if self.variables["log_bin"] != "ON":
             yield Finding("it has no binary log", "log_bin = binlog")
+        if self.db.login.tls is not None and not self.variables.get("ssl_ca"):
+            yield Finding("it could not verify its source's certificate", "ssl_ca = ...")
         yield from self._require("sync_binlog", "1", "a crash may lose the end of its binary log")
         yield from self._require(
             "innodb_flush_log_at_trx_commit", "1", "a crash may lose commits that its log has"
@@ -140,6 +144,7 @@ class Dialect:
             # One row is no snapshot: its position may predate the stop of the thread.
             again = self.db.rows(self.REPLICA_STATUS)
             channel = self._renamed(again[0]) if again else {}
+        self._foreign_channel = _foreign_channel(channel, len(channels))
         positions = self._positions(channel)
         acknowledging = status.get(f"{self._replica}_status") == "ON"
         found = Observation(
@@ -147,10 +152,11 @@ class Dialect:
             read_only=bool(settings["read_only"]),
             **positions._asdict(),
             version=tuple(int(part) for part in self.variables["version"].split(".")[:2]),
-            unfit=self._unfit(channel, len(channels)),
+            unfit=self._unfit(channel),
             acknowledges=bool(settings["acknowledges"]),
             semi_sync=self._semi_sync(settings, status),
             waiting=int(status.get(f"{self._source}_wait_sessions", 0)),
+            bypassed=int(status.get("rpl_semi_sync_master_no_tx", 0)),  # only MariaDB's
             admitted=admitted,
             strangers=strangers,
         )
@@ -191,7 +197,8 @@ class Dialect:
             ours = sum(user in self._replicas for user in dumps)
             connected = {row["User"] for row in sessions if row["User"] in self._replicas}
             names = frozenset(self._replicas[u] for u in users | connected if u in self._replicas)
-            found = names, len(dumps) > ours < clients
+            # Of our replicas only the ack set acknowledges; one that copies must hide no stranger.
+            found = names, len(dumps) > ours and clients > min(ours, ACK_SET_SIZE)
             # A killed session ends a moment later, so look again until it has.
             settled = connected <= users and not found[1]
             self._admission = ((users, clients), found) if settled else None
@@ -229,9 +236,9 @@ class Dialect:
         cannot_read_log, cannot_write_relay_log = (1236, 13114), (1595, 13122)
         return channel["last_io_errno"] in (*cannot_read_log, *cannot_write_relay_log)
 
-    def _unfit(self, channel: Row, channels: int) -> str:
-        if channels > 1:
-            return "it replicates from several sources"
+    def _unfit(self, channel: Row) -> str:
+        if self._foreign_channel:
+            return self._foreign_channel
         if channel.get("sql_delay"):
             return "its replication is delayed"
         for name, value in channel.items():
@@ -254,6 +261,10 @@ class Dialect:
     def reserved_port(self) -> int:
         """Return the port that accepts administrators when all connections are in use, or 0."""
         raise NotImplementedError
+
+    def disks(self) -> list[Row]:
+        """Return the file systems of the server's host, if it can tell them."""
+        return []
 
     # -- acting --
 
@@ -330,6 +341,8 @@ class Dialect:
 
     def _follow(self, action: actions.Follow, found: Observation) -> None:
         db, replica = self.db, self.REPLICA
+        if self._foreign_channel:  # the statements would add a further channel
+            raise ServerError(0, self._foreign_channel)
         # This would acknowledge waiting commits, but a read-only server has none.
         db.run(f"SET GLOBAL {self._source}_enabled = 0, GLOBAL {replica}_net_timeout = 5")
         self._prepare_replica()
@@ -353,14 +366,16 @@ class Dialect:
         }
         if self.db.login.tls is not None:
             options |= {"ssl": 1, "ssl_ca": self.variables["ssl_ca"], "ssl_verify_server_cert": 1}
+        elif self.variables["require_secure_transport"] == "ON":  # so will its source
+            options["ssl"] = 1
         return options
 
     def _admit(self, replica: str) -> None:
         account = replication_user(replica), "%"
         password = self.db.login.replication_password(replica)
-        self.db.rows("CREATE USER IF NOT EXISTS %s@%s IDENTIFIED BY %s", *account, password)
+        self._set_password(account, password)
         self.db.rows("GRANT REPLICATION SLAVE ON *.* TO %s@%s", *account)
-        self.db.rows("ALTER USER %s@%s IDENTIFIED BY %s ACCOUNT UNLOCK", *account, password)
+        self.db.rows("ALTER USER %s@%s PASSWORD EXPIRE NEVER ACCOUNT UNLOCK", *account)
 
     def _evict(self, replica: str) -> None:
         self._lock_account(replication_user(replica))
@@ -380,6 +395,10 @@ class Dialect:
             f"SET GLOBAL {source}_enabled = 1",
         )
 
+    def _set_password(self, account: tuple[str, str], password: str) -> None:
+        """Create or change `account`, even if a policy forbids setting a password again."""
+        raise NotImplementedError
+
     def _set_read_only(self) -> None:
         raise NotImplementedError
 
@@ -398,3 +417,11 @@ class Dialect:
 
     def _clone(self, donor: Address) -> None:
         raise NotImplementedError
+
+
+def _foreign_channel(channel: Row, channels: int) -> str:
+    """Return why the controllers' statements would miss a replica's channel; empty if not."""
+    if channels > 1:
+        return "it replicates from several sources"
+    name = channel.get("connection_name") or channel.get("channel_name")
+    return f"it replicates through the channel {name!r}, not the default one" if name else ""

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import PurePosixPath
 
 from comitia.failover.planning.observation import Observation, Survey
 from comitia.failover.planning.planner import Planner
 from comitia.failover.planning.topology import Policy, Topology
-from comitia.failover.servers.connection import Connection, ConnectionLost, Login, ServerError
+from comitia.failover.servers.connection import Connection, ConnectionLost, Login, Row, ServerError
 from comitia.failover.servers.dialect import Dialect, Finding
 from comitia.failover.servers.mariadb import MariaDb
 from comitia.failover.servers.mysql import MySql
 from comitia.system.addresses import Address
 
 TIMEOUT_S = 10.0
+MIN_FREE_PERCENT = 10
 
 
 def dialect_of(connection: Connection, servers: Mapping[str, Address]) -> Dialect:
@@ -33,7 +35,10 @@ def check_servers(servers: Mapping[str, Address], login: Login) -> dict[str, lis
         try:
             with Connection(servers[name], login, TIMEOUT_S) as connection:
                 dialect = dialect_of(connection, servers)
-                return dialect, dialect.observe(name)
+                found = dialect.observe(name)
+                places = (dialect.variables[each] for each in ("datadir", "log_bin_basename"))
+                dialect.findings += check_space(dialect.disks(), list(filter(None, places)))
+                return dialect, found
         except (ConnectionLost, ServerError) as error:
             return Finding(f"{login.user} cannot inspect it at {servers[name]}: {error}", "")
 
@@ -53,6 +58,17 @@ def check_servers(servers: Mapping[str, Address], login: Login) -> dict[str, lis
     if len(seen) == len(servers):
         _check_replication(seen, findings)
     return findings
+
+
+def check_space(disks: list[Row], paths: list[str]) -> list[Finding]:
+    """Return a finding for each of the `disks` that holds one of `paths` and is nearly full."""
+    texts = set()
+    for path in map(PurePosixPath, paths):
+        above = [disk for disk in disks if path.is_relative_to(disk["path"])]
+        disk = max(above, key=lambda disk: len(disk["path"]), default=None)
+        if disk and 100 * disk["available"] < MIN_FREE_PERCENT * disk["total"]:
+            texts.add(f"only {disk['available'] // 1024} MiB are free on {disk['path']}")
+    return [Finding(text, "", blocking=False) for text in sorted(texts)]
 
 
 def _check_replication(seen: dict[str, Observation], findings: dict[str, list[Finding]]) -> None:

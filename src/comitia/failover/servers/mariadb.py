@@ -111,6 +111,21 @@ class MariaDb(Dialect):
     def reserved_port(self) -> int:
         return int(self.variables["extra_port"])
 
+    def disks(self) -> list[Row]:
+        plugin = "SELECT 1 FROM information_schema.plugins WHERE plugin_name = 'DISKS'"
+        query = "SELECT path AS path, total AS total, available AS available FROM "
+        return self.db.rows(query + "information_schema.disks") if self.db.rows(plugin) else []
+
+    def _set_password(self, account: tuple[str, str], password: str) -> None:
+        known = self.db.rows(
+            "SELECT JSON_VALUE(priv, '$.authentication_string') = BINARY PASSWORD(%s) AS same "
+            "FROM mysql.global_priv WHERE user = %s AND host = %s",
+            *(password, *account),
+        )
+        if not (known and known[0]["same"]):
+            verb = "ALTER" if known else "CREATE"
+            self.db.rows(f"{verb} USER %s@%s IDENTIFIED BY %s", *account, password)
+
     def _set_read_only(self) -> None:
         self.db.run("SET GLOBAL read_only = 1")
 

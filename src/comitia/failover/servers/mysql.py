@@ -116,6 +116,7 @@ class MySql(Dialect):
             found,
             clones="clone_valid_donor_list" in self.variables,
             damaged=self._damaged,
+            offline=not found.read_only and bool(self.db.value("SELECT @@offline_mode")),
             heartbeats=heartbeats or 0,
             managed=found.managed and bool(channel["auto_position"]),
         )
@@ -126,6 +127,11 @@ class MySql(Dialect):
     def _demote(self, action: actions.Demote) -> None:
         super()._demote(action)
         self.db.run("SET GLOBAL offline_mode = 0")
+
+    def _set_password(self, account: tuple[str, str], password: str) -> None:
+        policy = "PASSWORD HISTORY 0 PASSWORD REUSE INTERVAL 0 DAY"
+        for verb in ("CREATE USER IF NOT EXISTS", "ALTER USER"):
+            self.db.rows(f"{verb} %s@%s IDENTIFIED BY %s {policy}", *account, password)
 
     def _set_read_only(self) -> None:
         self.db.run("SET GLOBAL super_read_only = 1")

@@ -48,7 +48,7 @@ def check(
                 click.echo(f"    {where}: {finding.fix}")
     every = [each for findings in found.values() for each in findings]
     if not all(each.blocking for each in every):
-        click.echo("! matters from a server's next start on, and is reported until then")
+        click.echo("! blocks no failover; a line for [mysqld] is reported until the next start")
     sys.exit(any(each.blocking for each in every))
 
 
