@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from comitia.clients.admin import status_of
 from comitia.failover.local.controllers import LocalControllers
 from comitia.failover.planning.topology import Topology
+from comitia.ops.cluster_status import ClusterUnreachable
 from comitia.ops.errors import OperationError
 from comitia.torture.mysql.clients import TABLE, Writers
 from comitia.torture.mysql.relay import CONTROLLERS, Relays
@@ -48,7 +49,7 @@ class Faults:
     def wait(self, condition: Callable[[], object], what: str) -> None:
         """Wait until `condition` holds."""
         deadline_s = time.monotonic() + self._timeout_s
-        while not condition():
+        while not _holds(condition):
             for name in set(self._servers.ended()) - {self._victim}:  # by the hook, or a clone
                 self._servers.start(name)
             if time.monotonic() > deadline_s:
@@ -133,7 +134,9 @@ class Faults:
     def _kill_controller(self, victim: str) -> None:
         """The leading controller dies while it deals with a killed server."""
         controllers = self._controllers
-        leader = status_of(controllers.nodes[0]).leader or 1
+        leader = 1
+        with contextlib.suppress(OSError):  # then any controller will do
+            leader = status_of(controllers.nodes[0]).leader or 1
         self._servers.kill(victim)
         time.sleep(len(self._writers.acknowledged) % 16 / 100)
         controllers.processes[leader].kill()
@@ -142,7 +145,8 @@ class Faults:
             self._await_exclusion(victim)
         finally:
             controllers.start(leader)
-        self.wait(lambda: _serves(controllers.nodes[leader - 1]), f"the controller n{leader}")
+        node = controllers.nodes[leader - 1]
+        self.wait(lambda: status_of(node).services, f"the controller n{leader}")
 
     def _switch(self, victim: str) -> None:
         primary = self._before.primary
@@ -155,11 +159,11 @@ class Faults:
                 return self._controllers.client.report().topology.epoch > self._before.epoch
 
         self.wait(begins, f"the switch to {target}")
-        self._controllers.client.await_change(self._timeout_s)
+        self.wait(lambda: not self._controllers.client.report().topology.change, "its last step")
 
 
-def _serves(node: str) -> bool:
+def _holds(condition: Callable[[], object]) -> bool:
     try:
-        return bool(status_of(node).services)
-    except OSError:
+        return bool(condition())
+    except (ClusterUnreachable, OSError):  # on a busy machine, an election or a start takes long
         return False
