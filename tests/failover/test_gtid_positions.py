@@ -27,3 +27,10 @@ def test_a_higher_mariadb_number_of_another_server_does_not_cover_a_diverged_one
 def test_a_mariadb_server_that_was_restored_from_a_backup_need_not_list_earlier_primaries():
     assert mariadb("0-2-60").covers(mariadb("0-1-40,0-2-55"))
     assert not mariadb("0-2-60").covers(mariadb("0-2-55,1-2-1"))
+
+
+def test_a_server_from_a_later_backup_lacks_none_of_its_own_transactions():
+    primary = Position.from_mariadb("0-1-40,0-2-57,1-11-9")
+    assert Position.from_mariadb("0-1-39").lacks_any_of("1", primary)
+    assert not Position.from_mariadb("0-1-40").lacks_any_of("1", primary)
+    assert not Position.from_mariadb("0-2-50").lacks_any_of("1", primary)

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from comitia.failover.model.checking import CONTROLLER, perform, planner_for, settle
 from comitia.failover.model.world import World
-from comitia.failover.planning.actions import Demote, Evict, Fence, Follow, Restart
+from comitia.failover.planning.actions import Demote, Evict, Fence, Follow, Rebuild, Restart
 from comitia.failover.planning.observation import Tracker
 from comitia.failover.planning.planner import Planner, Refused
 from comitia.failover.planning.topology import Policy, Topology
@@ -450,6 +450,37 @@ def test_after_a_restart_of_all_servers_mysql_continues_but_a_crashed_mariadb_do
         group.kill(*group.policy.servers)
         group.start(*group.policy.servers)
         assert group.settle().epoch == (1 if mariadb else 2)
+
+
+@pytest.mark.parametrize("site", [(), ("db1", "db2")], ids=["full ack set", "other site"])
+def test_an_old_primary_acknowledges_until_it_has_the_writes_that_its_crash_dropped(site):
+    group = Group(count=4, site=site)
+    for name in ("db2", "db3", "db4"):
+        group.change(name, acknowledges=False)
+    group.write("db2", "db3", "db4")
+    group.kill("db1")
+    group.step(group.planner().promote("db3", lose_writes=False))
+    members = group.settle().members
+    group.start("db1")
+    assert group.settle().members == members and group.planner().follows("db1")
+    assert group.world.server("db1").log == (("db1", 1),) and not group.world.server("db1").skipped
+
+
+def test_a_replica_whose_replication_has_failed_is_rebuilt_only_on_request(group):
+    broken = {"db2": {"error": "a duplicate key", "applying": False}}
+    with pytest.raises(Refused, match="neither diverged nor"):
+        group.planner().rebuild("db2")
+    for _ in range(5):
+        assert Rebuild("db2", "db1") not in group.step(group.planner(broken).plan()).actions
+    group.step(group.planner(broken).rebuild("db2"))
+    assert Rebuild("db2", "db1") in group.planner(broken).plan().actions
+
+
+def test_a_replica_in_the_middle_of_a_long_transaction_hears_the_primary(group):
+    tracker, found = Tracker(Policy(servers=("db2",)), 0), group.world.observe("db2")
+    for second in range(5):
+        tracker.observed("db2", replace(found, offset=second), 1000 * second)
+    assert not tracker.survey(4000, True, False).deaf
 
 
 def test_an_old_primary_that_has_taken_writes_alone_is_not_erased():

@@ -31,8 +31,8 @@ numbers = itertools.count(1)
 
 
 @contextlib.contextmanager
-def deployed(kind, directory, template, *flags):
-    with contextlib.closing(Deployment(kind, directory, template, flags)) as found:
+def deployed(kind, directory, template, *flags, names=NAMES):
+    with contextlib.closing(Deployment(kind, directory, template, flags, names)) as found:
         found.servers.start_all()
         found.controllers.start_all()
         found.sql(found.healthy()[0], "CREATE TABLE shop.t (id INT PRIMARY KEY)")
@@ -124,6 +124,31 @@ def test_an_unacknowledged_write_does_not_come_back_with_the_old_primary(db):
     replaced(db, primary)
     db.healthy()
     assert not any(has(db, name, number) for name in NAMES)
+
+
+def test_an_old_primary_that_only_copies_gets_back_the_writes_that_its_crash_dropped(
+    kind, template, tmp_path
+):
+    with deployed(kind, tmp_path, template, names=(*NAMES, "db4")) as db:
+        primary, *replicas = db.healthy()
+        db.client.request("pause")
+        word = {"mariadb": "slave", "mysql": "replica"}[kind]
+        with db.servers.connect(primary) as admin:
+            wait(lambda: len(sessions_of_controllers(admin)) == 1, "the write probe to end")
+        for name in replicas:  # as if their acknowledgements were still on the way
+            off = f"SET GLOBAL rpl_semi_sync_{word}_enabled = 0"
+            db.sql(name, "STOP REPLICA IO_THREAD", off, "START REPLICA IO_THREAD")
+        with ThreadPoolExecutor() as threads:
+            threads.submit(db.sql, primary, "INSERT INTO shop.t VALUES (0)")
+            wait(lambda: all(has(db, name, 0) for name in replicas), "the replicas", PATIENCE_S)
+            db.servers.kill(primary)
+        db.client.request("resume")
+        db.until(lambda r: r.topology.epoch > 1 and not r.topology.change, "the failover")
+        db.healthy()
+        number = write(db)
+        wait(lambda: has(db, primary, number), "the old primary to follow")
+        assert has(db, primary, 0)
+        db.until(lambda r: r.servers[0].role == "copies", "the ack set to have two members")
 
 
 def test_the_primary_moves_back_and_forth_twice_despite_an_open_transaction(db):

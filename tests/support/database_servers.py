@@ -35,9 +35,9 @@ def comitia(*words, **options):
 class Deployment:
     """Three servers and one controller, which takes no slow answer for a failure."""
 
-    def __init__(self, kind, directory, template, flags=()):
+    def __init__(self, kind, directory, template, flags=(), names=NAMES):
         self.servers = LocalServers(
-            kind, directory, dict(zip(NAMES, free_ports(3), strict=True)), template
+            kind, directory, dict(zip(names, free_ports(len(names)), strict=True)), template
         )
         ports = ControllerPorts.free(1)
         self.controllers = LocalControllers(self.servers, ports, ["--silence=30", *flags])
@@ -45,9 +45,9 @@ class Deployment:
         self.proxy = Address("127.0.0.1", ports[1].proxy)
 
     def healthy(self):
-        """Wait until all is well; return the primary and the two replicas."""
+        """Wait until all is well; return the primary and the replicas."""
         primary = self.controllers.await_health(PATIENCE_S).topology.primary
-        return primary, *(name for name in NAMES if name != primary)
+        return primary, *(name for name in self.servers.addresses if name != primary)
 
     def until(self, condition, what):
         """Wait for a report for which `condition` holds, and return it."""

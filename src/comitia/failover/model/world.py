@@ -1,8 +1,8 @@
 """Model servers that replicate, acknowledge, crash and obey statements, as immutable values.
 
 They have the habits of the real ones that lose data: a restart forgets the relay log, MariaDB
-discards it when a thread starts while neither runs, and turning semi-synchronous replication off
-acknowledges every waiting commit.
+discards it when a thread starts while neither runs and skips its own writes unless it acknowledges,
+and turning semi-synchronous replication off acknowledges every waiting commit.
 """
 
 from __future__ import annotations
@@ -34,6 +34,8 @@ class Server(NamedTuple):
     """How many transactions at the end of the log wait for an acknowledgement."""
     written: int = 0
     relay: Log = ()
+    skipped: Log = ()
+    """The transactions that its position includes although their rows are missing."""
     source: str = ""
     receiving: bool = False
     applying: bool = False
@@ -117,7 +119,10 @@ class World(NamedTuple):
         source = self.server(replica.source)
         count, world = len(replica.log) + len(replica.relay), self
         if count < len(source.log):
-            world, count = self.changed(name, relay=(*replica.relay, source.log[count])), count + 1
+            new, count = source.log[count], count + 1
+            world = self.changed(name, relay=(*replica.relay, new))
+            if self.mariadb and new[0] == name and not replica.acknowledges:
+                world = world.changed(name, skipped=(*replica.skipped, new))
         if replica.acknowledges and len(source.log) - count < source.waiting:
             return world._release(source.name, len(source.log) - count)
         return world
@@ -192,7 +197,7 @@ class World(NamedTuple):
                 if not (source.up and self.reaches(name, donor)):
                     return None
                 log = source.log[: len(source.log) - source.waiting]
-                return self.kill(name).start(name).changed(name, log=log, source="")
+                return self.kill(name).start(name).changed(name, log=log, source="", skipped=())
         raise AssertionError(statement)
 
     # -- the invariants --
@@ -201,7 +206,8 @@ class World(NamedTuple):
         """Return the acknowledged writes that the published primary lacks, if it is writable."""
         if not topology.serving or self.server(topology.serving).read_only:
             return frozenset()
-        return self.acknowledged.difference(self.server(topology.serving).log)
+        primary = self.server(topology.serving)
+        return self.acknowledged.difference(primary.log) | frozenset(primary.skipped)
 
     def acknowledging_primaries(self) -> list[str]:
         """Return the servers that can acknowledge a write now."""
@@ -226,6 +232,7 @@ def _observation(server: Server, connected: bool, mariadb: bool, heartbeats: int
         written=position(tuple(t for t in executed if t[0] == server.name)),
         crash=server.crash,
         truncates=mariadb,
+        skipped_id=server.name if mariadb else "",
         clones=not mariadb,
         source=server.source,
         managed=True,

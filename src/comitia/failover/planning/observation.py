@@ -35,6 +35,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     """Grows with each crash after which the server may have truncated its binary log."""
     truncates: bool = False
     """Whether a crash makes it drop the commits that wait for an acknowledgement."""
+    skipped_id: str = ""
+    """Its server ID, if it skips the transactions with that ID unless it acknowledges them."""
     clones: bool = False
     """Whether it can replace its data by a copy of another server's."""
     damaged: bool = False
@@ -54,6 +56,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     discards: bool = False
     """Whether starting either thread would discard its relay log."""
     heartbeats: int = 0
+    offset: int = 0
+    """How far it has read its source's log.  Nothing else moves during a long transaction."""
     acknowledges: bool = False
     lapsed: bool = False
     """Whether it is set to acknowledge, but its present connection does not."""
@@ -80,6 +84,11 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     def drained(self) -> bool:
         """Whether it has applied everything that it has received."""
         return self.executed.covers(self.received)
+
+    @property
+    def progress(self) -> tuple[object, ...]:
+        """Changes whenever it hears from its source."""
+        return self.heartbeats, self.offset, self.received
 
 
 class Survey(msgspec.Struct, frozen=True, kw_only=True):
@@ -130,10 +139,7 @@ class Tracker:
         if (
             last is None
             or (last.source, last.receiving) != (found.source, found.receiving)
-            or (
-                found.connected
-                and (last.heartbeats, last.received) != (found.heartbeats, found.received)
-            )
+            or (found.connected and last.progress != found.progress)
         ):
             contact.heard_ms = now_ms
         # Measured between two answers, so a pause of this controller makes no replica deaf.

@@ -213,10 +213,12 @@ class Planner(Changes, Upkeep):
         return self.decide("an operator has resumed the controllers", paused=False, failovers=())
 
     def rebuild(self, target: str) -> Plan:
-        """Allow the data of the diverged replica `target` to be replaced."""
+        """Allow the data of the diverged or broken replica `target` to be replaced."""
         self._require_replica(target)
-        if target not in self.seen or not self.diverged(target):
-            raise Refused(f"{target} does not answer, or has nothing that the primary lacks")
+        if target not in self.seen:
+            raise Refused(f"{target} does not answer")
+        if not (self.diverged(target) or self.seen[target].error):
+            raise Refused(f"{target} has neither diverged nor a replication error")
         if not (self.seen[target].clones or self.policy.hook):
             raise Refused(f"{target} cannot clone, and the controllers have no --hook")
         rebuildable = tuple(sorted({*self.topology.rebuildable, target}))

@@ -61,6 +61,18 @@ class Position(msgspec.Struct, frozen=True, cache_hash=True):
         """Return whether this set contains every transaction of `other`."""
         return self.ranges == other.ranges or all(map(self._contains, other.tips()))
 
+    def lacks_any_of(self, server_id: str, other: Position) -> bool:
+        """Return whether `other` has a transaction of `server_id` that this set lacks."""
+        return any(
+            each.origin.rpartition("-")[2] == server_id
+            and not self._contains(each)
+            and not (each.domain and self._has_later(each))
+            for each in other.ranges
+        )
+
+    def _has_later(self, than: GtidRange) -> bool:
+        return any(each.domain == than.domain and each.last > than.last for each in self.ranges)
+
     def _contains(self, wanted: GtidRange) -> bool:
         for origin, first, last, _ in self.ranges:
             if origin == wanted.origin and first <= wanted.first and wanted.last <= last:
@@ -73,12 +85,7 @@ class Position(msgspec.Struct, frozen=True, cache_hash=True):
         In a MariaDB domain, the newest transaction implies all earlier ones.  Comparing those too
         would be wrong: a server that was restored from a backup does not list them.
         """
-        return [
-            each
-            for each in self.ranges
-            if not each.domain
-            or not any(r.domain == each.domain and r.last > each.last for r in self.ranges)
-        ]
+        return [each for each in self.ranges if not (each.domain and self._has_later(each))]
 
     def __or__(self, other: Position) -> Position:
         return Position.of((*self.ranges, *other.ranges))

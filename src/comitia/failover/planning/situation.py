@@ -69,6 +69,15 @@ class Situation:
         found, logged = self.seen[name], self.primary.logged
         return not (logged.covers(found.logged) and logged.covers(found.received))
 
+    def lacks_own_writes(self, name: str) -> bool:
+        """Return whether the replica `name` must fetch writes from its own time as the primary.
+
+        MariaDB's recovery may drop writes that a replica has received.  Unless the server then
+        acknowledges, it skips them without an error, and its position hides the gap.
+        """
+        found, primary = self.seen[name], self.primary
+        return primary is not None and found.executed.lacks_any_of(found.skipped_id, primary.logged)
+
     def flaw(self, name: str) -> str:
         """Return what keeps `name` from acknowledging writes and from becoming the primary."""
         found = self.seen[name]

@@ -133,6 +133,10 @@ class Upkeep(Situation):
             return "it must discard its relay log"
         elif flaw := self.flaw(name):
             return flaw
+        elif self.lacks_own_writes(name):
+            return ""
+        elif not self._has_place(name, self.topology.members.index(name)):
+            reason = "it is not needed there"
         else:
             pointed = found.receiving and found.source == self.topology.primary
             deaf = pointed and name in self.survey.deaf
@@ -151,17 +155,18 @@ class Upkeep(Situation):
             floor=(primary.logged,),
         )
 
+    def _has_place(self, name: str, members_before: int) -> bool:
+        return members_before < ACK_SET_SIZE and self.same_site(name, self.topology.primary)
+
     def _recruit(self) -> Plan | None:
         topology = self.topology
-        if len(topology.ack_set) >= ACK_SET_SIZE:
-            return None
         for name, found in self.replicas.items():
             if (
                 name not in topology.members
+                and (self._has_place(name, len(topology.ack_set)) or self.lacks_own_writes(name))
                 and found.read_only
                 and not (found.waiting or found.discards)
                 and (not found.receiving or (self.hears(name) and not self._astray(found)))
-                and self.same_site(name, topology.primary)
                 and not (self.flaw(name) or self.diverged(name))
             ):
                 ack_set = (*topology.ack_set, Member(name, found.boot))
@@ -186,10 +191,14 @@ class Upkeep(Situation):
         topology = self.topology
         if found.waiting or not found.read_only:
             return self._demote(name, found)
+        rebuildable = name in topology.rebuildable and (found.clones or self.policy.hook)
+        if rebuildable and (found.error or self.diverged(name)):
+            return Rebuild(name, topology.primary)
         if self.diverged(name):
-            possible = name in topology.rebuildable and (found.clones or self.policy.hook)
-            return Rebuild(name, topology.primary) if possible else None
+            return None
         member = name in topology.members
+        if not member and self.lacks_own_writes(name):  # it must wait until it is a member
+            return Fence(name, found.discards) if found.receiving or found.discards else None
         if not member and self._chained(found, name):
             return None
         if not member and self._astray(found):

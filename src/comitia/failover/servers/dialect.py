@@ -227,6 +227,7 @@ class Dialect:
             "applying": applying,
             "error": error,
             "connect_error": channel["last_io_error"] if receiving else "",
+            "offset": channel["read_source_log_pos"],
             "lag_s": channel["seconds_behind_source"] or 0,
         }
 

@@ -83,6 +83,7 @@ class MariaDb(Dialect):
             found,
             crash=self._crash or 0,
             truncates=True,
+            skipped_id=self.variables["server_id"],
             discards=bool(channel) and not (found.receiving or found.applying or found.drained),
             heartbeats=channel.get("replica_received_heartbeats", 0),
             managed=found.managed and channel["using_gtid"] == "Slave_Pos",

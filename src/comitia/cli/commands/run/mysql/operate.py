@@ -145,7 +145,7 @@ def promote(
 @yes_option
 @node_option
 def rebuild(server: str, yes: bool, nodes: tuple[str, ...]) -> None:
-    """Replace the data of a diverged SERVER by the primary's."""
+    """Replace a diverged or broken SERVER's data by the primary's."""
     controllers = _controllers(nodes)
     controllers.request("rebuild", server=server, dry_run=True)
     click.echo(f"All data of {server} will be deleted.")
