@@ -14,8 +14,9 @@ from comitia.failover.link import Link
 from comitia.failover.planning.actions import Action, Rebuild, Restart
 from comitia.failover.planning.observation import Observation, Tracker
 from comitia.failover.servers.connection import ConnectionLost, ServerError
-from comitia.failover.servers.dialect import Dialect, Finding
+from comitia.failover.servers.dialect import Dialect
 from comitia.failover.servers.inspection import dialect_of
+from comitia.failover.servers.observer import Finding
 from comitia.failover.settings import Settings
 from comitia.system.logging import Logger
 

@@ -1,80 +1,22 @@
-"""The statements that observe and change a server, as far as MySQL and MariaDB share them."""
+"""The statements that change a server, as far as MySQL and MariaDB share them."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Any, ClassVar, NamedTuple
-
-import msgspec
-
 from comitia.failover.planning import actions
-from comitia.failover.planning.observation import Observation, SemiSync
-from comitia.failover.planning.position import Position
-from comitia.failover.planning.situation import ACK_SET_SIZE
-from comitia.failover.servers.connection import Connection, Row, ServerError, replication_user
+from comitia.failover.planning.observation import Observation
+from comitia.failover.servers.connection import ServerError, replication_user
+from comitia.failover.servers.observer import FOREVER_MS, Observer
 from comitia.system.addresses import Address
 
 LOCK = "comitia.controller"
 """The named lock that the leading controller's session holds on every server."""
-FOREVER_MS = (1 << 32) - 1
-"""The longest timeout of semi-synchronous replication: 49 days."""
 HEARTBEAT_S = 0.25
-UNKNOWN_THREAD, ACCESS_DENIED, LOCK_WAIT_TIMEOUT = 1094, 1045, 1205
+UNKNOWN_THREAD, LOCK_WAIT_TIMEOUT = 1094, 1205
 _SERVER_THREADS = ("system user", "event_scheduler")
 
 
-class Finding(msgspec.Struct, frozen=True):
-    """A setting that is missing, and how to supply it."""
-
-    text: str
-    fix: str
-    """The line to add to the server's configuration, or the statement to run."""
-    blocking: bool = True
-    """False for what blocks no failover, such as a setting for the server's next start."""
-
-
-class Positions(NamedTuple):
-    """The sets of transactions in an `Observation`."""
-
-    executed: Position
-    logged: Position
-    received: Position
-    written: Position
-
-
-class Dialect:
+class Dialect(Observer):
     """A controller's session on one server.  Its methods raise ServerError and ConnectionLost."""
-
-    SOURCE: ClassVar[str]
-    REPLICA: ClassVar[str]
-    """The dialect's words for the two roles, as they occur in statements and variables."""
-    REPLICA_STATUS: ClassVar[str]
-    STATUS_TABLE: ClassVar[str]
-    UNLOCKED_ACCOUNTS: ClassVar[str]
-    PRIVILEGES: ClassVar[tuple[str, ...]]
-    """What the controllers' account needs on `*.*`."""
-    READABLE: ClassVar[tuple[str, ...]]
-    """The tables that it must be able to read."""
-
-    def __init__(self, connection: Connection, servers: Mapping[str, Address]) -> None:
-        self.db, self.servers = connection, servers
-        self._replicas = {replication_user(name): name for name in servers}
-        self._source = f"rpl_semi_sync_{self.SOURCE}"
-        self._replica = f"rpl_semi_sync_{self.REPLICA}"
-        self._wait_no_replica = f"{self._source}_wait_no_{self.REPLICA}"
-        self.variables: dict[str, str] = {}
-        self.findings: list[Finding] = []
-        self._foreign_channel = ""
-        self._admission: tuple[object, tuple[frozenset[str], bool]] | None = None
-        self._id = connection.value("SELECT CONNECTION_ID()")
-        # Both values come from the start of this statement, so the difference is exact.
-        self.boot = int(
-            connection.value(
-                f"SELECT UNIX_TIMESTAMP() - variable_value FROM {self.STATUS_TABLE} "
-                "WHERE variable_name = 'Uptime'"
-            )
-        )
-        self.check()
 
     def take_control(self) -> None:
         """End the session of any earlier leader of the controllers, with its running statement."""
@@ -85,189 +27,6 @@ class Dialect:
             self._kill(holder)
         if db.value("SELECT GET_LOCK(%s, 5)", LOCK) != 1:
             raise ServerError(0, "the session of another controller does not end")
-
-    # -- observing --
-
-    def check(self) -> None:
-        """Read the server's settings, and renew `findings`."""
-        rows = self.db.rows("SHOW GLOBAL VARIABLES")
-        self.variables = {row["Variable_name"]: row["Value"] for row in rows}
-        self._admission = None
-        self.findings = [*self._check_privileges(), *self._check_settings()]
-
-    def _check_privileges(self) -> Iterator[Finding]:
-        grants = [str(*row.values()) for row in self.db.rows("SHOW GRANTS")]
-        everywhere = " ".join(each for each in grants if " ON *.* " in each)
-        held = everywhere.replace("GRANT ", ",").replace(" ON *.* ", ",").replace(", ", ",")
-        missing = [each for each in self.PRIVILEGES if f",{each}," not in held]
-        if "ALL PRIVILEGES" in everywhere:
-            missing = []
-        if missing or "WITH GRANT OPTION" not in everywhere:
-            yield Finding(
-                f"{self.db.login.user} lacks {', '.join(missing) or 'GRANT OPTION'}",
-                f"GRANT {', '.join(missing) or 'USAGE'} ON *.* TO {self.db.login.user} "
-                "WITH GRANT OPTION;",
-            )
-
-    def _check_settings(self) -> Iterator[Finding]:
-        if self.variables["log_bin"] != "ON":
-            yield Finding("it has no binary log", "log_bin = binlog")
-        if self.db.login.tls is not None and not self.variables.get("ssl_ca"):
-            yield Finding("it could not verify its source's certificate", "ssl_ca = ...")
-        yield from self._require("sync_binlog", "1", "a crash may lose the end of its binary log")
-        yield from self._require(
-            "innodb_flush_log_at_trx_commit", "1", "a crash may lose commits that its log has"
-        )
-
-    def _require(self, name: str, value: str, why: str, blocking: bool = True) -> Iterator[Finding]:
-        if self.variables.get(name) != value:
-            text = f"{name} is {self.variables.get(name)}: {why}"
-            yield Finding(text, f"{name} = {value}", blocking)
-
-    def _semi_sync_settings(self) -> Row:
-        names = ("enabled", "timeout", "wait_point")
-        columns = [f"@@{self._source}_{name} AS {name}" for name in names]
-        return self.db.rows(
-            f"SELECT @@read_only AS read_only, @@{self._wait_no_replica} AS always, "
-            f"@@{self._replica}_enabled AS acknowledges, {', '.join(columns)}"
-        )[0]
-
-    def observe(self, name: str) -> Observation:
-        """Return the state of this server, which is called `name`."""
-        settings = self._semi_sync_settings()
-        rows = self.db.rows("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'")
-        status = {row["Variable_name"].lower(): row["Value"] for row in rows}
-        channels = self.db.rows(self.REPLICA_STATUS)
-        admitted, strangers = self._admitted(status) if not channels else (frozenset(), False)
-        channel = self._renamed(channels[0]) if channels else {}
-        if channel and channel["replica_io_running"] == "No":
-            # One row is no snapshot: its position may predate the stop of the thread.
-            again = self.db.rows(self.REPLICA_STATUS)
-            channel = self._renamed(again[0]) if again else {}
-        self._foreign_channel = _foreign_channel(channel, len(channels))
-        positions = self._positions(channel)
-        acknowledging = status.get(f"{self._replica}_status") == "ON"
-        found = Observation(
-            boot=self.boot,
-            read_only=bool(settings["read_only"]),
-            **positions._asdict(),
-            version=tuple(int(part) for part in self.variables["version"].split(".")[:2]),
-            unfit=self._unfit(channel),
-            acknowledges=bool(settings["acknowledges"]),
-            semi_sync=self._semi_sync(settings, status),
-            waiting=int(status.get(f"{self._source}_wait_sessions", 0)),
-            bypassed=int(status.get("rpl_semi_sync_master_no_tx", 0)),  # only MariaDB's
-            admitted=admitted,
-            strangers=strangers,
-        )
-        if channel:
-            replication = self._replication(name, channel)
-            if replication["connected"]:
-                replication["lapsed"] = found.acknowledges and not acknowledging
-                replication["acknowledges"] = found.acknowledges or acknowledging
-            found = msgspec.structs.replace(found, **replication)
-        return self._completed(found, channel)
-
-    @staticmethod
-    def _renamed(row: Row) -> Row:
-        return {
-            name.lower().replace("master", "source").replace("slave", "replica"): value
-            for name, value in row.items()
-        }
-
-    def _semi_sync(self, settings: Row, status: Mapping[str, str]) -> SemiSync:
-        if not settings["enabled"]:
-            return "off"
-        strict = (
-            settings["always"]
-            and settings["timeout"] >= FOREVER_MS
-            and settings["wait_point"] == "AFTER_SYNC"
-            and status[f"{self._source}_status"] == "ON"
-        )
-        return "strict" if strict else "lenient"
-
-    def _admitted(self, status: Mapping[str, str]) -> tuple[frozenset[str], bool]:
-        # The locks first: an account that is locked and then has no session can open none.
-        users = {row["user"] for row in self.db.rows(self.UNLOCKED_ACCOUNTS)}
-        clients = int(status.get(f"{self._source}_clients", 0))
-        # The list of sessions may be long, and what it tells changes only with these two.
-        if self._admission is None or self._admission[0] != (users, clients):
-            sessions = self._sessions()
-            dumps = [row["User"] for row in sessions if row["Command"].startswith("Binlog Dump")]
-            ours = sum(user in self._replicas for user in dumps)
-            connected = {row["User"] for row in sessions if row["User"] in self._replicas}
-            names = frozenset(self._replicas[u] for u in users | connected if u in self._replicas)
-            # Of our replicas only the ack set acknowledges; one that copies must hide no stranger.
-            found = names, len(dumps) > ours and clients > min(ours, ACK_SET_SIZE)
-            # A killed session ends a moment later, so look again until it has.
-            settled = connected <= users and not found[1]
-            self._admission = ((users, clients), found) if settled else None
-            return found
-        return self._admission[1]
-
-    def _sessions(self) -> list[Row]:
-        """Return the other sessions.  information_schema would need space on the disk."""
-        return [row for row in self.db.rows("SHOW PROCESSLIST") if row["Id"] != self._id]
-
-    def _replication(self, name: str, channel: Row) -> dict[str, Any]:
-        address = Address(channel["source_host"], channel["source_port"])
-        receiving = channel["replica_io_running"] != "No"
-        applying = channel["replica_sql_running"] == "Yes"
-        error = ""
-        if not applying and channel["last_sql_errno"]:  # its text may quote users' data
-            error = f"error {channel['last_sql_errno']}, see SHOW REPLICA STATUS"
-        elif not receiving and self._fatal(channel):
-            error = channel["last_io_error"]
-        return {
-            "source": next((n for n, at in self.servers.items() if at == address), str(address)),
-            "managed": channel["source_user"] == replication_user(name)
-            and channel["last_io_errno"] != ACCESS_DENIED,
-            "receiving": receiving,
-            "connected": channel["replica_io_running"] == "Yes",
-            "applying": applying,
-            "error": error,
-            "connect_error": channel["last_io_error"] if receiving else "",
-            "offset": channel["read_source_log_pos"],
-            "lag_s": channel["seconds_behind_source"] or 0,
-        }
-
-    @staticmethod
-    def _fatal(channel: Row) -> bool:
-        """Return whether the I/O thread's last error is more than a source that went away."""
-        cannot_read_log, cannot_write_relay_log = (1236, 13114), (1595, 13122)
-        return channel["last_io_errno"] in (*cannot_read_log, *cannot_write_relay_log)
-
-    def _unfit(self, channel: Row) -> str:
-        if self._foreign_channel:
-            return self._foreign_channel
-        if channel.get("sql_delay"):
-            return "its replication is delayed"
-        for name, value in channel.items():
-            if name.startswith("replicate_") and value:
-                return f"it has the replication filter {name}"
-        return next((each.text for each in self.findings if each.blocking), "")
-
-    def _positions(self, channel: Row) -> Positions:
-        raise NotImplementedError
-
-    def _completed(self, found: Observation, channel: Row) -> Observation:
-        """Return `found` with the fields that only this dialect knows."""
-        raise NotImplementedError
-
-    def accounts(self) -> list[str]:
-        """Return the users and hosts of the other clients."""
-        clients = [row for row in self._sessions() if row["Command"] in ("Sleep", "Query")]
-        return sorted({f"{row['User']}@{row['Host'].rsplit(':', 1)[0]}" for row in clients})[:20]
-
-    def reserved_port(self) -> int:
-        """Return the port that accepts administrators when all connections are in use, or 0."""
-        raise NotImplementedError
-
-    def disks(self) -> list[Row]:
-        """Return the file systems of the server's host, if it can tell them."""
-        return []
-
-    # -- acting --
 
     def perform(self, action: actions.Action, found: Observation) -> None:
         """Send the statements of `action`, given the server's last observation."""
@@ -418,11 +177,3 @@ class Dialect:
 
     def _clone(self, donor: Address) -> None:
         raise NotImplementedError
-
-
-def _foreign_channel(channel: Row, channels: int) -> str:
-    """Return why the controllers' statements would miss a replica's channel; empty if not."""
-    if channels > 1:
-        return "it replicates from several sources"
-    name = channel.get("connection_name") or channel.get("channel_name")
-    return f"it replicates through the channel {name!r}, not the default one" if name else ""

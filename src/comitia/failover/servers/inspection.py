@@ -10,9 +10,10 @@ from comitia.failover.planning.observation import Observation, Survey
 from comitia.failover.planning.planner import Planner
 from comitia.failover.planning.topology import Policy, Topology
 from comitia.failover.servers.connection import Connection, ConnectionLost, Login, Row, ServerError
-from comitia.failover.servers.dialect import Dialect, Finding
+from comitia.failover.servers.dialect import Dialect
 from comitia.failover.servers.mariadb import MariaDb
 from comitia.failover.servers.mysql import MySql
+from comitia.failover.servers.observer import Finding
 from comitia.system.addresses import Address
 
 TIMEOUT_S = 10.0

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.position import Position
 from comitia.failover.servers.connection import Row, ServerError
-from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect, Finding, Positions
+from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect
+from comitia.failover.servers.observer import Finding, Positions
 from comitia.system.addresses import Address
 
 RECENT_LOGS = 8

@@ -11,7 +11,8 @@ from comitia.failover.planning import actions
 from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.position import Position
 from comitia.failover.servers.connection import Row, ServerError
-from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect, Finding, Positions
+from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect
+from comitia.failover.servers.observer import Finding, Positions
 from comitia.system.addresses import Address
 
 _NO_SUPERVISOR = 3707
