@@ -8,8 +8,8 @@ receiver, and leaves the old one to finish that job.
 
 from __future__ import annotations
 
+import select
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -18,7 +18,7 @@ from typing import TypeAlias
 
 Job: TypeAlias = Callable[[], None]
 
-TICK_S = 0.002
+TICK_MS = 2
 MAX_THREADS = 256
 """More than all pools of an engine can use together, so that a receiver always finds a thread."""
 
@@ -57,10 +57,11 @@ class Scheduler:
         thread becomes the monitor.
         """
         self._threads.submit(self._serve, receive, flush)
+        sleep = select.poll().poll  # `time.sleep` fails under the libfaketime of `comitia torture`
         while not self._ended:
             self._active.wait()
             begun = self._begun
-            time.sleep(TICK_S)
+            sleep(TICK_MS)
             with self._lock:
                 if begun != self._begun or self._ended:
                     continue

@@ -16,6 +16,7 @@ from timeouts import wait
 
 import comitia.sqlite
 from comitia.clients.admin import call
+from comitia.torture.faults import wrong_wall_clock
 
 
 def run(*words: str | Path) -> str:
@@ -110,6 +111,17 @@ def test_backup_and_rescue_keep_the_rows_but_no_open_transaction(tmp_path: Path)
         with sql_members(data, cluster=said.split("new cluster ")[1].split()[0]) as new:
             assert execute(new.url(), "PRAGMA comitia_digest") == [(digest,)]
             execute(new.url(options="connect_timeout=60&timeout=0"), "INSERT INTO t VALUES (1)")
+
+
+@pytest.mark.slow
+@pytest.mark.peer("faketime")
+def test_the_engine_runs_with_the_wrong_clock_of_comitia_torture(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, value in (wrong_wall_clock() | {"FAKETIME": "-3600"}).items():
+        monkeypatch.setenv(name, value)
+    with sql_members(tmp_path) as members:
+        assert execute(members.url(), "SELECT 1") == [(1,)]
 
 
 @pytest.mark.slow
