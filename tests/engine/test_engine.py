@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import shutil
@@ -87,6 +88,37 @@ def test_results_and_events_arrive_and_a_read_sees_all_earlier_commands(
     assert read(machine, of="other") == [b"d"]
     assert sorted(events) == [1, 2, 3, 4]
     assert read(machine, "SELECT nonsense") == ["no such column: nonsense"]
+
+
+def test_only_a_stale_read_overtakes_a_slow_command(opened: Opener, tmp_path: Path) -> None:
+    machine, stale, fresh = opened(kind=Notes), [], []
+    replay(machine, b"a")
+    os.mkfifo(fifo := tmp_path / "fifo")
+    machine.apply([[b"main", slow := b"wait for " + bytes(fifo)]])
+    machine.request("main", ALL, fresh.extend, lambda error: None)
+    machine.request("main", ALL, stale.extend, lambda error: None, stale=True)
+    wait(lambda: machine._client.poll() or stale, "the stale read")
+    fifo.write_bytes(b"")
+    machine.drain()
+    assert (stale, fresh) == ([b"a"], [b"a", slow])
+
+
+def test_a_command_lingers_only_while_nobody_waits_for_it(opened: Opener) -> None:
+    async def scenario() -> None:
+        machine, events = opened(), []
+        machine.linger_s = 3600
+        machine.on_events = lambda name, published: events.extend(published)
+        replay(machine, b"opens the file")
+        await asyncio.sleep(0)
+        machine.apply([[b"main", b"lingers"]])
+        for _ in range(5):
+            await asyncio.sleep(0)
+        assert events == [1]
+        result = asyncio.get_running_loop().create_future()
+        machine.result(machine.apply([[b"main", b"awaited"]])[0], result.set_result)
+        assert (await asyncio.wait_for(result, 60), events) == (3, [1, 2, 3])
+
+    asyncio.run(scenario())
 
 
 def test_only_valid_names_and_a_limited_number_of_databases_are_accepted() -> None:

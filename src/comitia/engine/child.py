@@ -43,9 +43,9 @@ class MemberConnection:
 
     def _receive(self) -> bool:
         if self._readable.poll(CHECK_S * 1000):
-            if not (data := self._member.recv(1 << 18)):
+            if (payloads := self._frames.receive(self._member)) is None:
                 return False
-            for message in map(decode_to_engine, self._frames.feed(data)):
+            for message in map(decode_to_engine, payloads):
                 if isinstance(message, Start):
                     self._engine = Engine(message, self._send, self._scheduler)
                 else:

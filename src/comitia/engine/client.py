@@ -32,6 +32,8 @@ from comitia.engine.messages import (
 from comitia.machines.file_owner import FileError
 
 POLL_S = 0.05
+LINGER_BYTES = 256 << 10
+"""Commands do not linger once the engine has this much to execute."""
 
 
 class NoResult(Enum):
@@ -100,11 +102,14 @@ class EngineClient:
     """Starts an engine, sends it commands and requests, and routes its answers.
 
     Messages leave together, in the next iteration of the event loop.  By then the front end has
-    said which results it wants, so that the engine sends no others.
+    said which results it wants, so that the engine sends no others.  Commands for which nobody
+    here waits may stay for `linger_s`, because larger groups need fewer commits.
     """
 
-    def __init__(self, start: Start, in_process: bool, observer: Observer) -> None:
-        self._observer = observer
+    def __init__(self, start: Start, in_process: bool, observer: Observer, linger_s: float) -> None:
+        self._observer, self._linger_s = observer, linger_s
+        self._flush_is_due = False
+        self._linger_timer: asyncio.TimerHandle | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._outbox: list[ToEngine] = []
         self._unsent: dict[int, EngineCommand] = {}
@@ -134,13 +139,27 @@ class EngineClient:
 
     def post(self, message: ToEngine) -> None:
         """Queue `message`."""
-        if not self._outbox and self._loop is not None:
-            self._loop.call_soon(self.flush)
         self._outbox.append(message)
+        self._flush_soon()
+
+    def _flush_soon(self) -> None:
+        if not self._flush_is_due and self._loop is not None:
+            self._flush_is_due = True
+            self._loop.call_soon(self.flush)
+
+    def _flush_later(self) -> None:
+        if not self._linger_s or self.pending_bytes > LINGER_BYTES:
+            self._flush_soon()
+        elif self._linger_timer is None and self._loop is not None:
+            self._linger_timer = self._loop.call_later(self._linger_s, self._end_lingering)
+
+    def _end_lingering(self) -> None:
+        self._linger_timer = None
+        self.flush()
 
     def flush(self) -> None:
         """Send the queued messages."""
-        messages, self._outbox = self._outbox, []
+        messages, self._outbox, self._flush_is_due = self._outbox, [], False
         self._unsent.clear()
         if self._link is None:
             self._abandon_waiters()
@@ -153,9 +172,11 @@ class EngineClient:
         if type(last) is Execute and last.database == database:
             last.commands.append(command)
         else:
-            self.post(Execute(database, [command]))
+            self._outbox.append(Execute(database, [command]))
         self._unsent[command.number] = command
         self.pending_bytes += weight(command)
+        if not self._flush_is_due:
+            self._flush_later()
 
     def await_result(self, number: int, done: Callable[[Any], None]) -> None:
         """Pass the result of the command `number` to `done`; it is lost if the command has left."""
@@ -163,6 +184,7 @@ class EngineClient:
             done(NO_RESULT)
         else:
             command.wanted, self._waiters[number] = True, done
+            self._flush_soon()
 
     def request(
         self,
@@ -219,6 +241,8 @@ class EngineClient:
     def close(self, reason: FileError) -> None:
         """End the engine, and tell everybody who waits for it."""
         link, self._link = self._link, None
+        if self._linger_timer is not None:
+            self._linger_timer.cancel()
         if link is not None:
             self.error = reason
             link.close()

@@ -105,17 +105,17 @@ class ChildLink:
 
     def _read(self) -> None:
         try:
-            data = self._socket.recv(1 << 18)
+            payloads = self._frames.receive(self._socket)
         except BlockingIOError:
             return
         except ConnectionError:
-            data = b""
-        if not data:
+            payloads = None
+        if payloads is None:
             self.close()
             code = self._process.returncode or 0
             how = f"by signal {-code}" if code < 0 else f"with status {code}"
             self._receive(Fatal(f"{self._directory}: the engine's process has ended {how}"))
-        for payload in self._frames.feed(data):
+        for payload in payloads or ():
             if not self._closed:
                 self._receive(decode_to_member(payload))
 

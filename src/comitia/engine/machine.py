@@ -44,6 +44,10 @@ class EngineMachine(FileOwner):
     """The service's subclass of `Executor`, as `module:name`; only the engine imports it."""
     in_process = False
     """Whether the engine runs without a process or threads, for tests, as in a simulation."""
+    linger_s = 0.0
+    """How long a command may wait for further ones, if no client of this member needs it yet.  This
+    delays its events too.
+    """
     supported_level = level = 0  # the multiplexer keeps the feature level
 
     def __init__(self) -> None:
@@ -128,13 +132,15 @@ class EngineMachine(FileOwner):
         on_end: Callable[[str | None], None],
         *,
         writer: bool = False,
+        stale: bool = False,
     ) -> Stream:
         """Run `Executor.read` once the engine has executed all commands submitted so far.
 
         `on_end` gets None after the last item, or the text of an error.  If `writer` is true, the
-        request runs on the writer thread, before any later command.
+        request runs on the writer thread, before any later command.  Otherwise a `stale` request
+        does not wait for the commands, unless the file is being opened or checked against the log.
         """
-        kind = Kind.WRITER if writer else Kind.READ
+        kind = Kind.WRITER if writer else Kind.STALE_READ if stale else Kind.READ
         return self._open(database).request(database, kind, request, on_items, on_end)
 
     def notify(self, database: str, message: Any) -> None:
@@ -183,7 +189,7 @@ class EngineMachine(FileOwner):
         assert self._host is not None, "the machine has no directory: call open_files first"
         start = Start(self._host.directory, self.executor, self.options)
         in_process = self.in_process or seams.simulator is not None
-        self._client = EngineClient(start, in_process, self)
+        self._client = EngineClient(start, in_process, self, self.linger_s)
         return self._client
 
     def _stop(self) -> None:

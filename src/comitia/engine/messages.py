@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import struct
 from collections.abc import Iterable
 from enum import IntEnum
@@ -78,10 +79,12 @@ class Kind(IntEnum):
     """Makes the file durable."""
     COPY = 3
     """Streams the file as it is before the next command."""
+    STALE_READ = 4
+    """Does what `READ` does, but may overtake commands that are not executed yet."""
 
 
 class Request(Message):
-    """Starts a local request once all earlier commands of its database are executed."""
+    """Starts a local request, usually once all earlier commands of its database are executed."""
 
     id: int
     database: str
@@ -165,15 +168,21 @@ def framed(messages: Iterable[Message]) -> bytes:
 
 
 class FrameBuffer:
-    """Splits a stream of bytes into the payloads of its frames."""
+    """Splits the bytes from a socket into the payloads of their frames."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
+        self._scratch = memoryview(bytearray(WINDOW_BYTES))  # `recv` would map one for each call
 
-    def feed(self, data: bytes) -> list[bytearray]:
-        """Append `data`, and return the payloads that are now complete."""
+    def receive(self, source: socket.socket) -> list[bytearray] | None:
+        """Read once, and return the payloads that are now complete, or None at the end.
+
+        Raises OSError.
+        """
+        if not (size := source.recv_into(self._scratch)):
+            return None
         buffer, at, found = self._buffer, 0, []
-        buffer += data
+        buffer += self._scratch[:size]
         while (begin := at + _LENGTH.size) <= len(buffer):
             end = begin + _LENGTH.unpack_from(buffer, at)[0]
             if end > len(buffer):

@@ -238,11 +238,12 @@ class DatabaseWriter:
 
     def schedule(self, request: RunningRequest) -> None:
         """Start `request` once all commands that have arrived so far are executed."""
+        overtakes = request.kind is Kind.STALE_READ and self.opened and not self.replaying
         with self._lock:
             if request.kind in (Kind.WRITER, Kind.COPY):
                 self._group = None  # later commands must not overtake it
                 run = self.on_writer
-            elif self._executed < self._received:
+            elif self._executed < self._received and not overtakes:
                 self._reads.append((self._received, request))
                 return
             else:

@@ -172,6 +172,14 @@ async def test_vacuum_and_analyze_go_through_the_log(cluster: SqlCluster) -> Non
     assert "within a transaction" in (await db.fails("VACUUM")).message
 
 
+async def test_vacuum_gives_the_space_of_deleted_rows_back(cluster: SqlCluster) -> None:
+    db, path = cluster.client(), cluster.data / f"n1/sql/{cluster.database}.sqlite"
+    await db.script("CREATE TABLE t (x); INSERT INTO t VALUES (zeroblob(1000000)); VACUUM")
+    assert path.stat().st_size > 1_000_000
+    await db.script("DELETE FROM t; VACUUM")
+    assert path.stat().st_size < 100_000
+
+
 async def test_no_statement_reaches_other_files_or_what_differs_between_members(
     cluster: SqlCluster, tmp_path: Path
 ) -> None:

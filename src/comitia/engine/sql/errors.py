@@ -52,5 +52,6 @@ def time_is_up(what: str, seconds: float) -> HranaError:
     """Return the error of a statement, result or transaction that has exceeded its time limit."""
     return failure(
         "SQLITE_INTERRUPT",
-        f"interrupted: the {what} took more than {seconds:g} s; raise time_limit in the URL",
+        f"interrupted: the {what} took more than {seconds:g} s; "
+        "a comitia:// URL can raise time_limit",
     )

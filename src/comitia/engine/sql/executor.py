@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 import apsw
 
@@ -16,6 +16,11 @@ from comitia.engine.sql.clock import VFS
 from comitia.engine.sql.log_writer import LogWriter
 from comitia.engine.sql.pool import ConnectionPool
 from comitia.engine.sql.session import Session
+
+CHECKPOINT_PAGES: Final = 8000
+"""SQLite moves its write-ahead log to the main file at this size.  Each move stops the writer for
+three syncs, and by default it would come after every thousand INSERTs with a random key.
+"""
 
 
 class SqlExecutor(Executor):
@@ -31,7 +36,9 @@ class SqlExecutor(Executor):
 
     @classmethod
     def connect(cls, path: str, flags: int) -> apsw.Connection:
-        return apsw.Connection(path, flags, vfs=VFS, statementcachesize=256)
+        db = apsw.Connection(path, flags, vfs=VFS, statementcachesize=256)
+        db.wal_autocheckpoint(CHECKPOINT_PAGES)
+        return db
 
     def execute_batch(self, commands: Sequence[EngineCommand]) -> list[Any]:
         self._end_trial()  # its transaction is committing, or has lost the lock

@@ -194,6 +194,7 @@ class LogWriter:
         self._pool.give_back(connection)
         self._begin(b"")
         self._commit(command)
+        self._database.writer.pragma("wal_checkpoint", "passive")  # only this shrinks the file
         return outcome
 
     def _import(self, command: EngineCommand) -> Outcome:

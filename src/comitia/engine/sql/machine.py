@@ -45,6 +45,7 @@ class Sql(EngineMachine):
 
     directory_name = "sql"
     executor = "comitia.engine.sql.executor:SqlExecutor"
+    linger_s = 0.02
 
     def __init__(self) -> None:
         super().__init__()

@@ -79,8 +79,14 @@ class EngineSession:
 
     def _send(self, request: SessionRequest) -> None:
         database, encoded = self.options.database, messages.encode(request)
-        writer = request.phase == "write"
-        self.databases.machine.request(database, encoded, self._receive, self._end, writer=writer)
+        writer, has_snapshot = (
+            request.phase == "write",
+            request.phase == "read" and not request.begins,
+        )
+        stale = self.options.stale or has_snapshot
+        self.databases.machine.request(
+            database, encoded, self._receive, self._end, writer=writer, stale=stale
+        )
 
     def _receive(self, items: list[Any]) -> None:
         for item in items:

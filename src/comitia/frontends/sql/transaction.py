@@ -254,7 +254,7 @@ class Transaction:
             text = (
                 f"database is locked: the transaction was rolled back, because it held the write "
                 f"lock for {options.idle_timeout:g} s without a statement; "
-                "raise idle_timeout in the URL"
+                "a comitia:// URL can raise idle_timeout"
             )
             self._abort(failure("SQLITE_BUSY", text))
         else:
