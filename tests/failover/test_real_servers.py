@@ -249,6 +249,14 @@ def test_a_replica_with_a_filter_or_a_delay_leaves_the_ack_set(db, kind):
         db.healthy()
 
 
+def test_check_names_the_filter_of_a_writable_servers_binary_log(kind, template, tmp_path):
+    with contextlib.closing(Deployment(kind, tmp_path, template, names=["db1"])) as db:
+        db.servers.extra = {"db1": "binlog_ignore_db = x"}
+        db.servers.start_all()
+        (finding,) = check_servers(db.servers.addresses, db.servers.login)["db1"]
+    assert finding.text == "its binary log has filters" and finding.blocking
+
+
 def test_a_replica_with_a_named_channel_is_named_and_gets_no_second_one(db, kind):
     primary, name, other = db.healthy()
     port = db.servers.addresses[primary].port

@@ -23,6 +23,7 @@ class MariaDb(Dialect):
 
     SOURCE, REPLICA = "master", "slave"
     REPLICA_STATUS = "SHOW ALL SLAVES STATUS"
+    LOG_STATUS = "SHOW BINLOG STATUS"
     STATUS_TABLE = "information_schema.global_status"
     UNLOCKED_ACCOUNTS = (
         "SELECT user AS user FROM mysql.global_priv WHERE user LIKE 'comitia\\_%' AND host = '%' "
@@ -47,8 +48,6 @@ class MariaDb(Dialect):
         yield from super()._check_settings()
         yield from self._require("log_slave_updates", "ON", "no replica could follow it")
         yield from self._require("gtid_strict_mode", "ON", "diverged replicas would go unnoticed")
-        if any(self.variables.get(name) for name in ("binlog_do_db", "binlog_ignore_db")):
-            yield Finding("its binary log has filters", "# remove binlog_do_db, binlog_ignore_db")
         # The server does not show skip_slave_start, so one setting stands for all of the start.
         role = self.db.rows("SHOW GLOBAL STATUS LIKE 'Rpl_status'")[0]["Value"]
         if not (prepared := role != "AUTH_MASTER"):

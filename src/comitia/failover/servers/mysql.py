@@ -30,6 +30,7 @@ class MySql(Dialect):
 
     SOURCE, REPLICA = "source", "replica"
     REPLICA_STATUS = "SHOW REPLICA STATUS"
+    LOG_STATUS = "SHOW BINARY LOG STATUS"
     STATUS_TABLE = "performance_schema.global_status"
     UNLOCKED_ACCOUNTS = (
         "SELECT user AS user FROM mysql.user WHERE user LIKE 'comitia\\_%' AND host = '%' "
@@ -46,12 +47,13 @@ class MySql(Dialect):
         "CLONE_ADMIN",
         "CONNECTION_ADMIN",
         "REPLICATION_SLAVE_ADMIN",
+        "SERVICE_CONNECTION_ADMIN",
         "SYSTEM_USER",
         "SYSTEM_VARIABLES_ADMIN",
     )
     READABLE = ("mysql.user", "performance_schema.*")
 
-    _damaged = _filters = False
+    _damaged = False
 
     def _check_settings(self) -> Iterator[Finding]:
         yield from super()._check_settings()
@@ -60,6 +62,10 @@ class MySql(Dialect):
         yield from self._require(
             "replica_preserve_commit_order", "ON", "its position could have gaps"
         )
+        for old in ("rpl_semi_sync_master", "rpl_semi_sync_slave"):
+            if f"{old}_enabled" in self.variables:
+                text = f"the deprecated plugin {old} keeps its successor from loading"
+                yield Finding(text, f"UNINSTALL PLUGIN {old};")
         for variable, (plugin, library) in _PLUGINS.items():
             if variable not in self.variables:
                 fix = f"INSTALL PLUGIN {plugin} SONAME '{library}';"
@@ -67,23 +73,21 @@ class MySql(Dialect):
         if "clone_valid_donor_list" in self.variables:
             states = self.db.rows("SELECT state AS state FROM performance_schema.clone_status")
             self._damaged = any(row["state"] != "Completed" for row in states)
-        if self.variables["log_bin"] == "ON" and self.variables["read_only"] == "ON":
-            log = self.db.rows("SHOW BINARY LOG STATUS")[0]  # it would wait for running commits
-            self._filters = bool(log["Binlog_Do_DB"] or log["Binlog_Ignore_DB"])
-        if self._filters:
-            yield Finding("its binary log has filters", "# remove binlog_do_db, binlog_ignore_db")
         rows = self.db.rows("SELECT * FROM performance_schema.persisted_variables")
         persisted = {row["VARIABLE_NAME"] for row in rows if row["VARIABLE_VALUE"] in ("ON", "1")}
         prepared = self.variables["skip_replica_start"] == "ON"
         if not prepared and "skip_replica_start" not in persisted:
             text = "after a restart it would acknowledge by itself"
             yield Finding(text, "skip_replica_start = ON", False)
-        origin = self.db.value(
-            "SELECT variable_source FROM performance_schema.variables_info "
-            "WHERE variable_name = 'super_read_only'"
+        if "relay_log_recovery" not in persisted:
+            why = "a crash may leave its relay log damaged"
+            yield from self._require("relay_log_recovery", "ON", why, blocking=False)
+        changed = self.db.rows(
+            "SELECT 1 FROM performance_schema.variables_info WHERE variable_source = 'DYNAMIC' "
+            "AND variable_name IN ('read_only', 'super_read_only')"
         )
-        # Once a statement has set it, the server no longer tells its value at the start.
-        closed = prepared if origin == "DYNAMIC" else self.variables["super_read_only"] == "ON"
+        # Once a statement has set either, the server no longer tells its value at the start.
+        closed = prepared if changed else self.variables["super_read_only"] == "ON"
         if not closed and "super_read_only" not in persisted:
             yield Finding("after a restart it may take writes alone", "super_read_only = ON", False)
 

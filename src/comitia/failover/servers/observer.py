@@ -44,6 +44,7 @@ class Observer:
     REPLICA: ClassVar[str]
     """The dialect's words for the two roles, as they occur in statements and variables."""
     REPLICA_STATUS: ClassVar[str]
+    LOG_STATUS: ClassVar[str]
     STATUS_TABLE: ClassVar[str]
     UNLOCKED_ACCOUNTS: ClassVar[str]
     PRIVILEGES: ClassVar[tuple[str, ...]]
@@ -60,6 +61,7 @@ class Observer:
         self.variables: dict[str, str] = {}
         self.findings: list[Finding] = []
         self._foreign_channel = ""
+        self._log_status: Row = {}
         self._admission: tuple[object, tuple[frozenset[str], bool]] | None = None
         self._id = connection.value("SELECT CONNECTION_ID()")
         # Both values come from the start of this statement, so the difference is exact.
@@ -95,12 +97,21 @@ class Observer:
     def _check_settings(self) -> Iterator[Finding]:
         if self.variables["log_bin"] != "ON":
             yield Finding("it has no binary log", "log_bin = binlog")
+        elif self._log_has_filters():
+            yield Finding("its binary log has filters", "# remove binlog_do_db, binlog_ignore_db")
         if self.db.login.tls is not None and not self.variables.get("ssl_ca"):
             yield Finding("it could not verify its source's certificate", "ssl_ca = ...")
         yield from self._require("sync_binlog", "1", "a crash may lose the end of its binary log")
         yield from self._require(
             "innodb_flush_log_at_trx_commit", "1", "a crash may lose commits that its log has"
         )
+
+    def _log_has_filters(self) -> bool:
+        # No variable shows them, and the statement would queue behind commits that wait for a
+        # replica.  They change only with a restart, so one answer suffices.
+        if not self._log_status and not self._waiting(self._semi_sync_status()):
+            self._log_status = self.db.rows(self.LOG_STATUS)[0]
+        return any(map(self._log_status.get, ("Binlog_Do_DB", "Binlog_Ignore_DB")))
 
     def _require(self, name: str, value: str, why: str, blocking: bool = True) -> Iterator[Finding]:
         if self.variables.get(name) != value:
@@ -115,11 +126,17 @@ class Observer:
             f"@@{self._replica}_enabled AS acknowledges, {', '.join(columns)}"
         )[0]
 
+    def _semi_sync_status(self) -> dict[str, str]:
+        rows = self.db.rows("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'")
+        return {row["Variable_name"].lower(): row["Value"] for row in rows}
+
+    def _waiting(self, status: Mapping[str, str]) -> int:
+        return int(status.get(f"{self._source}_wait_sessions", 0))
+
     def observe(self, name: str) -> Observation:
         """Return the state of this server, which is called `name`."""
         settings = self._semi_sync_settings()
-        rows = self.db.rows("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'")
-        status = {row["Variable_name"].lower(): row["Value"] for row in rows}
+        status = self._semi_sync_status()
         channels = self.db.rows(self.REPLICA_STATUS)
         admitted, strangers = self._admitted(status) if not channels else (frozenset(), False)
         channel = self._renamed(channels[0]) if channels else {}
@@ -138,7 +155,7 @@ class Observer:
             unfit=self._unfit(channel),
             acknowledges=bool(settings["acknowledges"]),
             semi_sync=self._semi_sync(settings, status),
-            waiting=int(status.get(f"{self._source}_wait_sessions", 0)),
+            waiting=self._waiting(status),
             bypassed=int(status.get("rpl_semi_sync_master_no_tx", 0)),  # only MariaDB's
             admitted=admitted,
             strangers=strangers,
