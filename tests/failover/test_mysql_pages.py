@@ -31,6 +31,19 @@ UNPREPARED = {
     "sync_binlog=0\ngtid_strict_mode=OFF",
     "mysql": "super_read_only=OFF\nread_only=OFF\nskip_replica_start=OFF\nsync_binlog=0",
 }
+RECONNECTING = """
+require("oltp_read_write")
+local transaction, lost = event, {}
+function event()
+    local done, problem = pcall(transaction)
+    if not done and type(problem) == "table" then error(problem) end  -- a deadlock: it retries
+    while not done do
+        table.insert(lost, con)
+        done = pcall(thread_init)
+    end
+end
+"""
+"""sysbench's usual transactions.  Its own way to reconnect crashes with MariaDB's library."""
 
 
 @pytest.mark.parametrize("name", SETTINGS)
@@ -105,27 +118,32 @@ def test_sysbench_runs_through_the_proxy_while_the_primary_changes(kind, templat
         db.servers.start_all()
         db.controllers.start_all()
         db.healthy()
+        (script := tmp_path / "reconnecting.lua").write_text(RECONNECTING)
         sysbench = (
-            f"sysbench oltp_read_write --mysql-host=127.0.0.1 --mysql-port={db.proxy.port} "
-            "--mysql-user=app --mysql-password=app --mysql-db=shop --table-size=1000 --threads=2 "
-            "--rate=20 --time=0 --report-interval=1"
+            f"sysbench {script} --mysql-host=127.0.0.1 --mysql-port={db.proxy.port} "
+            "--mysql-user=app --mysql-password=app --mysql-db=shop --table-size=1000 --threads=4 "
+            "--time=0"
         ).split()
         subprocess.run([*sysbench, "prepare"], check=True, capture_output=True)
-        # sysbench 1.0 crashes when it reconnects through MariaDB's library, so each run ends when
-        # the proxy closes its connections.  It uses prepared statements.
-        for _ in range(4):
-            with subprocess.Popen([*sysbench, "run"], stdout=subprocess.PIPE, text=True) as run:
+        query = "SELECT COUNT(*), SUM(k), SUM(CRC32(c)) FROM shop.sbtest1"
+        with (tmp_path / "sysbench.log").open("w+") as log:
+            with subprocess.Popen([*sysbench, "--rate=20", "run"], stdout=log) as run:
                 try:
-                    assert any(re.search(r"tps: [1-9]", line) for line in run.stdout)
-                    time.sleep(10)
-                    assert run.poll() is None, run.stdout.read()
-                    db.switch(db.healthy()[1])
-                    output = run.communicate(timeout=PATIENCE_S)[0]
+                    for number in range(6):
+                        primary, *replicas = db.healthy()
+                        before = db.sql(primary, query)
+                        time.sleep(10)
+                        assert run.poll() is None and db.sql(primary, query) != before
+                        if number % 3 == 2:
+                            db.servers.kill(primary)
+                        else:
+                            db.switch(replicas[number % 2])
                 finally:
                     run.kill()
-            errors = set(re.findall(r"returned error (\d+)", output))
-            assert errors and errors <= {"1290", "2006", "2013", "2026"}, output
-        query = "SELECT COUNT(*), SUM(k), SUM(CRC32(c)) FROM shop.sbtest1"
+            log.seek(0)
+            errors = set(re.findall(r"returned error (\d+)", log.read()))
+        assert errors and errors <= {"1290", "2006", "2013", "2026"}
+        db.healthy()
         wait(lambda: len({str(db.sql(name, query)) for name in NAMES}) == 1, "equal tables")
         assert db.sql("db1", query)[0]["COUNT(*)"] == 1000
 
