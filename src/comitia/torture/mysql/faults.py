@@ -124,7 +124,7 @@ class Faults:
         if sys.platform != "linux":
             raise OSError("the fault full-disk needs Linux; leave it out of --faults")
         process = self._servers.processes[victim]
-        resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (1, resource.RLIM_INFINITY))
+        resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (1, 1))
         resource.prlimit(process.pid, resource.RLIMIT_CORE, (0, 0))
         try:
             self._await_exclusion(victim)
