@@ -131,6 +131,20 @@ def test_every_mutant_is_caught(broken, bounds):
     assert report.property in ("NoAcknowledgedWriteIsMissing", "OnePrimaryAcknowledges"), report
 
 
+def test_an_old_primary_that_fetches_its_own_writes_without_acknowledging_skips_them():
+    def skipped():
+        policy = Policy(servers=("db1", "db2", "db3", "db4"))
+        world, topology = settle(World.replicating(4, True), Topology(), policy)
+        world = world.write("db1").receive("db2").kill("db1", unflushed=1)
+        world, topology = settle(world, topology, policy)
+        return settle(world.start("db1"), topology, policy)[0].server("db1").skipped
+
+    broken = edited("it only copies", Situation.lacks_own_writes, "primary is not None", "False")
+    with replace(broken, owner=Situation).at_work():
+        assert skipped()
+    assert not skipped()
+
+
 def test_a_switch_that_takes_the_replicas_away_first_hangs():
     def switched():
         policy = Policy(servers=("db1", "db2", "db3"))
