@@ -5,10 +5,10 @@ from __future__ import annotations
 import fcntl
 import os
 import re
-import time
 from pathlib import Path
 
 from comitia.machines.file_owner import FileError
+from comitia.system import time
 
 SUFFIX = ".sqlite"
 WAL_SUFFIX = SUFFIX + "-wal"

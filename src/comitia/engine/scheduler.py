@@ -8,7 +8,6 @@ receiver, and leaves the old one to finish that job.
 
 from __future__ import annotations
 
-import select
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -16,9 +15,11 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TypeAlias
 
+from comitia.system import time
+
 Job: TypeAlias = Callable[[], None]
 
-TICK_MS = 2
+TICK_S = 0.002
 MAX_THREADS = 256
 """More than all pools of an engine can use together, so that a receiver always finds a thread."""
 
@@ -57,11 +58,10 @@ class Scheduler:
         thread becomes the monitor.
         """
         self._threads.submit(self._serve, receive, flush)
-        sleep = select.poll().poll  # `time.sleep` fails under the libfaketime of `comitia torture`
         while not self._ended:
             self._active.wait()
             begun = self._begun
-            sleep(TICK_MS)
+            time.sleep(TICK_S)
             with self._lock:
                 if begun != self._begun or self._ended:
                     continue

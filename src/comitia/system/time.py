@@ -1,6 +1,6 @@
 """The clocks that a member reads; import this module in place of the standard library's `time`.
 
-Each name is the standard library's own function, so a call costs nothing extra.  The cluster
+Each name is a function of the standard library, so a call costs nothing extra.  The cluster
 simulator binds the names to virtual clocks (see `comitia.system.seams`).  Always write
 `time.monotonic()`: a function that was imported by name, or stored as a default argument, stays
 bound to the real clock.
@@ -8,6 +8,7 @@ bound to the real clock.
 
 from __future__ import annotations
 
+import select
 import time as _real
 from collections.abc import Callable
 from functools import partial
@@ -18,7 +19,8 @@ perf_counter: Callable[[], float] = _real.perf_counter
 thread_time: Callable[[], float] = _real.thread_time
 time: Callable[[], float] = _real.time
 time_ns: Callable[[], int] = _real.time_ns
-sleep: Callable[[float], None] = _real.sleep
+sleep: Callable[[float], object] = partial(select.select, (), (), ())
+"""Not `time.sleep`, which fails under the libfaketime with which `comitia torture` sets clocks."""
 
 since_boot_ns: Callable[[], int] = partial(
     _real.clock_gettime_ns, getattr(_real, "CLOCK_BOOTTIME", _real.CLOCK_MONOTONIC)
