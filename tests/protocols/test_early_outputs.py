@@ -27,6 +27,7 @@ from comitia.protocols.raft.raft import Raft
 from comitia.protocols.viewstamped import models as viewstamped_models
 from comitia.protocols.viewstamped.viewstamped import ViewstampedReplica
 from comitia.protocols.zab import models as zab_models
+from comitia.protocols.zab.messages import AckE, CEpoch, NewEpoch, NewLeader
 from comitia.protocols.zab.zab import ZabServer
 from comitia.sim.cluster import Cluster
 from comitia.sim.mutants import Mutant, edited, kill, replaced
@@ -166,12 +167,15 @@ def test_the_checker_catches_a_follower_that_asks_early_before_its_start_is_on_d
 
 
 def changes_leader(name: str) -> Model:
-    """Three members; n1 leads first, and may crash."""
+    """Three members; n1 leads first and may crash, and its successor may lack its last value."""
+    raft_prologue = (*raft_models.FIRST, *raft_models.COMMITS)
+    n3_joins = ((3, "1"), (1, CEpoch, 3), (3, NewEpoch), (1, AckE, 3), (3, NewLeader))
+    zab_prologue = (*zab_models.ESTABLISHED_1, *n3_joins)
     model = {
-        "raft": replace(raft_models.replication(entries=0), prologue=raft_models.FIRST),
+        "raft": replace(raft_models.replication(), prologue=raft_prologue),
         "multipaxos": multipaxos_models.agreement(),
         "viewstamped": viewstamped_models.views(),
-        "zab": zab_models.succession(),
+        "zab": replace(zab_models.epochs(), prologue=zab_prologue),
     }[name]
     return only_crashes(1, model)
 
