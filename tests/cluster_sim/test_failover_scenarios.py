@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 from replicated_logs import every_log
-from scenario_helpers import redis_at, retried, roles, until
+from scenario_helpers import etcd_at, redis_at, retried, roles, until
 
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused
 
@@ -108,3 +108,23 @@ def test_blocked_workers_get_each_job_once_although_leaders_are_killed(simulated
             assert worker.cancel()
 
     simulated(scenario, seeds=2)
+
+
+def test_a_member_that_starts_alone_refuses_with_an_error_after_which_clients_try_again(
+    simulated,
+) -> None:
+    """Its log has the cluster's feature level, but it cannot apply the log without a majority."""
+
+    async def scenario(cluster) -> None:
+        await etcd_at(cluster).call("kv/put", key=b"k", value=b"v")
+        for id in cluster.ids:
+            cluster.kill(id)
+        cluster.start(1)
+        await asyncio.sleep(20)  # by now it has stopped waiting for the others, and serves clients
+        with pytest.raises(IndeterminateOutcome, match="no leader"):  # the status UNAVAILABLE
+            await etcd_at(cluster, 1).call("kv/range", key=b"k")
+        cluster.start(2)
+        assert (await retried(lambda: etcd_at(cluster, 1).call("kv/range", key=b"k")))["kvs"]
+        cluster.start(3)
+
+    simulated(scenario, nodes=3)

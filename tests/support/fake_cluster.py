@@ -58,6 +58,9 @@ class FakeHost:
     def known(self) -> int:
         return min(self.cluster.knows.values())
 
+    def reports_below(self, level: int) -> bool:
+        return self.known < level
+
     @property
     def reachable(self) -> set[NodeId]:
         return self.cluster.up - {self.id}

@@ -192,6 +192,9 @@ class HostAPI(Protocol):
         members support, according to their latest status reports.
         """
 
+    def reports_below(self, level: int) -> bool:
+        """Return whether a member has reported that it does not support the feature `level`."""
+
     @property
     def memories(self) -> Sequence[MemoryReport]:
         """Return the memory limits and storage quotas that the other members have last reported."""

@@ -175,6 +175,12 @@ class NodeState:
         told = [reports[id].knows if id in reports else 0 for id in others]
         return min([self.application.supported_level, *told])
 
+    def reports_below(self, level: int) -> bool:
+        """Return whether a member has reported that it does not support the feature `level`."""
+        view, reports = self.view, self.links.reports
+        members = (*view.voters, *view.learners)
+        return any(reports[id].knows < level for id in members if id in reports)
+
     @property
     def memories(self) -> list[MemoryReport]:
         """Return the memory limits and storage quotas that the other members have last reported."""

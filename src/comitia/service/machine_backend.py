@@ -24,6 +24,11 @@ OUTDATED = NotExecuted(
     "some member runs an older version that does not know this yet; `comitia status` tells which: "
     "upgrade it",
 )
+VERSIONS_UNKNOWN = NotExecuted(
+    Reason.NO_QUORUM,
+    "this member cannot tell yet whether all members know this service, because it does not "
+    "reach some of them; try again",
+)
 
 
 @old_members("glance")
@@ -94,16 +99,27 @@ class MachineBackend:
         answer `commands` with an error through `done`.
         """
         self._known = self.service.level >= self._needs
-        if self.service.usable >= self._needs:
+        if not self.outdated:
             return True
+        refusal = self.refusal
         asyncio.get_running_loop().call_soon(
-            done, FailedOutcomes([OUTDATED] * len(commands), OUTDATED)
+            done, FailedOutcomes([refusal] * len(commands), refusal)
         )
         return False
 
     @property
+    def refusal(self) -> NotExecuted:
+        """The outcome of commands while this backend is `outdated`.
+
+        A member that has started without a majority has not replayed its log, and so does not know
+        the cluster's feature level.  Its clients must get an error after which they try again.
+        """
+        is_certain = self.service.member and self.service.host.reports_below(self._needs)
+        return OUTDATED if is_certain else VERSIONS_UNKNOWN
+
+    @property
     def outdated(self) -> bool:
-        """Whether this state machine's commands are refused, because some member still runs an
+        """Whether this state machine's commands are refused, because some member may still run an
         older software version that does not have this state machine.
         """
         return self.service.usable < self._needs

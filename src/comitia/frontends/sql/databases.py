@@ -16,7 +16,7 @@ from comitia.frontends.sql.locks import LocalClaim, LockClient
 from comitia.frontends.sql.outcomes import error_for
 from comitia.machines.state_machine import Command
 from comitia.service.engine_backend import EngineBackend
-from comitia.service.machine_backend import OUTDATED, MachineBackend
+from comitia.service.machine_backend import MachineBackend
 from comitia.wire.hrana import OUTCOME_UNKNOWN, UNAVAILABLE, Function, HranaError
 
 PIECE: Final = 512 << 10
@@ -50,7 +50,7 @@ class Databases:
     def check_name(self, database: str) -> None:
         """Raise HranaError unless a client may open `database`, which need not exist yet."""
         if self.backend.outdated:
-            raise error_for(OUTDATED)
+            raise error_for(self.backend.refusal)
         if database in self.machine.databases or database in self._named:
             return
         # Even a read creates a file and a thread in the engine.
