@@ -66,7 +66,8 @@ def build(runtime: str | None) -> None:
     ).returncode:
         sys.exit(code)
     if runtime is not None:
-        main(["explore", "--export", str(ROOT / project["site_dir"] / LIVE), "--runtime", runtime])
+        check_frames(site := ROOT / project["site_dir"])
+        main(["explore", "--export", str(site / LIVE), "--runtime", runtime])
 
 
 def embed_explorer(pages: Path) -> None:
@@ -75,13 +76,21 @@ def embed_explorer(pages: Path) -> None:
     figures |= {"explorer": "?embed&lang=en#story=raft", "explorer.zh": "?embed&lang=zh#story=raft"}
     for name, address in figures.items():
         page = pages / f"{name}.md"
-        # A page is served as a directory, so the explorer lies one level above it.
-        frame = FRAME.format(address=html.escape(f"../{LIVE}/{address}"))
+        # Relative to the Markdown file: the generator adjusts the address, as it does for links.
+        frame = FRAME.format(address=html.escape(f"{LIVE}/{address}"))
         # The page about locks treats Redlock in one of its sections.
         heading = r"^## Why a lock without a token.*$" if name == PAGES["redlock"] else r"^# .*$"
         text, count = re.subn(heading, rf"\g<0>\n\n{frame}", page.read_text(), count=1, flags=re.M)
         assert count, f"{page.name} has no heading for the explorer"
         page.write_text(text)
+
+
+def check_frames(site: Path) -> None:
+    """Fail if a frame would miss the explorer when `site` is served below a path prefix."""
+    for page in site.glob("*/index.html"):
+        for path in re.findall(r'<iframe src="([^"?]*)', page.read_text()):
+            if (page.parent / path).resolve() != (site / LIVE).resolve():
+                sys.exit(f"{page}: its frame leads to {path}, where the explorer is not")
 
 
 def write(page: Path, title: str, lines: Iterable[str]) -> None:
