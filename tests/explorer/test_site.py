@@ -212,6 +212,30 @@ def test_every_file_is_requested_by_revision_so_that_no_cache_mixes_two_exports(
     assert names - {""} == {f"{name}?{revision}" for name in files}
 
 
+def test_a_lesson_that_waited_behind_python_does_not_replace_what_was_opened_since(
+    tab: Any, site: str
+) -> None:
+    held: list[Any] = []
+    tab.route("**/runtime/worker.js?*", lambda route: held.append(route))
+    with tab.expect_request("**/runtime/worker.js?*"):
+        tab.goto(f"{site}#raft&at=5")
+    expect(tab.locator(".scrub")).to_have_value("5")
+    tab.keyboard.press("x")
+    expect(tab.locator(".notice")).to_contain_text("Python is loading")
+    tab.evaluate("import('run').then(run => { run.learn('paxos-choice'); run.tell('paxos') })")
+    held[0].fulfill(body="throw new Error('no Python')")
+    tab.evaluate("import('run').then(run => run.enqueue(() => {})).then(() => {})")
+    assert tab.evaluate("import('run').then(run => run.ui.story?.name)") == "paxos"
+
+
+def test_the_play_button_stays_in_view_on_a_phone_that_lies_on_its_side(loaded: Any) -> None:
+    reader = Reader(loaded, "touch", "en")
+    reader.go("lesson=raft-partition")
+    for width in (740, 844):
+        loaded.set_viewport_size({"width": width, "height": 340})
+        reader.sees(".lesson", ".go")
+
+
 def test_a_browser_that_cannot_run_the_page_says_so(browser: Any, site: str) -> None:
     with browser.new_context(java_script_enabled=False) as context:
         tab = context.new_page()
@@ -220,7 +244,7 @@ def test_a_browser_that_cannot_run_the_page_says_so(browser: Any, site: str) -> 
 
 
 @pytest.mark.campaign
-def test_beside_the_server_an_endless_edit_is_stopped_and_the_next_one_runs(
+def test_beside_the_server_an_edit_runs_after_an_endless_one_and_one_that_ended_python(
     tab: Any, directory: Path
 ) -> None:
     with explorer("raft", "--runtime", str(RUNTIME)) as address:
@@ -228,7 +252,13 @@ def test_beside_the_server_an_endless_edit_is_stopped_and_the_next_one_runs(
         footer = tab.locator(".editor footer")
         edit_the_vote(tab, "    if granted:", "    while True:")
         expect(footer).to_contain_text("Does it loop for ever?", timeout=LOAD_PATIENCE_MS)
-        edit_the_vote(tab, "    while True:", "    assert not granted\n    if granted:")
+        edit_the_vote(tab, "    while True:", "    __import__('os')._exit(1)\n    while True:")
+        expect(footer).to_contain_text("exit(1)", timeout=LOAD_PATIENCE_MS)
+        edit_the_vote(
+            tab,
+            "    __import__('os')._exit(1)\n    while True:",
+            "    assert not granted\n    if granted:",
+        )
         expect(footer).to_contain_text("raised AssertionError", timeout=LOAD_PATIENCE_MS)
         tab.get_by_role("button", name="Restore the original").click()
         expect(tab.locator(".promises .bad")).to_have_count(0)

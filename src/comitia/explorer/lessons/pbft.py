@@ -8,6 +8,11 @@ from comitia.explorer.session import Scenario
 from comitia.explorer.simulated_state import ClusterState
 
 
+def answered_and_logged(state: ClusterState) -> bool:
+    """Return whether the client has its answer, and all honest replicas show x=1 in their logs."""
+    return written(state) and all(state.holds(id, "x=1") for id in (2, 3, 4))
+
+
 def logs_differ(state: ClusterState) -> bool:
     """Return whether the honest replicas n2 and n3 have executed different batches at one slot."""
     return any(a != b for a, b in zip(state.writes(2), state.writes(3), strict=False))
@@ -30,13 +35,13 @@ ONE = Lesson(
                 Text("It waits for ever", "一直等待"),
             ),
             right=0,
-            goal=written,
+            goal=answered_and_logged,
             because=Text(
                 "A decision takes three votes of four, and any two groups of three share an honest "
-                "replica. When no decision came, the other replicas moved to the next view, in "
-                "which n1 is not the primary.",
+                "replica. When x=1 was not decided, the others moved to the next view, in which "
+                "n2 is the primary, and committed it there.",
                 "作出决定需要四票中的三票，而任意两组三个副本必有一个共同的诚实副本。"
-                "由于迟迟没有形成决定，其他副本切换到下一个视图，n1 不再是主节点。",
+                "x=1 迟迟定不下来，其他副本便切换到下一个视图，改由 n2 担任主节点，把它提交了。",
             ),
             hints=(Hint("write 2", now),),
         ),

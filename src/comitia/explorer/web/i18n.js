@@ -64,6 +64,9 @@ export function trouble(text) {
 /** The name of a node's role, translated if a translation exists. */
 export const role = name => catalogues[chosen][`role.${name}`] ?? name
 
+/** An attribute's value in a few characters; the name of a state or role is translated. */
+export const attribute = value => (chosen !== 'en' && typeof value === 'string' && (catalogues[chosen][`state.${value}`] ?? catalogues[chosen][`role.${value}`])) || brief(value)
+
 /** The translated name of a client, which the trace calls `client 1`. */
 export const client = text => (text ?? '').replace(/^client (\d+)$/, (_, number) => say('client', { number }))
 

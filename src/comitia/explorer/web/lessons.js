@@ -23,7 +23,7 @@ export function Lesson({ lesson, after, task, done, astray, guess, onGuess, onNe
       ${answers.length > 0 && html`<div class="answers">${answers.map((answer, n) => html`
         <button aria-pressed=${guess === n} class=${done && n === right ? 'right' : done && guess === n ? 'wrong' : ''} disabled=${done} onClick=${() => onGuess(n)}>${done && n === right ? icon('ok') : ''}${pick(answer)}</button>`)}</div>`}</div>
     ${done ? html`<div class="because" role="status"><p>${icon('ok')}<span>${pick(because)}</span></p>
-        ${last ? after && html`<button class="main" onClick=${() => learn(after.name)}>${pick(after.title)}${icon('forward')}</button>` : html`<button class="main" onClick=${onNext}>${say('lesson.next')}${icon('forward')}</button>`}</div>`
+        ${last ? after && html`<button class="main" onClick=${() => learn(after.name)}>${say('lesson.following', { title: pick(after.title) })}${icon('forward')}</button>` : html`<button class="main" onClick=${onNext}>${say('lesson.next')}${icon('forward')}</button>`}</div>`
       : astray && html`<div class="because astray" role="status"><p>${icon('warn')}<span>${say('lesson.astray')}</span></p><button class="main" onClick=${onAgain}>${say('lesson.again')}</button></div>`}
   </section>`
 }

@@ -2,7 +2,7 @@
 import { html, useState } from 'preact'
 import { era, ink } from 'colours'
 import { icon } from 'icons'
-import { ballots, brief, client, named, say, short, violated } from 'i18n'
+import { attribute, ballots, client, named, say, short, violated } from 'i18n'
 
 const MAX_SLOTS = 6
 
@@ -34,7 +34,7 @@ export function Logs({ state, moment, look }) {
   if (!look.log) {
     const ballot = value => html` <i class="ballot" style=${`--era:${era(value)}`} title=${short(value)}></i>`
     return look.fields.length > 0 && table('fields', look.fields.map(name => named('field', name)), ({ attributes, when, changed }) => look.fields.map(name => html`
-      <td title=${short(attributes[name], 400)}><span class=${when === moment && changed?.includes(name) ? 'fresh' : ''}>${name in attributes && html`${brief(attributes[name])}${ballots(attributes[name]).map(ballot)}`}</span></td>`))
+      <td title=${short(attributes[name], 400)}><span class=${when === moment && changed?.includes(name) ? 'fresh' : ''}>${name in attributes && html`${attribute(attributes[name])}${ballots(attributes[name]).map(ballot)}`}</span></td>`))
   }
   const logs = Object.fromEntries(nodes.map(node => [node.id, entries(node, look)]))
   const leader = nodes.filter(node => node.up && node.leader === node.id).sort((a, b) => b.epoch - a.epoch)[0]

@@ -7,7 +7,7 @@ export const RADIUS = 31
 
 /** The size of the picture, and the position of each node in it. */
 function ringLayout(ids) {
-  const [width, height] = [440, 330], at = {}
+  const [width, height] = [440, ids.length === 6 ? 356 : 330], at = {}
   const [middle, across, down] = { 1: [265, 0, 120], 2: [140, 130, 0], 3: [184, 150, 140], 4: [165, 150, 120] }[ids.length] ?? [160, 160, 116]
   ids.forEach((id, n) => {
     const angle = ids.length === 2 ? Math.PI * (1 - n) : (2 * Math.PI * n) / ids.length - Math.PI / 2
@@ -19,7 +19,7 @@ function ringLayout(ids) {
 /** Where the caption of the node at `place` stays clear of the links: beside, above or below it. */
 function captionSide([x, y], { width, at }) {
   const places = Object.values(at)
-  if (places.length > 2 && Math.abs(x - width / 2) < 1) return 'beside'
+  if (places.length > 2 && Math.abs(x - width / 2) < 1 && !(places.length === 6 && y > 150)) return 'beside'
   return places.length > 4 && y < 150 ? 'above' : 'below'
 }
 
@@ -57,10 +57,10 @@ function Member({ node, at: [x, y], side, look, chosen, hint, timer, longest, on
       <circle class="halo" cx=${x} cy=${y} r=${RADIUS + 7} />
       ${timer && html`<circle class="timer" cx=${x} cy=${y} r=${RADIUS + 7} pathLength="100" stroke-dasharray="${(100 * Math.min(1, timer.left / longest)).toFixed(1)} 100" transform="rotate(-90 ${x} ${y})"><title>${named('timer', timer.what)}: ${Math.round(timer.left / 1000)} ms</title></circle>`}
       <circle class="body" cx=${x} cy=${y} r=${RADIUS} style=${node.up ? `--era:${era(hue(node, look))}` : ''} />
+      ${!node.up && !node.absent && html`<path class="cross" d="M${x - 20} ${y - 20}l40 40M${x + 20} ${y - 20}l-40 40" />`}
       <text class="name" x=${x} y=${y + (leads ? 10 : 6)} style=${leads ? `fill:${ink(hue(node, look))}` : ''}>n${node.id}</text>
       ${leads && html`<polygon class="sign" points=${star(x, y - 13, 8.5)} style="fill:${ink(hue(node, look))}" />`}
       ${seeks && html`<text class="seek" x=${x + RADIUS * 0.74} y=${y - RADIUS * 0.62}>?</text>`}
-      ${!node.up && !node.absent && html`<path class="cross" d="M${x - 20} ${y - 20}l40 40M${x + 20} ${y - 20}l-40 40" />`}
       ${node.up && node.paused && html`<g class="paused"><circle cx=${x + 24} cy=${y - 22} r="11" /><path d="M${x + 21} ${y - 27}v10M${x + 27} ${y - 27}v10" /></g>`}
       ${node.stalled && html`<g class="stalled" transform="translate(${x + 26} ${y + 22})"><circle r="11" /><path d="M-5-4h10v8h-10zM-2-1v3M2-1v3" /></g>`}
       ${node.lies && html`<g class="liar" transform="translate(${x - 27} ${y - 25})"><circle r="12" /><path d="M-6-4l4 2M6-4l-4 2M-5 5q5-5 10 0" /><title>${say('lies')}</title></g>`}
@@ -145,7 +145,7 @@ export function Ring({ state, flying, progress, look, chosen, picked, hint, trac
              transform="translate(${px.toFixed(1)} ${py.toFixed(1)})" style="--era:${era(epoch)}" opacity=${label ? Math.min(1, 5 * progress(arrow), 5 * (1 - progress(arrow))) : 1} data-message=${arrow.send}
              onPointerDown=${event => event.stopPropagation()} onClick=${() => onPick?.(arrow)}>
           <circle class="touch" r="13" /><circle class="mark" r="5.5" />
-          ${label ? label(arrow) : named.length <= 4 && Math.abs(far / long - 0.5) < 0.2 && html`<text y="-10">${type}</text>`}
+          ${label ? label(arrow) : ids.length <= 3 && named.length <= 4 && Math.abs(far / long - 0.5) < 0.2 && html`<text y="-10">${type}</text>`}
           <title>${type}</title></g>`
       })}
       ${ids.map(id => html`<${Member} key=${id} node=${state.nodes[id]} at=${at[id]} side=${captionSide(at[id], layout)} look=${look} chosen=${chosen === id} hint=${hint} timer=${timers[id]} longest=${longest} onOpen=${onOpen} />`)}

@@ -290,9 +290,10 @@ export function open(wanted, { playing = false, further = true } = {}) {
 
 /** Open a lesson at the beginning of `task`; if `shown` is set, play the task's solution. */
 export function learn(name, { task = 0, shown = false, further = true } = {}) {
-  const guess = ui.guess
+  const guess = ui.guess, opened = ++ui.opened
   enqueue(async () => {
     const { actions, moments } = await solution(name), { scenario } = about.lessons.find(lesson => lesson.name === name)
+    if (opened !== ui.opened) return // the reader has opened something else while this waited
     const until = moments[shown ? task + 1 : task]
     ui.tab = 'logs'
     open({ scenario, actions: actions.filter(done => Number.parseInt(done) < until), moment: moments[task], lesson: name, task }, { playing: shown, further })
