@@ -52,7 +52,7 @@ WAITS = Lesson(
         ),
         Task(
             says=Text(
-                "Crash n1, restore all links, and play on.",
+                "Crash n1, mend all links, and play on.",
                 "让 n1 崩溃，恢复所有链路，然后继续播放。",
             ),
             goal=replaced,

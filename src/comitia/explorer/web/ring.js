@@ -114,6 +114,8 @@ export function Ring({ state, flying, progress, look, chosen, picked, hint, trac
   const threatened = new Set(long ? struck(stroke.line, stroke.shift).map(([a, b]) => `${a}>${b}`) : [])
   const longest = Math.max(1, ...Object.values(timers).map(timer => timer.longest ?? timer.left))
   const named = flying.filter(arrow => arrow.from !== arrow.to)
+  // Messages lie above the nodes, so that a finger can hit one that has just left; a story's labels slide under them.
+  const members = ids.map(id => html`<${Member} key=${id} node=${state.nodes[id]} at=${at[id]} side=${captionSide(at[id], layout)} look=${look} chosen=${chosen === id} hint=${hint} timer=${timers[id]} longest=${longest} onOpen=${onOpen} />`)
   return html`
     <svg class="ring ${live ? 'live' : ''} ${ids.length > 4 ? 'crowded' : ''}" ref=${svg} viewBox="0 0 ${width} ${height}" role="group" aria-label=${say('ring')}
          onPointerDown=${begin} onPointerMove=${move} onPointerUp=${end} onPointerCancel=${() => draw(null)}>
@@ -134,6 +136,7 @@ export function Ring({ state, flying, progress, look, chosen, picked, hint, trac
         </g>`
       }))}
       ${children}
+      ${!label && members}
       ${named.map(arrow => {
         const [[x, y], [u, v]] = [at[arrow.from], at[arrow.to]]
         const long = Math.hypot(u - x, v - y), far = RADIUS + 5 + progress(arrow) * (long - 2 * RADIUS - 10)
@@ -148,7 +151,7 @@ export function Ring({ state, flying, progress, look, chosen, picked, hint, trac
           ${label ? label(arrow) : ids.length <= 3 && named.length <= 4 && Math.abs(far / long - 0.5) < 0.2 && html`<text y="-10">${type}</text>`}
           <title>${type}</title></g>`
       })}
-      ${ids.map(id => html`<${Member} key=${id} node=${state.nodes[id]} at=${at[id]} side=${captionSide(at[id], layout)} look=${look} chosen=${chosen === id} hint=${hint} timer=${timers[id]} longest=${longest} onOpen=${onOpen} />`)}
+      ${label && members}
       ${long && html`<line class="knife" x1=${stroke.line[0][0]} y1=${stroke.line[0][1]} x2=${stroke.line[1][0]} y2=${stroke.line[1][1]} />`}
     </svg>`
 }
