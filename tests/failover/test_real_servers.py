@@ -36,6 +36,7 @@ def deployed(kind, directory, template, *flags, names=NAMES):
         found.servers.start_all()
         found.controllers.start_all()
         found.sql(found.healthy()[0], "CREATE TABLE shop.t (id INT PRIMARY KEY)")
+        wait(lambda: all(found.sql(name, "SHOW TABLES FROM shop") for name in names), "the table")
         yield found
 
 
@@ -143,7 +144,8 @@ def test_an_old_primary_that_only_copies_gets_back_the_writes_that_its_crash_dro
             wait(lambda: all(has(db, name, 0) for name in replicas), "the replicas", PATIENCE_S)
             db.servers.kill(primary)
         db.client.request("resume")
-        db.until(lambda r: r.topology.epoch > 1 and not r.topology.change, "the failover")
+        replaced(db, primary)
+        db.until(lambda r: len(r.topology.members) == 2, "a full ack set")
         db.healthy()
         number = write(db)
         wait(lambda: has(db, primary, number), "the old primary to follow")

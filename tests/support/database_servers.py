@@ -13,6 +13,7 @@ from timeouts import wait
 from comitia.failover.local.controllers import ControllerPorts, LocalControllers
 from comitia.failover.local.servers import APPLICATION, LocalServers
 from comitia.failover.servers.connection import Connection
+from comitia.ops.errors import OperationError
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 
@@ -57,7 +58,13 @@ class Deployment:
         return Connection(self.proxy, APPLICATION, PATIENCE_S)
 
     def switch(self, target):
-        self.client.request("switch", server=target)
+        def begins():
+            try:
+                return self.client.request("switch", server=target)
+            except OperationError as error:  # on a busy machine, it may lag or be in an action
+                print(error)
+
+        wait(begins, f"the switch to {target}", PATIENCE_S)
         assert self.client.await_change(PATIENCE_S).topology.serving == target
 
     def close(self):

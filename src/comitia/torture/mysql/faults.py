@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 
 from comitia.clients.admin import status_of
 from comitia.failover.local.controllers import LocalControllers
+from comitia.failover.local.servers import DATABASE
 from comitia.failover.planning.topology import Topology
 from comitia.ops.cluster_status import ClusterUnreachable
 from comitia.ops.errors import OperationError
@@ -111,8 +112,10 @@ class Faults:
 
     def _lag(self, victim: str) -> None:
         """The replicas have received writes that they cannot apply yet, and the primary dies."""
+        replicas, tables = self._others(victim), f"SHOW TABLES FROM {DATABASE}"
+        self.wait(lambda: all(self._servers.sql(name, tables) for name in replicas), "the table")
         with contextlib.ExitStack() as stack:
-            for name in self._others(victim):
+            for name in replicas:
                 stack.enter_context(self._servers.connect(name)).run(f"LOCK TABLES {TABLE} READ")
             self.await_writes()
             self._servers.kill(victim)
