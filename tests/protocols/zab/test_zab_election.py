@@ -87,6 +87,21 @@ def test_a_follower_whose_leader_votes_for_another_in_the_same_round_votes_on() 
     assert world.find(Notification, src=1, to=5)
 
 
+def test_nobody_follows_a_candidate_that_has_adopted_a_vote_which_the_others_refuse() -> None:
+    """Following and leaving it again and again would keep restarting the timer "patience"."""
+    world = World(5)
+    world.flying.clear()
+    node, fourth, fifth = world.nodes[1], world.nodes[4].own_vote(), world.nodes[5].own_vote()
+    node.vain = frozenset({5})
+    world.step(1, node.begin_to_look)
+    for src, vote in ((2, fourth), (3, fourth), (4, fifth)):
+        world.deliver((src, 1, Notification(1, vote, "looking")))
+    world.fire(1, "settle", settle=False)
+    assert (node.role, node.vote) == ("looking", fourth)
+    world.fire(1, "patience", settle=False)
+    assert node.vote == fifth
+
+
 def test_two_that_follow_each_other_do_not_keep_who_asks_busy() -> None:
     world = World()
     for id, leader in ((2, 3), (3, 2)):

@@ -201,10 +201,16 @@ class Election(Section):
             self.decide(out)
 
     def decide(self, out: Out) -> None:
-        if self.vote.leader == self.id:
+        """Lead or follow, as the winning vote says.
+
+        A candidate that has adopted a greater vote will not lead in this round.  This server has
+        refused that vote (`vain`), and keeps looking until the timer "patience" lets it agree.
+        """
+        candidate = self.vote.leader
+        if candidate == self.id:
             self.lead(out)
-        else:
-            self.follow(self.vote.leader, out)
+        elif self.received.get(candidate, self.vote) <= self.vote:
+            self.follow(candidate, out)
 
     # Into phase 1.
 
