@@ -23,12 +23,12 @@ def test_a_node_that_waits_for_others_has_started_and_names_them(
     async def life() -> None:
         cluster = Cluster(tmp_path)
         cluster.gated = True
-        starting = [asyncio.create_task(cluster.start(1))]
-        await eventually(lambda: 1 in cluster.hosts)
-        telling = StatusNotifier(cluster.hosts[1])
+        host = cluster.hosts[1] = cluster.build(1)
+        telling = StatusNotifier(host)
         telling.check()
         assert b"READY=1" not in systemd.recv(4096)
-        await eventually(lambda: cluster.hosts[1].listens)
+        starting = [asyncio.create_task(host.start(cluster.sockets.pop(1)))]
+        await eventually(lambda: host.listens)
         telling.check()
         told = systemd.recv(4096).decode()
         assert "READY=1" in told
