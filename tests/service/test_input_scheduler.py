@@ -75,6 +75,18 @@ def flooded(clients=50):
     return member, flooders
 
 
+async def fill_beyond_the_limit():
+    member = Member()
+    member.connect(0).data_received(bytes(LIMIT // 2))
+    member.connect(0).data_received(bytes(LIMIT // 2 - 1))
+    member.connect(0).data_received(bytes(LIMIT // 2))
+    return member.intake.size
+
+
+def test_a_nearly_full_member_takes_only_one_more_slice():
+    assert LIMIT < asyncio.run(fill_beyond_the_limit()) <= LIMIT + input_scheduler.BULK
+
+
 def test_a_ping_or_renewal_at_any_port_waits_for_no_flood():
     async def scene():
         member, _ = flooded()

@@ -14,8 +14,12 @@ from comitia.node.config import TIMEOUT_MS
 
 MAX_IN_FLIGHT_BYTES, MAX_COMMANDS = 16 << 20, 30_000
 """The hard limits on the bytes and the commands in flight, however cheap they are."""
-MIN_IN_FLIGHT_BYTES, WORK_S = 4 << 10, 0.1
-"""The limit is what the member has recently executed in `WORK_S`, but at least this many bytes."""
+MIN_IN_FLIGHT_BYTES, WORK_S = 4 << 10, 0.05
+"""The limit is what the member has recently executed in `WORK_S`, but at least this many bytes.
+
+A batch can hold all of it.  The leader executes the batch, and then the followers do; the leader
+hears nothing during both, so twice `WORK_S` must stay well below the election timeout.
+"""
 INITIAL_IN_FLIGHT_BYTES = 128 << 10
 """The limit until the member has measured how fast it executes commands."""
 TICK_S = 0.1

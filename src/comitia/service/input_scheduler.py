@@ -71,7 +71,7 @@ class InputScheduler:
         if not intake.full and self._spent_s < SLICE_S:
             if connection is not self._turn:
                 if size <= BULK or not self._queued:
-                    return intake.limit
+                    return max(intake.limit - intake.size, BULK)
             elif intake.size <= self._in_flight:  # a turn lasts until a request is complete
                 self._slice *= 2
                 return self._slice // 2
