@@ -96,6 +96,8 @@ class Members:
         host.file_snapshots.request_checkpoint()
         host.wake()
         await eventually(lambda: host.compaction.laggards.give_up() or host.snapshot_slot >= slot)
+        if self.protocol == "multipaxos":  # it keeps the slots until a heartbeat has counted them
+            await eventually(lambda: host.node.accepted.first > slot)
 
     def has_only_checkpoints(self, id: int) -> bool:
         paths = list((self.data / f"n{id}/snapshots").glob("*.snapshot"))

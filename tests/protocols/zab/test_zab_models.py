@@ -76,7 +76,9 @@ def test_two_epochs_and_a_crash_keep_every_promise_in_every_order() -> None:
 
 @pytest.mark.campaign
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("bigger", [epochs(), epochs(crashes=1), relapse()], ids=str)
+@pytest.mark.parametrize(
+    "bigger", [epochs(), epochs(crashes=1), relapse()], ids=["epochs", "a crash", "relapse"]
+)
 def test_two_epochs_from_the_start_and_with_a_history_keep_every_promise(bigger: Model) -> None:
     report = explore(bigger)
     assert report.outcome == "holds", report.counterexample
