@@ -7,6 +7,7 @@ import itertools
 import json
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import urllib.error
@@ -125,6 +126,40 @@ def test_an_unacknowledged_write_does_not_come_back_with_the_old_primary(db):
     replaced(db, primary)
     db.healthy()
     assert not any(has(db, name, number) for name in NAMES)
+
+
+def test_a_transaction_that_has_arrived_in_part_is_dropped_without_waiting_for_the_rest(db):
+    primary, *replicas = db.healthy()
+    db.sql(primary, "CREATE TABLE shop.large (id SERIAL, x LONGTEXT)")
+    wait(lambda: all(db.sql(n, "SHOW TABLES FROM shop LIKE 'large'") for n in replicas), "it")
+    db.client.request("pause")
+
+    def both(names, state):
+        rows = [row for name in names for row in db.sql(name, "SHOW PROCESSLIST")]
+        return sum(bool(re.search(state, row["State"] or "")) for row in rows) == 2
+
+    with db.servers.connect(primary) as writer, ThreadPoolExecutor() as threads:
+        wait(lambda: len(sessions_of_controllers(writer)) == 1, "the write probe to end")
+        writer.run("BEGIN", *["INSERT INTO shop.large (x) VALUES (REPEAT('x', 200000))"] * 200)
+        for name in replicas:  # their sockets take only the beginning
+            db.servers.processes[name].send_signal(signal.SIGSTOP)
+        try:
+            committing = threads.submit(writer.run, "COMMIT")
+            wait(lambda: both([primary], "Sending to client|Writing to net"), "full sockets")
+        finally:
+            db.servers.kill(primary)
+            for name in replicas:
+                db.servers.processes[name].send_signal(signal.SIGCONT)
+        assert isinstance(committing.exception(), ConnectionLost)
+    wait(lambda: both(replicas, "[Rr]econnect"), "the replicas to receive what was sent")
+    wait(lambda: both(replicas, "has read all relay log"), "their appliers to begin")
+    db.client.request("resume")
+    replaced(db, primary)
+    write(db)
+    db.healthy()
+    assert not any(db.sql(name, "SELECT id FROM shop.large") for name in NAMES)
+    for name in replicas:  # MySQL logs this when STOP REPLICA begins to wait for a minute
+        assert "deferring to exit" not in (db.servers.directory / name / "log").read_text()
 
 
 def test_an_old_primary_that_only_copies_gets_back_the_writes_that_its_crash_dropped(

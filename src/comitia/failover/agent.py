@@ -24,8 +24,8 @@ PROBE_S, HURRIED_PROBE_S = 0.2, 0.015
 HURRY_S = 0.5
 """How long probes are frequent after something has happened."""
 CHECK_S, REJECTED_S = 10.0, 0.5
-ACTION_TIMEOUT_S = 70.0
-"""STOP REPLICA waits up to a minute for a transaction that has arrived in part."""
+ACTION_TIMEOUT_S = 80.0
+"""STOP REPLICA may wait a minute for its applier."""
 MIN_BACKOFF_S, MAX_BACKOFF_S, FORGET_S = 0.05, 5.0, 60.0
 
 log = Logger("comitia.mysql")

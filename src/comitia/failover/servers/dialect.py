@@ -83,7 +83,8 @@ class Dialect(Observer):
     def _promote(self, action: actions.Promote, found: Observation) -> None:
         db = self.db
         if found.source:
-            db.run(f"STOP {self.REPLICA}", f"RESET {self.REPLICA} ALL")
+            self._stop_replication(found)
+            db.run(f"RESET {self.REPLICA} ALL")
         db.run(f"SET GLOBAL {self._replica}_enabled = 0")
         self._allow_administration()
         # An account from an earlier epoch would let a server outside the ack set acknowledge.
@@ -108,13 +109,17 @@ class Dialect(Observer):
         self._prepare_replica()
         if action.repoint:
             if found.source:
-                db.run(f"STOP {replica}")
+                self._stop_replication(found)
             self._change_source(action.server, self.servers[action.source], found)
         elif not found.applying:
             db.run(f"START {replica} SQL_THREAD")  # first, or MariaDB would discard its relay log
         if not action.repoint:
             db.run(f"STOP {replica} IO_THREAD")
         db.run(f"SET GLOBAL {self._replica}_enabled = {action.acknowledge:d}", f"START {replica}")
+
+    def _stop_replication(self, found: Observation) -> None:
+        """Stop receiving and applying, before the relay log is discarded."""
+        self.db.run(f"STOP {self.REPLICA}")
 
     def _source_options(self, name: str, source: Address) -> dict[str, object]:
         options: dict[str, object] = {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -23,6 +24,17 @@ _PLUGINS = {
     "clone_valid_donor_list": ("clone", "mysql_clone.so"),
 }
 """The name and the library of each plugin, by one of its variables."""
+_WAITING_COORDINATOR = """
+    SELECT processlist_id AS id, received_transaction_set AS received
+    FROM performance_schema.replication_applier_status_by_coordinator
+    JOIN performance_schema.replication_connection_status USING (channel_name)
+    JOIN performance_schema.threads
+        ON threads.thread_id = replication_applier_status_by_coordinator.thread_id
+    WHERE processing_transaction LIKE '%:%'
+        AND NOT GTID_SUBSET(processing_transaction, received_transaction_set)
+"""
+"""The applier's coordinator, if it has begun a transaction whose end has not arrived."""
+_APPLY_S, _POLL_S = 5, 0.01
 
 
 class MySql(Dialect):
@@ -158,6 +170,29 @@ class MySql(Dialect):
     def _arm(self, strict: bool) -> None:
         self.db.run("SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 1")
         super()._arm(strict)
+
+    def _stop_replication(self, found: Observation) -> None:
+        if not found.connected:
+            self.db.run("STOP REPLICA IO_THREAD")
+            self._abort_partial_transaction()
+        super()._stop_replication(found)
+
+    def _abort_partial_transaction(self) -> None:
+        """End an applier that waits for the rest of a transaction, which is then rolled back.
+
+        STOP REPLICA does the same, but only after a minute.  Nobody was told that this transaction
+        is committed, since a replica acknowledges only the last event of one.
+        """
+        db = self.db
+        for row in db.rows(_WAITING_COORDINATOR):
+            # The kill also ends the workers, which may be applying complete transactions.
+            if db.value("SELECT WAIT_FOR_EXECUTED_GTID_SET(%s, %s)", row["received"], _APPLY_S):
+                return
+            self._kill(row["id"])
+            # If STOP REPLICA arrives before the thread notices the kill, it waits all the same.
+            deadline_s = time.monotonic() + _APPLY_S
+            while db.rows(_WAITING_COORDINATOR) and time.monotonic() < deadline_s:
+                time.sleep(_POLL_S)
 
     def _change_source(self, name: str, source: Address, found: Observation) -> None:
         options = self._source_options(name, source)
