@@ -111,4 +111,5 @@ def test_a_server_that_is_not_there_is_named_with_the_next_command() -> None:
     target = f"127.0.0.1:{free_ports(1)[0]}"
     result = CliRunner().invoke(main, ["bench", "--target", target])
     assert result.exit_code == 1
+    assert target in result.output
     assert "comitia up" in result.output

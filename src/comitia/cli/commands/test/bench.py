@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -154,7 +154,7 @@ def command(
     from comitia.bench.redis_load import measure_redis, standard_loads
     from comitia.cli.support.bench_report import print_loads, print_loads_as_json
 
-    with _needing_a_cluster():
+    with _needing_a_cluster([targets[0], *against]):
         runs = [
             (load, target, measure_redis(load, [target], seconds, keys, size))
             for load in standard_loads(clients, pipeline)
@@ -215,7 +215,7 @@ def check_together(context: click.Context, protocols: bool) -> None:
 
 
 @contextmanager
-def _needing_a_cluster() -> Iterator[None]:
+def _needing_a_cluster(targets: Sequence[object]) -> Iterator[None]:
     """Convert a network error in the `with` block to a ClickException that explains how to start a
     cluster.
     """
@@ -223,7 +223,10 @@ def _needing_a_cluster() -> Iterator[None]:
         yield
     except (OSError, TimeoutError) as error:
         reason = str(error) or "no answer in time"
-        raise click.ClickException(f"{reason}; start a cluster with: comitia up") from error
+        raise click.ClickException(
+            f"the benchmark needs a Redis port at {', '.join(map(str, targets))}: {reason}; "
+            "name another with --target, or start a cluster with: comitia up"
+        ) from error
 
 
 def _record(targets: list[Address], clients: int, seconds: float, keys: int, file: Path) -> None:
@@ -239,7 +242,7 @@ def _record(targets: list[Address], clients: int, seconds: float, keys: int, fil
     create_history_file(file)  # fail now, not after the run, if the file cannot be written
     try:
         with file.open("w") as written:
-            with _needing_a_cluster():
+            with _needing_a_cluster(targets):
                 run(record(targets, clients, seconds, keys, recorder))
             written.writelines(f"{line}\n" for line in to_json_lines(recorder.events))
     except OSError as error:
