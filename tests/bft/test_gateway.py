@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import selectors
 from collections.abc import Callable, Coroutine, Sequence
-from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -31,6 +30,7 @@ from comitia.machines.exactly_once import SessionTable
 from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply, pack_replies
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown
+from comitia.system import time
 
 NOW_MS = 1_800_000_000_000
 EXPIRE_ALL = "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('PEXPIRE', key, 50) end"
@@ -61,8 +61,7 @@ def run(play: Coroutine[Any, Any, None]) -> None:
     """Run `play` in such a loop, whose clock is that of the gateways, too."""
     with asyncio.Runner(loop_factory=Unhurried) as runner:
         now_s = runner.get_loop().time
-        clock = SimpleNamespace(monotonic=now_s, monotonic_ns=lambda: round(now_s() * 1e9))
-        with patch("comitia.bft.gateway.time", clock):
+        with patch.multiple(time, monotonic=now_s, monotonic_ns=lambda: round(now_s() * 1e9)):
             runner.run(play)
 
 

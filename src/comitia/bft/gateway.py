@@ -13,7 +13,6 @@ primary.  The backups therefore start their timers at once, and replace an idle 
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol
@@ -45,6 +44,7 @@ from comitia.service.batching.pending import PendingBatch
 from comitia.service.batching.polling import ClientPolling
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback, Unknown
 from comitia.service.replicated import BEHIND, UNKNOWN
+from comitia.system import time
 
 RETRY_S = 0.2
 """How long the gateway waits before it resends a request; doubles up to `MAX_RETRY_S`."""

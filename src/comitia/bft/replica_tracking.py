@@ -11,7 +11,6 @@ fourth reply, so the client marks such a replica as suspect for a while.
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Sequence
 from typing import TypeVar
@@ -21,6 +20,7 @@ import msgspec
 from comitia.bft.messages import Membership, ReplicaInfo, decode_membership
 from comitia.kernel import NodeId
 from comitia.quorums.byzantine import quorum_size
+from comitia.system import time
 
 T = TypeVar("T", bound=Hashable)
 
