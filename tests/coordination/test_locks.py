@@ -289,6 +289,7 @@ def test_a_release_that_is_cancelled_frees_the_lock(url: str, connect: Connect) 
             task = asyncio.current_task()
             assert task is not None
             asyncio.get_running_loop().call_soon(task.cancel)  # strikes when the block has ended
+        await asyncio.sleep(0)  # from Python 3.13 on, a very quick release does not suspend
 
     async def main() -> None:
         for _ in range(5):
