@@ -148,9 +148,19 @@ def test_the_limit_follows_the_cost_of_commands_in_both_directions():
     assert intake.limit == pytest.approx(100_000, abs=1)
     intake.worked(10, 5.0)
     assert intake.limit == MIN_IN_FLIGHT_BYTES
-    for _ in range(8):
+    for _ in range(12):
         intake.worked(intake.limit, intake.limit * 1e-10)
     assert intake.limit == MAX_IN_FLIGHT_BYTES
+
+
+@pytest.mark.parametrize("size", [5000, 1 << 20])
+def test_one_large_value_does_not_admit_a_burst_of_expensive_commands(size):
+    intake = FlowControl()
+    intake.worked(5000, WORK_S)
+    intake.worked(size, 0.0005)
+    for _ in range(5):
+        intake.worked(30, 0.0005)
+    assert 5000 < intake.limit <= 10_000
 
 
 def test_very_many_small_commands_fill_a_member_that_does_not_know_their_cost_yet():

@@ -102,13 +102,14 @@ class FlowControl:
         """Record that commands of `size` bytes took `took_s` seconds to execute and answer.
 
         From the measured throughput, set the limit on bytes in flight to about `WORK_S` seconds of
-        work.
+        work.  Large values say little about the cost of the small commands that may follow.  So the
+        limit at most doubles in one step, as in TCP's slow start, and bytes beyond it do not count.
         """
-        self._worked += size
+        self._worked += min(size, self.limit)
         self._worked_s += took_s
         if self._worked_s >= WORK_S / 4 or self._worked >= self.limit:
             worked_s = max(self._worked_s, 1e-6)
-            limit = int(self._worked * WORK_S / worked_s)
+            limit = min(int(self._worked * WORK_S / worked_s), 2 * self.limit)
             self.limit = min(max(limit, MIN_IN_FLIGHT_BYTES), MAX_IN_FLIGHT_BYTES)
             weight = min(1 / 2, WORK_S / 8 / worked_s)  # a single slow command is soon forgotten
             self._worked, self._worked_s = self._worked * weight, worked_s * weight
