@@ -157,6 +157,21 @@ Next == x = 0 /\\ Safe(0) /\\ x' = 1
     assert (report.states, report.generated) == (2, 1 + 3 * 2)
 
 
+@pytest.mark.parametrize(
+    ("condition", "ways"),
+    [("Either", 2), ("Above(1)", 2), ("(\\A n \\in 0..1 : Above(n))", 3 * 2), ("~Above(3)", 1)],
+)
+def test_a_condition_of_LET_branches_like_any_other(spec, condition, ways):
+    body = f"""
+VARIABLE x
+Init == x = 0
+Next == LET Either == x = 0 \\/ x < 1
+            Above(n) == \\E y \\in 1..3 : y > n + x
+        IN {condition} /\\ x' = 0
+"""
+    assert spec(body, "INIT Init NEXT Next").check().generated == 1 + ways
+
+
 def test_a_disjunction_branches_only_while_a_variable_lacks_its_value(spec):
     def generated(init, next):
         body = f"VARIABLE x\nTwice == x = 0 \\/ x < 1\nInit == {init}\nNext == {next}"

@@ -39,6 +39,7 @@ from comitia.tla.syntax.scopes import (
     BarredVariable,
     Closure,
     Local,
+    Meaning,
     Operator,
     Scope,
     Value,
@@ -435,7 +436,7 @@ class Actions:
                 found = self.analysis.meaning(node, scope)
                 if isinstance(found, Closure) and not node.arguments:
                     return self.may_branch(found.node, found.scope, primes)
-                called = self.analysis.operator_of(found)
+                called = self._expandable(found)
                 if called is None or self.analysis.is_recursive(called):
                     return bool(self.analysis.dependencies_of(called) & ACTION)
                 body, inner = self.analysis.inlined(called, node.arguments, scope)
@@ -516,7 +517,7 @@ class Actions:
             meaning = self.analysis.meaning(node, scope)
             if isinstance(meaning, Closure) and not node.arguments:
                 return self.branch(meaning.node, here.within(meaning.scope))
-            meaning = self.analysis.operator_of(meaning) or meaning
+            meaning = self._expandable(meaning) or meaning
             if primes and isinstance(meaning, Operator) and self._recursion_assigns(meaning, here):
                 return self._recursion(meaning, node.arguments, here)
             if (
@@ -531,6 +532,12 @@ class Actions:
             ):
                 return self._inlined(meaning, node.arguments, here)
         return self._test(node, here)
+
+    def _expandable(self, meaning: Meaning) -> Operator | None:
+        """Return the definition that `meaning` refers to, even if a LET has compiled it already."""
+        if isinstance(meaning, Local):
+            return meaning.operator
+        return self.analysis.operator_of(meaning)
 
     def _recursion_assigns(self, meaning: Operator, here: BranchContext) -> bool:
         """Return whether `meaning` is a recursive action that might assign a primed variable.

@@ -315,7 +315,8 @@ class OperatorCalls:
             made = self._recursive_function(definition, env)
             return Local(own, lazy=True), call("Lazy", function([], made))
         if not definition.parameters:
-            return Local(own, lazy=True), self.compiler.lazy(definition.body, env)
+            made = self.compiler.lazy(definition.body, env)
+            return Local(own, lazy=True, operator=operator), made
         passing = tuple(
             PLAIN if parameter.arity else HELD if needed else LAZY
             for parameter, needed in zip(
@@ -326,7 +327,7 @@ class OperatorCalls:
             p.name: self._parameter(p, how)
             for p, how in zip(definition.parameters, passing, strict=True)
         }
-        itself = Local(own, len(names), passing=passing)
+        itself = Local(own, len(names), passing=passing, operator=operator)
         scope = env.scope.within({definition.name: itself}).within(names)
         body = self.compiler.expression(definition.body, env.inside(scope))
         made = function([local.python for local in names.values()], body)

@@ -59,6 +59,8 @@ class Local:
     """True if the variable holds a thunk, which computes the value on its first call."""
     passing: tuple[PassingMode, ...] | None = None
     """For a LET operator: how each argument is passed."""
+    operator: Operator | None = None
+    """For a LET definition: the definition, which an action expands to follow its branches."""
 
 
 @dataclass(eq=False, slots=True)
