@@ -35,6 +35,8 @@ MAX_PIPELINED = 1000
 """A client's further writes wait for replies once this many of its commands are in flight."""
 LINGER_S = 1.0
 """How long a closing connection waits for its client to read the last replies and disconnect."""
+MAX_LINGER_S = 30.0
+"""It waits up to this long while the client still sends, such as a request that is too large."""
 
 
 class ListenerAPI(Protocol):
@@ -375,7 +377,21 @@ class ClientConnection(asyncio.Protocol):
             self._transport.close()
             return
         # If the socket were closed with unread bytes, TCP would discard replies in flight.
+        self._backlog.clear()  # or it would pause the reading again
+        self._cut, self._kept = True, 0
         self._pause(False)
         if self._transport.can_write_eof():  # otherwise, with TLS, the client waits a moment
             self._transport.write_eof()
-        asyncio.get_running_loop().call_later(LINGER_S, self._transport.abort)
+        self._linger(time.monotonic() + MAX_LINGER_S)
+
+    def _linger(self, deadline_s: float) -> None:
+        """Abort once the client has sent nothing for `LINGER_S`, or after `deadline_s`."""
+        last_s = self.last_s
+
+        def check() -> None:
+            if self.last_s != last_s and time.monotonic() < deadline_s:
+                self._linger(deadline_s)
+            else:
+                self.abort()
+
+        asyncio.get_running_loop().call_later(LINGER_S, check)

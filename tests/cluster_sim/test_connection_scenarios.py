@@ -1,0 +1,44 @@
+"""How members close the connections of clients, in virtual time."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+from comitia.clients.streams import open_stream
+from comitia.node.flow_control import MIN_IN_FLIGHT_BYTES
+from comitia.service.connection import MAX_LINGER_S
+
+TOO_LARGE = b"POST /db/execute HTTP/1.1\r\nHost: localhost\r\nContent-Length: 999999999\r\n\r\n"
+
+
+def test_a_slow_client_can_finish_a_refused_request_but_cannot_send_for_ever(simulated):
+    async def scenario(cluster):
+        reader, writer = await open_stream(cluster.address("sql", 1), None)
+
+        async def send(seconds):
+            for _ in range(int(2 * seconds)):
+                writer.write(bytes(1000))
+                await writer.drain()
+                await asyncio.sleep(0.5)
+
+        with contextlib.closing(writer):
+            writer.write(TOO_LARGE)
+            await send(MAX_LINGER_S - 1)
+            assert (await reader.read()).startswith(b"HTTP/1.1 413")
+            with pytest.raises(ConnectionError):
+                await send(5)
+
+    simulated(scenario, seeds=1)
+
+
+def test_a_member_reads_on_after_it_refuses_a_request_in_the_first_slice_of_its_input(simulated):
+    async def scenario(cluster):
+        cluster.hosts()[1].application.intake.limit = MIN_IN_FLIGHT_BYTES
+        reader, writer = await open_stream(cluster.address("sql", 1), None)
+        with contextlib.closing(writer):
+            writer.write(TOO_LARGE + bytes(4 << 20))
+            await writer.drain()
+            assert (await reader.read()).startswith(b"HTTP/1.1 413")
+
+    simulated(scenario, seeds=3)
