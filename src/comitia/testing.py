@@ -255,11 +255,10 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[LocalClu
         cluster.stop()
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(
-    item: pytest.Item,
-) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    report = yield
+# Every pytest beside Comitia loads this plugin, and pluggy before 1.2 has no `wrapper=True`.
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+    report: pytest.TestReport = (yield).get_result()
     fixtures = getattr(item, "funcargs", {})
     sim, running = fixtures.get("sim"), fixtures.get("cluster")
     if isinstance(sim, Simulate) and not sim.called and report.when == "call" and report.passed:
@@ -271,4 +270,3 @@ def pytest_runtest_makereport(
         if isinstance(running, LocalCluster):  # a project may use this name for its own fixture
             for id in running.ids:
                 report.sections.append((f"the end of the log of n{id}", running.tail(id, 30)))
-    return report
