@@ -1,4 +1,4 @@
-# The first checks of .ci/run, with the tools of .venv.  Install with `pre-commit install`.
+# The first checks of .ci/run, with the tools of .venv.  Install with `pipx run pre-commit install`.
 repos:
   - repo: local
     hooks:

@@ -45,7 +45,7 @@ def _load() -> tuple[ModuleType | None, str]:
         if checksum() != module.SOURCES:
             return None, "it was built from other sources; install Comitia again"
     except ModuleNotFoundError:
-        return None, "it was not built; install a C compiler, then Comitia again"
+        return None, "it was not built; install a C compiler, then Comitia from its source"
     except (ImportError, OSError) as error:
         return None, f"it cannot be loaded: {error}"
     return module, ""
