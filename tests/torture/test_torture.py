@@ -97,6 +97,13 @@ def test_large_values_are_whole_and_the_last_ones(monkeypatch: pytest.MonkeyPatc
     assert after(LargeValueClient, write, write, read(-2)).violations
     assert after(LargeValueClient, write, write, read(-1, 20)).violations
 
+    def time_out(args: tuple[bytes, ...]) -> str:
+        write(args)
+        raise IndeterminateOutcome
+
+    assert not after(LargeValueClient, time_out, write, write, read(-3)).violations
+    assert after(LargeValueClient, time_out, write, write, read(-2)).violations
+
 
 def test_a_lock_of_two_holders_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     class One(Random):

@@ -300,6 +300,7 @@ class LargeValueClient(WorkloadClient[KeyValueAPI]):
         super().__init__(connection, results, number, rng)
         self._size = size
         self.possible: dict[int, set[int]] = {}
+        self._unknown: set[tuple[int, int]] = set()  # keys and values of writes without an answer
 
     async def step(self) -> None:
         key, value = self.rng.randrange(BULK_KEYS), self.rng.getrandbits(62)
@@ -310,7 +311,10 @@ class LargeValueClient(WorkloadClient[KeyValueAPI]):
         except RequestRefused:
             possible.discard(value)
             raise
-        self.possible[key] = {value}
+        except IndeterminateOutcome:
+            self._unknown.add((key, value))  # it may take effect even after a later write
+            raise
+        self.possible[key] = {value} | {old for old in possible if (key, old) in self._unknown}
 
     def name(self, key: int) -> bytes:
         """Return the name under which this client stores its large value number `key`."""
