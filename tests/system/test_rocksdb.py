@@ -330,6 +330,18 @@ def test_the_space_of_a_dropped_range_returns_with_a_checkpoint(bench, monkeypat
     assert sum(path.stat().st_size for path in Path(bench.save(store)[0]).iterdir()) < 100_000
 
 
+def test_a_checkpoint_that_the_member_discards_hides_no_free_space(bench, monkeypatch) -> None:
+    monkeypatch.setattr(space, "NOTICEABLE_BYTES", 100_000)
+    store = bench.open()
+    store.write(rows(1000, 1000))
+    bench.save(store)
+    store.drop(*ALL)
+    wait(lambda: store.size < 100_000, "the compaction")
+    bench.save(store)
+    assert store.check_space(0).is_reclaimable
+    assert not store.check_space(0).is_reclaimable
+
+
 def test_deleted_ranges_do_not_pile_up_in_a_small_store(bench, monkeypatch) -> None:
     monkeypatch.setattr(space, "MAX_DROPS", 5)
     store = bench.open()

@@ -34,14 +34,18 @@ class SpaceKeeper:
         self._prober, self._compactor = IOThread("store space"), IOThread("store compactions")
         self._probe: IOJob[int] | None = None
         self._is_low = False
-        self._linked_bytes = database.size  # what the last checkpoint keeps alive
+        self._linked_bytes = database.size  # the most that a checkpoint may keep alive
         self._peak_bytes = 0  # of the data, since space was last reclaimable
         self._drops = 0  # since the last compaction
         self._retry_s = 0.0
 
     def note_checkpoint(self) -> None:
-        """Record that a checkpoint of the present contents is being made."""
-        self._linked_bytes, self._retry_s = self._database.size, time.monotonic() + RETRY_S
+        """Record that a checkpoint of the present contents is being made.
+
+        It may not replace a larger one: a member keeps only the first checkpoint of a slot.
+        """
+        self._linked_bytes = max(self._linked_bytes, self._database.size)
+        self._retry_s = time.monotonic() + RETRY_S
 
     def reclaim(self, begin: bytes, end: bytes) -> None:
         """Free the space of a range that was just deleted, in the background."""
@@ -61,8 +65,8 @@ class SpaceKeeper:
         # compaction, and the second releases the tables that this compaction has replaced.
         has_shrunk = _shrunk(data_bytes, self._peak_bytes) or _shrunk(size, self._linked_bytes)
         if is_due := has_shrunk or (self._is_low and time.monotonic() > self._retry_s):
+            self._linked_bytes, self._peak_bytes = size, 0
             self.note_checkpoint()
-            self._peak_bytes = 0
         self._peak_bytes = max(self._peak_bytes, data_bytes)
         return DiskSpace(self._is_low, is_due)
 
