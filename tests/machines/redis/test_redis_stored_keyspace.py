@@ -221,7 +221,7 @@ def test_a_key_that_lives_briefly_never_reaches_the_store() -> None:
     assert sum(machine._cache.store.writes) == 0
 
 
-@pytest.mark.skipif(not extension.USED, reason="the extension in C is not used")
+@pytest.mark.skipif(not extension.USED, reason=f"the extension is not used: {extension.MISSING}")
 def test_commands_that_the_extension_has_packed_reach_the_store() -> None:
     value = encode_batch(Batch(1, 1, 1, 1, 0, words("SET a 1 | INCR a | GET a")))
     packed, told = decode_batch(value).commands, []
