@@ -88,7 +88,12 @@ def test_members_change_while_one_of_them_lies_and_clients_are_served(
 
     def change(said: str, *words: str) -> None:
         """On a busy machine members may time out on each other and report it: ask again."""
-        wait(lambda: said in comitia("members", *words, *at, code=None), said)
+
+        def done() -> bool:
+            print(output := comitia("members", *words, *at, code=None))
+            return said in output
+
+        wait(done, said)
 
     def end(id: int, *members: int) -> None:
         """n`id` is stopped once clients know who else there is."""

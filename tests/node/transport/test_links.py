@@ -283,6 +283,34 @@ def test_who_adds_a_node_does_not_hide_where_its_operator_reaches_it(tmp_path: P
     assert leader.places == new.places
 
 
+@pytest.mark.parametrize("byzantine", [False, True])
+@pytest.mark.parametrize("host", ["10.0.0.4", "four.example"])
+def test_a_new_member_supplies_its_http_address_although_its_entry_is_older(
+    tmp_path: Path, byzantine: bool, host: str
+) -> None:
+    """A Byzantine cluster has no other source for it: members believe no third party."""
+    own = AddressEntry(4, Address("10.0.0.4", 7104), Address("10.0.0.4", 7204), stamp=1)
+    added = AddressEntry(4, Address(host, 7104), stamp=2)
+    links = PeerLinks(ME, AddressBook(tmp_path / "book", [added]))
+    links.byzantine, links.closed = byzantine, True  # closed, so that it dials nobody
+    links._learn(3, [replace(own, http=Address("10.0.0.3", 7203))])
+    assert links.book.place(4) == added
+    links._learn(4, [own])
+    assert links.book.place(4) == replace(added, http=own.http)
+
+
+def test_a_member_that_is_added_again_corrects_its_former_http_address(tmp_path: Path) -> None:
+    former = AddressEntry(2, Address("10.0.0.2", 7102), Address("10.0.0.2", 7202))
+    own = replace(former, http=Address("10.0.0.2", 8202))
+    node, leader = AddressBook(tmp_path / "node", [own]), AddressBook(tmp_path / "leader", [])
+    leader.note([replace(former, gone=True)], now_ms=1000)
+    announce(node, own, now_ms=2000)
+    leader.note([AddressEntry(2, own.peer)], now_ms=3000)  # `members add`
+    node.learn(leader.places, sender=1)
+    leader.learn(node.places, sender=2)
+    assert leader.place(2) == node.place(2) == replace(own, stamp=3000)
+
+
 def test_who_was_removed_and_has_moved_tells_where_it_is_once_it_is_added_again(
     tmp_path: Path,
 ) -> None:

@@ -105,27 +105,25 @@ class AddressBook:
             for place in places
         )
 
-    def learn(self, places: Iterable[AddressEntry]) -> None:
+    def learn(self, places: Iterable[AddressEntry], sender: NodeId = 0) -> None:
         """Merge the address entries `places` into the book, and try to save it.  For each node, the
         newer entry wins.
 
-        An entry may lack the HTTP address, because an operator who adds a node gives only its peer
-        address.  If the peer address is unchanged, the known HTTP address is then kept.  Each node
-        fills in the HTTP address of its own entry.
+        The HTTP address is an exception, because an operator who adds a node gives only its peer
+        address.  So each node fills in the HTTP address of its own entry, and the one that the peer
+        `sender` gives for itself is accepted even from an older entry.
         """
         changed = False
         for place in places:
-            known = self._places.get(place.id)
-            if place.http is None and (own := self._own.get(place.id)) is not None:
-                place = replace(place, http=own.http, listed=own.listed)
-            if known is None:
-                pass
-            elif place.http is None and place.stamp > known.stamp and place.peer == known.peer:
-                place = replace(place, http=known.http, listed=known.listed)
-            elif (place.stamp, place.http is not None) <= (known.stamp, known.http is not None):
-                continue
-            self._places[place.id] = place
-            changed = True
+            known, own = self._places.get(place.id), self._own.get(place.id)
+            if own is not None and (place.http is None or place.peer == own.peer):
+                place = _with_http(place, own)
+            merged = place if known is None else _merge(known, place)
+            if place.id == sender and place.http is not None:
+                merged = _with_http(merged, place)
+            if merged != known:
+                self._places[place.id] = merged
+                changed = True
         if changed:
             self._save()
             self.on_change()
@@ -146,6 +144,20 @@ class AddressBook:
             sync(file.fileno())
         making.rename(self._path)
         sync_directory(self._path.parent)
+
+
+def _merge(known: AddressEntry, place: AddressEntry) -> AddressEntry:
+    """Return the newer of two entries for one node.  If that is `place`, and it has the known peer
+    address but no HTTP address, keep the known HTTP address.
+    """
+    if (place.stamp, place.http is not None) <= (known.stamp, known.http is not None):
+        return known
+    return _with_http(place, known) if place.http is None and place.peer == known.peer else place
+
+
+def _with_http(place: AddressEntry, source: AddressEntry) -> AddressEntry:
+    """Return `place` with the fields that only the node itself knows, taken from `source`."""
+    return replace(place, http=source.http, listed=source.listed)
 
 
 def encode(places: tuple[AddressEntry, ...]) -> bytes:

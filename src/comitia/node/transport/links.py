@@ -354,7 +354,7 @@ class PeerLinks:
         """
         if self.byzantine:
             places = [place for place in places if place.id == src and not place.gone]
-        self.book.learn(places)
+        self.book.learn(places, sender=src)
 
     # Events of connections.
 
