@@ -297,6 +297,8 @@ def test_a_new_member_supplies_its_http_address_although_its_entry_is_older(
     assert links.book.place(4) == added
     links._learn(4, [own])
     assert links.book.place(4) == replace(added, http=own.http)
+    links._learn(4, [replace(own, http=None)])
+    assert links.book.place(4) == replace(added, http=own.http)
 
 
 def test_a_member_that_is_added_again_corrects_its_former_http_address(tmp_path: Path) -> None:
