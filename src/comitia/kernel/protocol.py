@@ -15,6 +15,7 @@ from comitia.kernel.model import Model
 from comitia.kernel.node import Node, NodeId, Timer
 from comitia.kernel.request import Request
 from comitia.kernel.specification import Specification
+from comitia.kernel.uniformity import Uniformity
 from comitia.kernel.view import Appearance, View
 
 
@@ -104,6 +105,8 @@ class Protocol:
     If there are several, one for each variant, the first whose `constants` accept the nodes
     applies.
     """
+    uniformity: Mapping[str, Uniformity] = field(default_factory=dict)
+    """For each option of `make`, how members may differ in it."""
 
     @property
     def specifications(self) -> tuple[Specification, ...]:
