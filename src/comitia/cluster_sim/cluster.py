@@ -17,7 +17,8 @@ import msgspec
 from comitia.clients.streams import open_stream
 from comitia.cluster_sim.disk import Disk
 from comitia.cluster_sim.process import describe
-from comitia.cluster_sim.world import Machine, World
+from comitia.cluster_sim.thresholds import Threshold, bind, bindings
+from comitia.cluster_sim.world import SUBNET, Machine, World
 from comitia.frontends.registry import frontends_of, keeps_log, server_factory
 from comitia.kernel import Protocol
 from comitia.node.config import Config
@@ -72,10 +73,13 @@ class SimulatedCluster:
         nodes: int,
         hardware: Hardware,
         settings: Mapping[str, Any],
+        thresholds: tuple[Threshold, ...] = (),
     ) -> None:
         """Prepare `nodes` members; `settings` are those of `comitia serve`."""
         self.world, self.protocol, self.hardware = world, protocol, hardware
         self._directory, self._settings = directory, settings
+        bind(bindings(thresholds, 1))
+        self._unequal = [each for each in thresholds if len(each.values) > 1]
         self._frontends = frontends_of(protocol)
         self._lives: list[asyncio.Task[None]] = []  # kept, so that none is ever finalized
         self.members: dict[int, Member] = {}
@@ -156,7 +160,8 @@ class SimulatedCluster:
         """Add a machine for a member that is yet to be started, and return that member's ID."""
         id, hardware, world = len(self.members) + 1, self.hardware, self.world
         disk = Disk(self._directory / f"n{id}", Random(f"{world.seed} disk {id}"), hardware.sync_s)
-        machine = Machine(world, f"n{id}", f"10.0.0.{id}", disk)
+        machine = Machine(world, f"n{id}", f"{SUBNET}.{id}", disk)
+        machine.thresholds = bindings(self._unequal, id)
         machine.turn_s, machine.command_s = TURN_S, hardware.command_s
         machine.socket_bytes = hardware.socket_bytes
         machine.boot()

@@ -50,7 +50,7 @@ class SimulateCluster:
         common = ClusterSettings(parse_faults(faults), nodes, door=door, seconds=seconds)
         for seed in self.seeds or range(seeds):
             plan = draw_plan(seed, common)
-            plan = plan._replace(door=door, settings=settings)
+            plan = plan._replace(door=door, settings=settings, thresholds=())
             result = run_checked(found, plan, self.twice, scenario)
             if result.violation is not None:
                 self.fail(str(shrink(found, plan, result, scenario)), seed)

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from comitia.cluster_sim.cluster import Hardware
 from comitia.cluster_sim.faults import FAULTS, Fault
+from comitia.cluster_sim.thresholds import Threshold, draw_thresholds
 from comitia.node.config import TIMEOUT_MS
 from comitia.sim.run import Settings
 from comitia.torture.workloads import WORKLOADS
@@ -72,6 +73,7 @@ class Plan(NamedTuple):
     """Clients wait up to this long between two commands."""
     clients: tuple[int, ...] | None = None
     """The numbers of the workload's clients that take part; None draws them from the seed."""
+    thresholds: tuple[Threshold, ...] = ()
 
 
 def parse_faults(text: str) -> tuple[str, ...]:
@@ -108,10 +110,11 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
         segment_bytes=rng.choice((64 << 10, 1 << 20)),
         log_bytes=rng.choice((16 << 10, 128 << 10, 64 << 20)),
     )
+    nodes = settings.nodes or rng.choice((3, 3, 3, 3, 5))
     return Plan(
         seed=seed,
         door=settings.door or [*WORKLOADS][seed % len(WORKLOADS)],
-        nodes=settings.nodes or rng.choice((3, 3, 3, 3, 5)),
+        nodes=nodes,
         seconds=settings.seconds,
         hardware=hardware,
         settings={
@@ -121,4 +124,5 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
         },
         faults=tuple(sorted(faults)),
         pause_ms=rng.choice((300, 1000)),
+        thresholds=draw_thresholds(seed, rng.choice((0, 0.3, 0.6, 0.6, 0.9)), nodes),
     )

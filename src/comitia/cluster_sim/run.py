@@ -13,7 +13,7 @@ import tempfile
 import traceback
 import warnings
 from collections.abc import Awaitable, Callable, MutableMapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -28,6 +28,7 @@ from comitia.cluster_sim.invariants import Monitor, check_replicas, report_viola
 from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan
 from comitia.cluster_sim.process import describe
 from comitia.cluster_sim.run_directory import run_directory
+from comitia.cluster_sim.thresholds import production_bindings
 from comitia.cluster_sim.world import START_S, LogLine, Violation, World
 from comitia.frontends.registry import keeps_log, server_factory
 from comitia.kernel import Protocol
@@ -69,6 +70,8 @@ class RunResult:
     log: tuple[LogLine, ...] = ()
     clients: tuple[tuple[int, str], ...] = ()
     """The number and the kind of each client that took part."""
+    marks: dict[str, int] = field(default_factory=dict)
+    """How often each coverage mark was reached."""
 
 
 def check_supported(protocol: Protocol) -> None:
@@ -140,6 +143,8 @@ def _import_everything(protocol: Protocol, door: str | None) -> None:
             import_module(name)
         server_factory(protocol)[1]()
         check_node(protocol.make(1, (1, 2, 3)))  # it reads the code of the class only once
+        production_bindings.cache_clear()  # more modules may have imported a threshold
+        production_bindings()
 
 
 def _in_child(work: Callable[[], RunResult], answer: int, plan: Plan) -> NoReturn:
@@ -171,7 +176,9 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     os.chdir(directory)  # members then have the same paths in every run, also in their messages
     _worlds.append(world := World(plan.seed))
     _capture_logs(world)
-    cluster = SimulatedCluster(world, protocol, Path(), plan.nodes, plan.hardware, plan.settings)
+    cluster = SimulatedCluster(
+        world, protocol, Path(), plan.nodes, plan.hardware, plan.settings, plan.thresholds
+    )
     workload = None if plan.door is None else _workload(protocol, plan, cluster)
     clients = world.running
     if scenario is not None:
@@ -187,7 +194,7 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
         result.answered = workload.results.answered
         result.clients = tuple((each.number, type(each).__name__) for each in workload.clients)
     result.violation, result.virtual_s = world.violation, world.now - START_S
-    result.log = tuple(world.log)
+    result.log, result.marks = tuple(world.log), dict(world.marks)
     return result
 
 

@@ -11,6 +11,7 @@ import hashlib
 import itertools
 import socket
 import sys
+from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from heapq import heappop, heappush
 from random import Random
@@ -19,6 +20,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 from comitia.cluster_sim import network
 from comitia.cluster_sim.process import Process, describe
 from comitia.cluster_sim.threads import SimulatedThread
+from comitia.cluster_sim.thresholds import Binding, bind
+from comitia.kernel import coverage_marks
 from comitia.system import seams
 
 if TYPE_CHECKING:
@@ -32,6 +35,10 @@ START_S = 1000.0
 """The true time at which a run begins; the clients' monotonic clock shows the true time."""
 EPOCH_S = 1_800_000_000
 """A correct wall clock is this far ahead of the true time."""
+SUBNET = "233.252.0"
+"""The machines' addresses are multicast addresses for documentation (RFC 5771).  TCP refuses to
+connect to those, so even a client that escapes the simulator cannot reach a real host.
+"""
 MEMORY_BYTES, USED_BYTES = 4 << 30, 100 << 20
 FREE_READINGS, READING_S = 1000, 1e-6
 """After this many readings of a clock in one turn, each costs time, so that a busy wait ends.  The
@@ -74,6 +81,8 @@ class Machine:
         """How many bytes a connection takes from this machine before its peer reads any."""
         self.on_sync: Callable[[], None] | None = None
         """Called before the next sync takes effect, which is the worst moment to lose power."""
+        self.thresholds: list[Binding] = []
+        """The values of the thresholds in which this machine differs from others."""
         self.process: Process | None = None
         self.ports: dict[int, network.ListeningSocket] = {}
         self.connections = itertools.count()
@@ -129,10 +138,12 @@ class World:
         self.fingerprint = hashlib.blake2b(digest_size=8)
         """A hash of all bytes that were sent, with their times."""
         self.log: list[LogLine] = []
+        self.marks: Counter[str] = Counter()
+        """How often each coverage mark was reached."""
         self.violation: Violation | None = None
         self.turns = self.events = self._readings = 0
         self._events: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
-        self.clients = Machine(self, "clients", "10.0.1.1")
+        self.clients = Machine(self, "clients", f"{SUBNET}.200")
         self.running = self.clients.spawn()
         """The process that has the turn."""
 
@@ -146,6 +157,7 @@ class World:
         self._readings = 0
         if process is not self.running:
             self.running = process
+            bind(process.machine.thresholds)
             asyncio._set_running_loop(process)
 
     def run(self, main: Coroutine[Any, Any, None], limit_s: float) -> None:
@@ -154,6 +166,7 @@ class World:
         with seams.simulated_by(self, Random(f"{self.seed} members")):
             sys.set_asyncgen_hooks(finalizer=self._finalize)
             asyncio._set_running_loop(self.running)
+            coverage_marks.observer = self._on_mark
             try:
                 task = self.running.create_task(main)
                 while self.violation is None and not task.done():
@@ -164,6 +177,7 @@ class World:
                     self.events += 1
                     action(*arguments)
             finally:
+                coverage_marks.observer = None
                 asyncio._set_running_loop(None)
                 sys.set_asyncgen_hooks(*hooks)
         if task.done():
@@ -171,6 +185,10 @@ class World:
                 task.result()
             except BaseException as error:  # noqa: BLE001 - also a cancellation, or `pytest.fail`
                 self.fail("scenario", describe(error))
+
+    def _on_mark(self, name: str) -> None:
+        if self.running.alive:
+            self.marks[name] += 1
 
     def _finalize(self, generator: AsyncGenerator[Any, Any]) -> None:
         self.running.create_task(generator.aclose())

@@ -1,0 +1,83 @@
+"""Draws the thresholds of `threshold_table`, and gives each simulated member its own.
+
+The thresholds are plain constants of modules, so production pays nothing for this.  All members
+share those modules; the world therefore rebinds the constants whenever another member has the turn.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Iterable, Mapping
+from functools import cache
+from importlib import import_module
+from pathlib import Path
+from random import Random
+from typing import Any, NamedTuple
+
+from comitia.cluster_sim.threshold_table import PER_MEMBER, UNIFORM
+
+Binding = tuple[dict[str, Any], str, float]
+"""The variables of a module, the name of a constant, and its value."""
+
+
+class Threshold(NamedTuple):
+    """A constant that a plan changes."""
+
+    name: str
+    values: tuple[float | None, ...]
+    """The members take these in turn; None stands for the production value."""
+
+    def __str__(self) -> str:
+        return f"{self.name}={'/'.join('-' if v is None else f'{v:g}' for v in self.values)}"
+
+
+def draw_thresholds(seed: int, share: float, nodes: int) -> tuple[Threshold, ...]:
+    """Change each threshold with the probability `share`."""
+    drawn = []
+    for name, choices in sorted((PER_MEMBER | UNIFORM).items()):
+        rng = Random(f"{seed} {name}")  # so that a new line in the table changes no other value
+        if rng.random() < share:
+            differs = name in PER_MEMBER and rng.random() < 0.3
+            values = rng.choices((None, *choices), k=nodes) if differs else [rng.choice(choices)]
+            drawn.append(Threshold(name, tuple(values)))
+    return tuple(drawn)
+
+
+def bindings(thresholds: Iterable[Threshold], id: int) -> list[Binding]:
+    """Return the assignments that give member `id` its values of `thresholds`."""
+    return [
+        (variables, constant, default if value is None else value)
+        for name, values in thresholds
+        for value in [values[(id - 1) % len(values)]]
+        for variables, constant, default in production_bindings()[name]
+    ]
+
+
+def bind(assignments: Iterable[Binding]) -> None:
+    """Carry out `assignments`."""
+    for variables, constant, value in assignments:
+        variables[constant] = value
+
+
+@cache
+def production_bindings() -> Mapping[str, list[Binding]]:
+    """Return each threshold's constant, followed by its copies in the modules that import it.
+
+    Raises AttributeError if the table names a constant that does not exist.
+    """
+    places = {name: name.split(":") for name in PER_MEMBER | UNIFORM}
+    homes = {name: import_module(f"comitia.{module}") for name, (module, _) in places.items()}
+    loaded = [vars(module) for name, module in sys.modules.items() if name.startswith("comitia.")]
+    found = {}
+    for name, (_, constant) in places.items():
+        home, value = homes[name], getattr(homes[name], constant)
+        imports = re.compile(rf"from {home.__name__} import (\([^)]*|.*)\b{constant}\b")
+        importers = [
+            variables
+            for variables in loaded
+            if constant in variables
+            and imports.search(Path(variables["__file__"]).read_text(encoding="utf-8"))
+        ]
+        found[name] = [(variables, constant, value) for variables in (vars(home), *importers)]
+    return found
