@@ -28,7 +28,7 @@ from comitia.torture.faults import FAULTS, RECOVERY_TIMEOUT_S, FaultInjector, Re
 from comitia.torture.lock_clients import LockContender
 from comitia.torture.partition_proxy import PartitionProxy
 from comitia.torture.user_program import ProgramRunner
-from comitia.torture.workloads import WORKLOADS
+from comitia.torture.workloads import HISTORIES, WORKLOADS
 
 CHECK_TIMEOUT_S = 120.0
 CONVERGENCE_TIMEOUT_S = 60.0
@@ -48,6 +48,8 @@ class TorturePlan(msgspec.Struct, kw_only=True, frozen=True):
     data: Path
     door: str = "redis"
     """The name of the workload: see `WORKLOADS`."""
+    mix: str = HISTORIES
+    """Which of the workload's clients run: see `MIXES`."""
     pause_ms: int = 50
     """Clients wait up to this long between two commands."""
     options: str = ""
@@ -94,7 +96,8 @@ class TortureWorkload:
         pool = ClientPool(
             plan.seed, plan.pause_ms / 1000, self.results, plan.protocol, plan.large_bytes
         )
-        import_module(WORKLOADS[plan.door].module).add_clients(pool, targets, self.gate)
+        module = import_module(WORKLOADS[plan.door].module_of(plan.mix))
+        module.add_clients(pool, targets, self.gate)
         self._checks = pool.checks
         self.clients = pool.clients
 

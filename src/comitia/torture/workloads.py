@@ -8,7 +8,17 @@ its client's `rng`, and connects with `open_stream`.
 
 from __future__ import annotations
 
+from random import Random
 from typing import NamedTuple
+
+HISTORIES, MODELS, RANDOM = "histories", "models", "random"
+MIXES = {HISTORIES: 3, MODELS: 5, RANDOM: 2}
+"""The sets of clients that a workload can have, and their shares of the simulator's seeds.
+
+Clients of `histories` compete for a few keys.  Those of `models` send every kind of request, and
+compare each reply with a model.  Those of `random` also send what would disturb any other client,
+such as FLUSHALL: the members must only survive it, and stay equal.
+"""
 
 
 class WorkloadSpec(NamedTuple):
@@ -18,7 +28,21 @@ class WorkloadSpec(NamedTuple):
     frontend: str
     """The front end to which the clients connect."""
     survives_restore: bool = False
-    """Whether the clients obey the `RequestGate`, so that the cluster may be restored meanwhile."""
+    """Whether the clients obey the `RequestGate`, so that the cluster may be restored meanwhile.
+    Only those of `HISTORIES` do.
+    """
+    package: str | None = None
+    """The package with the modules `models_mix` and `random_mix`, if the workload has them."""
+
+    def module_of(self, mix: str) -> str:
+        """Return the name of the module that adds the clients of `mix`."""
+        return self.module if mix == HISTORIES else f"{self.package}.{mix}_mix"
+
+    def draw_mix(self, seed: int) -> str:
+        """Return the mix that the simulator runs with `seed`."""
+        if self.package is None:
+            return HISTORIES
+        return Random(f"{seed} mix").choices([*MIXES], [*MIXES.values()])[0]
 
 
 WORKLOADS: dict[str, WorkloadSpec] = {
