@@ -48,11 +48,13 @@ class ChangesetRecorder:
         self._connection.flush_virtual_tables()
         sequences, self._changed = self._sequences(), {}
         self._db.preupdate_hook(self._row_changes)
+        self._connection.records_changes = True
         try:
             result = execute()
             self._connection.flush_virtual_tables()
         finally:
             self._db.preupdate_hook(None)
+            self._connection.records_changes = False
         changeset = []
         for name, keys in self._changed.items():
             changeset += self._replace_rows(self._tables[name], list(keys))

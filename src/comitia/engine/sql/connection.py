@@ -70,6 +70,8 @@ class Connection:
         """Interrupts the running statement by returning true."""
         self.has_virtual_tables = self.has_deferred_keys = False
         """What the schema had when the transaction began, or might have had."""
+        self.records_changes = False
+        """Whether a `ChangesetRecorder` watches the running write."""
         self._authorizer = Authorizer()
         self._schema_version = -1
         self._settings = 0
@@ -213,9 +215,12 @@ class Connection:
         reindex = stale_indexes.reindex_after(db, sql) if alters else None
         self._authorizer.mode, self._authorizer.alters_table = mode, alters
         cursor = db.cursor()
+        # The planner calls the program's functions, and looks for the hook of a changeset.  So a
+        # statement from the cache may not do what a new one does.
+        cached = mode is Mode.UNTRIED_WRITE or not (self.profile or self.records_changes)
         try:
             for args in statement.args if statement.many else (statement.args,):
-                for row in cursor.execute(sql, args, prepare_flags=mode):
+                for row in cursor.execute(sql, args, prepare_flags=mode, can_cache=cached):
                     if statement.many:
                         continue
                     result.cols = result.cols or _columns(cursor)
@@ -244,6 +249,8 @@ class Connection:
             result.cols = self.describe(sql, mode).cols
         if _SYSTEM_TABLE.search(sql) or (not statement.dml and _ANALYZE.match(sql)):
             self._check_system_tables()
+        elif not statement.dml and db.table_exists("main", "sqlite_stat1"):
+            self._reload_schema()  # or only this connection keeps the estimates of a dropped index
         return result
 
     def _check_system_tables(self) -> None:
@@ -338,7 +345,8 @@ class Connection:
             return False
         if number == apsw.SQLITE_CORRUPT_INDEX:
             own = messages.decode_profile(self.profile).functions if self.profile else []
-            return not self._schema_matches(stale_indexes.computed_keys(each.name for each in own))
+            names = ["collate", *(each.name for each in own)]  # another client may replace NOCASE
+            return not self._schema_matches(stale_indexes.computed_keys(names))
         return Database.is_fatal(error)
 
 

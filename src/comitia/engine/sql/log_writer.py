@@ -245,12 +245,16 @@ def _run(
 ) -> tuple[Outcome, bool]:
     """Execute a write.  Return its outcome, and whether the transaction may keep its changes."""
     outcome, mode = Outcome(), Mode.TRIED_WRITE if write.tried else Mode.UNTRIED_WRITE
+    # A changeset refers to the segments of the trial run, which has flushed after each statement.
+    flushes = any(each.settings & messages.CHANGESET for each in statements)
     for statement in statements:
         if write.profile:
             connection.caller = replaying(statement.returns)
         result: StmtResult | Error
         try:
             result = connection.execute(statement, mode, time_ms)
+            if flushes:
+                connection.flush_virtual_tables()
         except STATEMENT_ERRORS as error:
             if connection.is_member_failure(error):
                 raise

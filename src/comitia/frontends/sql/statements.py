@@ -162,7 +162,8 @@ class StatementRunner:
         return None if outcome.error and self._trial_may_help(outcome.error) else outcome
 
     def _needs_trial(self, text: Classification) -> bool:
-        calls_program = not self.settings.function_names.isdisjoint(text.words)
+        # The schema may name a function or collation of the program that replaces one of SQLite.
+        calls_program = bool(self.settings.function_names)
         return text.unbounded or text.temporary or calls_program
 
     def _trial_may_help(self, error: Error) -> bool:
