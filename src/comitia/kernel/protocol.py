@@ -15,7 +15,7 @@ from comitia.kernel.model import Model
 from comitia.kernel.node import Node, NodeId, Timer
 from comitia.kernel.request import Request
 from comitia.kernel.specification import Specification
-from comitia.kernel.uniformity import Uniformity
+from comitia.kernel.uniformity import Equal, Uniformity
 from comitia.kernel.view import Appearance, View
 
 
@@ -66,11 +66,7 @@ class Protocol:
     """For each option, values that make rare code paths common; the simulator picks one at random.
     """
     alike: tuple[str, ...] = ()
-    """Options of `stress` that must always be equal on all members.
-
-    In the others members may differ, as they do while an operator changes an option and restarts
-    one member after another.
-    """
+    """Options that must be equal on all members: a short form of `Equal` in `uniformity`."""
     ask: Callable[[int, str, str, bytes], Request] | None = None
     """For protocols without a log: ask(token, verb, key, value) returns a client's request.
 
@@ -107,6 +103,30 @@ class Protocol:
     """
     uniformity: Mapping[str, Uniformity] = field(default_factory=dict)
     """For each option of `make`, how members may differ in it."""
+
+    @property
+    def equal_options(self) -> tuple[str, ...]:
+        """The names of the options that must be equal on all members, sorted."""
+        equal = (name for name, rule in self.uniformity.items() if isinstance(rule, Equal))
+        return tuple(sorted({*self.alike, *equal}))
+
+    def option_values(self, node: Node) -> dict[str, str]:
+        """Return the value in force of each declared option of `node`, as text to compare.
+
+        The values are attributes of `node.options`, or else of the node; its mapping
+        `options_in_force`, if it has one, overrides them.  That may depend on stable attributes, so
+        restore those first.  Functions and keys are left out.
+        """
+        holder, in_force = getattr(node, "options", node), getattr(node, "options_in_force", {})
+        values = {
+            name: in_force.get(name, getattr(holder, name, None))
+            for name in sorted({*self.uniformity, *self.alike})
+        }
+        return {
+            name: str(value).lower() if isinstance(value, bool) else str(value)
+            for name, value in values.items()
+            if value is not None and not callable(value)
+        }
 
     @property
     def specifications(self) -> tuple[Specification, ...]:

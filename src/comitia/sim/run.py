@@ -167,7 +167,9 @@ def build(
     # it at every step.  The others check the types of the nodes' attributes at the end.
     laws = rng.below(64) == 0 or seed == 0
     rolling = {
-        name: values for name, values in protocol.stress.items() if name not in protocol.alike
+        name: values
+        for name, values in protocol.stress.items()
+        if name not in protocol.equal_options
     }
     sim = kind(seed, plan, make, invariants, workload, protocol.view, laws, adversary, rolling)
     sim.codec = protocol.codec

@@ -20,6 +20,7 @@ batches the queued requests for a key into one run of the two phases.
 """
 
 from comitia.kernel import Codec, Protocol
+from comitia.kernel import uniformity as rules
 from comitia.protocols.abd import messages, models
 from comitia.protocols.abd.invariants import OneValueATimestamp
 from comitia.protocols.abd.node import Abd
@@ -42,4 +43,8 @@ PROTOCOL = Protocol(
     verbs=("read", "write", "delete"),
     models=(models.writers,),
     specification=SPECIFICATION,
+    uniformity={
+        "system": rules.QUORUM_SYSTEM,
+        "retry_ms": rules.RETRY,
+    },
 )

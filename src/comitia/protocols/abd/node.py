@@ -96,6 +96,11 @@ class Abd(Node):
         self.keys: Table[int, Key] = Table()  # by the number of a phase in flight
         self.fresh: tuple[Key, ...] = ()
 
+    @property
+    def options_in_force(self) -> dict[str, object]:
+        """The default quorum system is the same option whichever members it was made for."""
+        return {"system": "majority" if isinstance(self.system, Majority) else self.system}
+
     def on_start(self, out: Out) -> None:
         if self.life:
             self.counter += FORGOTTEN

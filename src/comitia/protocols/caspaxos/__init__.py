@@ -22,6 +22,7 @@ removed member that is still running.
 """
 
 from comitia.kernel import Codec, Protocol
+from comitia.kernel import uniformity as rules
 from comitia.protocols.caspaxos import messages, models
 from comitia.protocols.caspaxos.invariants import Chain, OneConfigurationAVersion, OneStateABallot
 from comitia.protocols.caspaxos.node import CasPaxos
@@ -69,4 +70,18 @@ PROTOCOL = Protocol(
     },
     models=(models.append, models.one_round_trip, models.quorums_that_miss),
     specification=SPECIFICATION,
+    uniformity={
+        "system": rules.QUORUM_SYSTEM,
+        "transition": rules.Equal(
+            "A request would have another meaning at each proposer.",
+            "The program supplies this function, and operators cannot set it.",
+        ),
+        "retry_ms": rules.RETRY,
+        "backoff_ms": rules.RETRY,
+        "collect_ms": rules.Free(
+            "Acknowledgements make it safe to erase a tombstone; this delay does not."
+        ),
+        "step_ms": rules.RETRY,
+        "one_round_trip": rules.Free("Acceptors serve proposers of both kinds."),
+    },
 )

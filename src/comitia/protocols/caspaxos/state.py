@@ -125,6 +125,11 @@ class Member(Sections):
         self.walk: Walk | None = None  # a change of members requested from this node
 
     @property
+    def options_in_force(self) -> dict[str, object]:
+        """The default quorum system is the same option whichever members it was made for."""
+        return {"system": "majority" if isinstance(self.initial, Majority) else self.initial}
+
+    @property
     def system(self) -> QuorumSystem:
         """The quorum system that this proposer currently uses."""
         return self.initial if self.configuration is None else self.configuration

@@ -47,7 +47,7 @@ from comitia.protocols.multipaxos.models import (
     window_not_kept,
 )
 from comitia.protocols.multipaxos.multipaxos import MultiPaxos
-from comitia.protocols.multipaxos.options import Options
+from comitia.protocols.multipaxos.options import UNIFORMITY, Options
 from comitia.protocols.multipaxos.specification import SPECIFICATION
 from comitia.protocols.multipaxos.status_view import LOOK, view
 
@@ -88,6 +88,7 @@ PROTOCOL = Protocol(
         "reads": ("lease", "index"),
     },
     specification=SPECIFICATION,
+    uniformity=UNIFORMITY,
 )
 
 __all__ = ["PROTOCOL", "MultiPaxos", "Options", "make"]

@@ -1,16 +1,15 @@
-"""The options that an operator may set."""
+"""The options that an operator may set, and how members may differ in them."""
 
 from __future__ import annotations
 
 from typing import Literal
 
 from comitia.kernel import Record, choose_beat
+from comitia.kernel import uniformity as rules
 
 
 class Options(Record, kw_only=True):
-    """The protocol's options; times are in ms and sizes in bytes.  All members of a cluster should
-    use the same options.
-    """
+    """The protocol's options; times are in ms and sizes in bytes."""
 
     lease_ms: int = 300
     """An acceptor that hears a leader promises nothing to others for this long.
@@ -60,3 +59,23 @@ class Options(Record, kw_only=True):
             raise ValueError("clock_drift_ms must be below lease_ms")
         if min(self.window, self.window_bytes, self.max_waiting, self.max_message_bytes) < 1:
             raise ValueError("window, max_waiting and max_message_bytes must be positive")
+
+
+UNIFORMITY: dict[str, rules.Uniformity] = {
+    "lease_ms": rules.TIMEOUT,
+    "heartbeat_ms": rules.HEARTBEAT,
+    "clock_drift_ms": rules.CLOCK_DRIFT,
+    "reads": rules.READS,
+    "window": rules.Equal(
+        "A leader with a larger window could propose for slots whose acceptors it does not know.",
+        "A member keeps the value of its first start, so start a new member with the "
+        "cluster's value. Only a new cluster can have another one.",
+    ),
+    "window_bytes": rules.Free(
+        "An acceptor with a smaller limit ignores the excess, and the leader sends it again."
+    ),
+    "max_waiting": rules.BACKLOG_LIMIT,
+    "max_message_bytes": rules.SENDING_LIMIT,
+    "trailing_slots": rules.RETENTION,
+    "trailing_bytes": rules.RETENTION,
+}

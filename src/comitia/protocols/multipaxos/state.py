@@ -160,6 +160,11 @@ class State(Replica):
         return self.snapshot.window
 
     @property
+    def options_in_force(self) -> dict[str, object]:
+        """The stored WINDOW overrides the option."""
+        return {"window": self.window}
+
+    @property
     def snapshot_slot(self) -> Slot:
         return self.snapshot.slot
 

@@ -41,7 +41,7 @@ from comitia.protocols.pbft.invariants import INVARIANTS
 from comitia.protocols.pbft.keys import Ed25519, Keys, Symbolic, public_key
 from comitia.protocols.pbft.messages import MESSAGES
 from comitia.protocols.pbft.models import normal, succession, view_change
-from comitia.protocols.pbft.options import Options
+from comitia.protocols.pbft.options import UNIFORMITY, Options
 from comitia.protocols.pbft.pbft import PbftReplica
 from comitia.protocols.pbft.specification import SPECIFICATION
 from comitia.protocols.pbft.state import Permits, anything
@@ -111,6 +111,7 @@ PROTOCOL = Protocol(
     patient=frozenset({"view-change"}),
     keys=Ed25519.of,
     specification=SPECIFICATION,
+    uniformity=UNIFORMITY,
 )
 
 __all__ = [

@@ -1,15 +1,13 @@
-"""The options that an operator may set."""
+"""The options that an operator may set, and how members may differ in them."""
 
 from __future__ import annotations
 
 from comitia.kernel import Record
+from comitia.kernel import uniformity as rules
 
 
 class Options(Record, kw_only=True):
-    """The protocol's options; times are in ms and sizes in bytes.  All members must run with equal
-    `checkpoint_every`, `window`, `snapshot_bytes`, `members_ask`, `cluster`, `epoch` and
-    `authenticator`.  A cluster can never change its `authenticator`.
-    """
+    """The protocol's options; times are in ms and sizes in bytes."""
 
     cluster: str = "comitia"
     """The cluster's name is part of all signed bytes, so that no message of another
@@ -74,3 +72,52 @@ class Options(Record, kw_only=True):
             raise ValueError("window must be at least four times checkpoint_every")
         if min(self.parallel, self.max_message_bytes) < 1 or self.most_doublings < 0:
             raise ValueError("parallel and max_message_bytes must be positive")
+
+
+UNIFORMITY: dict[str, rules.Uniformity] = {
+    "cluster": rules.Equal(
+        "Signatures under another name are invalid.", rules.NEW_CLUSTER, stored=True
+    ),
+    "epoch": rules.Equal(
+        "Signatures of another epoch are invalid.", rules.NEW_CLUSTER, stored=True
+    ),
+    "authenticator": rules.Equal(
+        "The two modes have different proofs and view changes.", rules.NEW_CLUSTER, stored=True
+    ),
+    "members_ask": rules.Equal(
+        "Replicas would disagree on which requests are valid, and replace correct primaries.",
+        "Stop the clients and then all replicas, and start all with the new value.",
+    ),
+    "tentative": rules.Free(
+        "A client that gets too few tentative replies waits for the committed ones."
+    ),
+    "view_change_timeout_ms": rules.Free("PBFT has no leases, and its safety rests on no timeout."),
+    "most_doublings": rules.Free("It only limits this replica's timeout."),
+    "status_ms": rules.RETRY,
+    "checkpoint_every": rules.Equal(
+        "A checkpoint becomes stable only if a quorum takes it at the same sequence number.",
+        rules.NEW_CLUSTER,
+        stored=True,
+    ),
+    "window": rules.Equal(
+        "A replica rejects view changes with batches beyond its own window.",
+        rules.NEW_CLUSTER,
+        stored=True,
+    ),
+    "snapshot_bytes": rules.Equal(
+        "A snapshot is valid only if f + 1 replicas take it at the same checkpoint.",
+        rules.NEW_CLUSTER,
+        stored=True,
+    ),
+    "parallel": rules.Free(
+        "It limits this replica as the primary; backups accept the whole window."
+    ),
+    "max_message_bytes": rules.SENDING_LIMIT,
+    "keys": rules.Free(
+        "Each replica has its own private key; a wrong public key makes its owner seem faulty."
+    ),
+    "permits": rules.Equal(
+        "Replicas would execute different requests.",
+        "The program supplies this function, and operators cannot set it.",
+    ),
+}

@@ -39,7 +39,7 @@ from comitia.protocols.raft.models import (
     replication,
     snapshots,
 )
-from comitia.protocols.raft.options import Options
+from comitia.protocols.raft.options import UNIFORMITY, Options
 from comitia.protocols.raft.raft import Raft
 from comitia.protocols.raft.specification import SPECIFICATION
 from comitia.protocols.raft.status_view import LOOK, view
@@ -73,6 +73,7 @@ PROTOCOL = Protocol(
         "pre_vote": (True, True, False),
     },
     specification=SPECIFICATION,
+    uniformity=UNIFORMITY,
 )
 
 __all__ = ["PROTOCOL", "Configuration", "Entry", "Options", "Raft", "Snapshot", "Tally", "make"]

@@ -1,16 +1,15 @@
-"""The options that an operator may set."""
+"""The options that an operator may set, and how members may differ in them."""
 
 from __future__ import annotations
 
 from typing import Literal
 
 from comitia.kernel import Record, choose_beat
+from comitia.kernel import uniformity as rules
 
 
 class Options(Record, kw_only=True):
-    """The protocol's options; times are in ms and sizes in bytes.  All members of a cluster should
-    use the same options.
-    """
+    """The protocol's options; times are in ms and sizes in bytes."""
 
     election_timeout_ms: int = 300
     """A server that hears no leader for once to twice this time stands for election."""
@@ -53,3 +52,21 @@ class Options(Record, kw_only=True):
             raise ValueError("lease reads need check_quorum")
         if self.max_inflight < 1 or self.max_uncommitted < 1:
             raise ValueError("max_inflight and max_uncommitted must be at least 1")
+
+
+UNIFORMITY: dict[str, rules.Uniformity] = {
+    "election_timeout_ms": rules.TIMEOUT,
+    "heartbeat_ms": rules.HEARTBEAT,
+    "clock_drift_ms": rules.CLOCK_DRIFT,
+    "reads": rules.READS,
+    "pre_vote": rules.Free("Every server answers pre-votes, whether or not it asks for them."),
+    "check_quorum": rules.Free(
+        "A server without it promises nothing, so no lease rests on that server."
+    ),
+    "max_append_bytes": rules.SENDING_LIMIT,
+    "max_inflight": rules.SENDING_LIMIT,
+    "max_inflight_bytes": rules.SENDING_LIMIT,
+    "max_uncommitted": rules.BACKLOG_LIMIT,
+    "trailing_entries": rules.RETENTION,
+    "trailing_bytes": rules.RETENTION,
+}

@@ -35,7 +35,7 @@ from comitia.protocols.viewstamped.models import (
     forgotten_log,
     views,
 )
-from comitia.protocols.viewstamped.options import Options
+from comitia.protocols.viewstamped.options import UNIFORMITY, Options
 from comitia.protocols.viewstamped.specification import SPECIFICATION
 from comitia.protocols.viewstamped.status_view import LOOK, view
 from comitia.protocols.viewstamped.viewstamped import InMemoryReplica, ViewstampedReplica
@@ -69,6 +69,7 @@ PROTOCOL = Protocol(
         "reads": ("lease", "index"),
     },
     specification=SPECIFICATION,
+    uniformity=UNIFORMITY,
 )
 
 __all__ = ["PROTOCOL", "InMemoryReplica", "Options", "ViewstampedReplica", "make"]

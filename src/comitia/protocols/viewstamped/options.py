@@ -1,16 +1,15 @@
-"""The options that an operator may set."""
+"""The options that an operator may set, and how members may differ in them."""
 
 from __future__ import annotations
 
 from typing import Literal
 
 from comitia.kernel import Record, choose_beat
+from comitia.kernel import uniformity as rules
 
 
 class Options(Record, kw_only=True):
-    """The protocol's options; times are in ms and sizes in bytes.  All members of a cluster should
-    use the same options.
-    """
+    """The protocol's options; times are in ms and sizes in bytes."""
 
     view_change_timeout_ms: int = 300
     """A replica that hears from no primary for this long, or up to twice, starts a view change."""
@@ -60,3 +59,21 @@ class Options(Record, kw_only=True):
             raise ValueError(f"log must be disk or memory, not {self.log!r}")
         if min(self.max_message_bytes, self.max_uncommitted, self.max_uncommitted_bytes) < 1:
             raise ValueError("max_message_bytes and max_uncommitted must be positive")
+
+
+UNIFORMITY: dict[str, rules.Uniformity] = {
+    "view_change_timeout_ms": rules.TIMEOUT,
+    "commit_ms": rules.HEARTBEAT,
+    "clock_drift_ms": rules.CLOCK_DRIFT,
+    "reads": rules.READS,
+    "log": rules.Equal(
+        "The two modes store different state, and a quorum with a log in memory is not durable.",
+        rules.NEW_CLUSTER,
+        stored=True,
+    ),
+    "max_message_bytes": rules.SENDING_LIMIT,
+    "max_uncommitted": rules.BACKLOG_LIMIT,
+    "max_uncommitted_bytes": rules.BACKLOG_LIMIT,
+    "trailing_ops": rules.RETENTION,
+    "trailing_bytes": rules.RETENTION,
+}

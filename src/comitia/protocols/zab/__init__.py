@@ -46,7 +46,7 @@ from comitia.protocols.zab.models import (
     relapse,
     succession,
 )
-from comitia.protocols.zab.options import Options
+from comitia.protocols.zab.options import UNIFORMITY, Options
 from comitia.protocols.zab.specification import SPECIFICATION
 from comitia.protocols.zab.status_view import LOOK, view
 from comitia.protocols.zab.zab import ZabServer
@@ -79,6 +79,7 @@ PROTOCOL = Protocol(
         "reads": ("lease", "index"),
     },
     specification=SPECIFICATION,
+    uniformity=UNIFORMITY,
 )
 
 __all__ = ["PROTOCOL", "Configuration", "Options", "Snapshot", "Txn", "Vote", "ZabServer", "make"]

@@ -1,16 +1,15 @@
-"""The options that an operator may set."""
+"""The options that an operator may set, and how members may differ in them."""
 
 from __future__ import annotations
 
 from typing import Literal
 
 from comitia.kernel import Record, choose_beat
+from comitia.kernel import uniformity as rules
 
 
 class Options(Record, kw_only=True):
-    """The protocol's options; times are in ms and sizes in bytes.  All members of a cluster should
-    use the same options.
-    """
+    """The protocol's options; times are in ms and sizes in bytes."""
 
     timeout_ms: int = 300
     """A follower that hears from no leader for this long looks for another; a leader that a quorum
@@ -52,3 +51,17 @@ class Options(Record, kw_only=True):
             raise ValueError("clock_drift_ms must be below timeout_ms")
         if min(self.max_message_bytes, self.max_inflight, self.max_uncommitted) < 1:
             raise ValueError("max_message_bytes, max_inflight and max_uncommitted must be positive")
+
+
+UNIFORMITY: dict[str, rules.Uniformity] = {
+    "timeout_ms": rules.TIMEOUT,
+    "ping_ms": rules.HEARTBEAT,
+    "settle_ms": rules.Free("An election may name any server; only discovery makes it the leader."),
+    "clock_drift_ms": rules.CLOCK_DRIFT,
+    "reads": rules.READS,
+    "max_message_bytes": rules.SENDING_LIMIT,
+    "max_inflight": rules.SENDING_LIMIT,
+    "max_uncommitted": rules.BACKLOG_LIMIT,
+    "trailing_txns": rules.RETENTION,
+    "trailing_bytes": rules.RETENTION,
+}

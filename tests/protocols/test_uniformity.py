@@ -1,0 +1,52 @@
+"""Every option of a protocol that can serve clients declares how members may differ in it."""
+
+import importlib
+import inspect
+from dataclasses import replace
+
+import pytest
+
+from comitia import protocols
+from comitia.kernel import Protocol
+from comitia.kernel.stable_state import StableCodec
+
+VOTERS = (1, 2, 3, 4)
+SERVABLE = ("abd", "caspaxos", "multipaxos", "pbft", "raft", "viewstamped", "zab")
+FROM_THE_PROGRAM = {"keys", "permits", "transition"}
+
+
+@pytest.fixture(params=SERVABLE)
+def protocol(request) -> Protocol:
+    return protocols.load(request.param)
+
+
+def options_of(protocol: Protocol) -> set[str]:
+    names = set(inspect.signature(protocol.make).parameters) - {"id", "voters"}
+    if "options" in names:
+        package = importlib.import_module(f"comitia.protocols.{protocol.name}")
+        return names - {"options"} | set(package.Options.__struct_fields__)
+    return names
+
+
+def test_every_option_is_declared(protocol):
+    assert set(protocol.uniformity) == options_of(protocol)
+
+
+def test_every_option_of_an_operator_has_a_value_that_a_new_member_shares(protocol):
+    values = protocol.option_values(protocol.make(1, VOTERS))
+    assert set(values) == options_of(protocol) - FROM_THE_PROGRAM
+    assert values == protocol.option_values(protocol.make(6, (2, 3, 4, 5)))
+
+
+def test_options_listed_as_alike_must_be_equal():
+    raft = replace(protocols.load("raft"), alike=("pre_vote",), uniformity={})
+    assert raft.equal_options == ("pre_vote",)
+    assert raft.option_values(raft.make(1, VOTERS)) == {"pre_vote": "true"}
+
+
+def test_the_stored_window_of_multipaxos_is_the_one_in_force():
+    paxos = protocols.load("multipaxos")
+    first, restarted = paxos.make(1, VOTERS, window=8), paxos.make(1, VOTERS, window=9)
+    codec = StableCodec(type(first))
+    codec.restore(restarted, codec.values(first))
+    assert paxos.option_values(restarted)["window"] == "8"
