@@ -11,7 +11,7 @@ from typing import Protocol, runtime_checkable
 
 from comitia.machines.state_machine import Millis
 
-LEVEL = 3
+LEVEL = 4
 """The feature level of this version.
 
 It grows with the first new command, or new effect of an old one, after a release; the first release
