@@ -44,6 +44,15 @@ class FileHost(Protocol):
     def at_work(self) -> None:
         """Tell the peers that this member is alive, while `apply` or `read` waits for the disk."""
 
+    def report_damage(self, reason: str) -> None:
+        """Report that this member's copy is damaged, or differs from that of the other members.
+
+        Any thread may call this, also during a restore.  The member stops answering for the
+        service, and later restarts with the state of a majority.  Until then the machine must
+        accept `apply` without raising or pausing; it may drop the commands, since no client gets
+        its replies.  Its `checkpoint` may raise OSError.
+        """
+
 
 class FileOwner:
     """The base class of a `StateMachine` that may keep its state in files."""

@@ -316,6 +316,17 @@ class _SnapshotSections:
                 return
 
 
+def services_of(machine: StateMachine) -> dict[str, StateMachine]:
+    """Return `machine`, or the machines in a multiplexer, by the names that operators know.
+
+    The primary machine comes first.  It has no name in the log, and may declare a `service_name`.
+    """
+    if not isinstance(machine, Multiplexer):
+        return {getattr(machine, "service_name", "state"): machine}
+    named = {name.decode(): each for name, each in machine.secondaries.items()}
+    return services_of(machine.primary) | named
+
+
 def find_machine(machine: StateMachine, kind: type[M]) -> M | None:
     """Return the state machine of type `kind`, or None if there is none.
 

@@ -5,9 +5,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from hashlib import blake2b
 from pathlib import Path
+from types import MappingProxyType
 from typing import NamedTuple
 
 
@@ -21,6 +22,10 @@ class HostControls(NamedTuple):
     request_checkpoint: Callable[[], None]
     at_work: Callable[[], None]
     """Calls `NodeState.at_work`; it does nothing outside the event loop's thread."""
+    report_damage: Callable[[str, str], None] | None = None
+    """Takes a service and the evidence that its data are wrong; any thread may call it.  Without
+    it, damage is a reason to `fail`.
+    """
 
 
 class ApplicationFiles:
@@ -28,6 +33,8 @@ class ApplicationFiles:
 
     directories: tuple[str, ...] = ()
     """The names of the subdirectories of the data directory that may hold the files."""
+    services: Mapping[str, str] = MappingProxyType({})
+    """The name of the service that owns each of the `directories`."""
 
     def open(self, data: Path, controls: HostControls) -> None:
         """Called with the data directory, before the application restores or applies anything."""

@@ -17,6 +17,7 @@ from typing import Protocol
 from comitia._deprecated.members import old_members
 from comitia.kernel import Node, NodeId, Request, Slot, View
 from comitia.node.application_files import ApplicationFiles
+from comitia.node.content_report import ContentReport
 from comitia.node.flow_control import FlowControl
 from comitia.node.transport.peer_status import MemoryReport
 from comitia.system.operator_statistics import Reporter, Usage
@@ -147,6 +148,17 @@ class Application:
         it may take a while.
         """
         return bytes(32)
+
+    def content_report(self) -> ContentReport | None:
+        """Return how the members' contents compare; None if this application does not compare."""
+        return None
+
+    async def compare_contents(self) -> ContentReport | None:
+        """Let all members compare their contents now, and then return `content_report`.
+
+        Raises TimeoutError if the cluster does not begin the comparison, as without a leader.
+        """
+        return None
 
     def write_refused(self, reason: str | None) -> None:
         """Called when the disk stops or resumes accepting writes.

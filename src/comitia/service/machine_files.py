@@ -8,10 +8,14 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from comitia.machines.file_owner import FileOwner
-from comitia.machines.multiplexer import Multiplexer
+from comitia.machines.file_owner import FileError, FileOwner
+from comitia.machines.multiplexer import services_of
 from comitia.machines.state_machine import StateMachine
 from comitia.node.application_files import ApplicationFiles, HostControls
+
+
+def _raise_damage(reason: str) -> None:
+    raise FileError(reason)
 
 
 class MemberFiles(NamedTuple):
@@ -22,6 +26,7 @@ class MemberFiles(NamedTuple):
     pause_delivery: Callable[[bool], None]
     request_checkpoint: Callable[[], None]
     at_work: Callable[[], None]
+    report_damage: Callable[[str], None] = _raise_damage
 
 
 def _raise(error: BaseException) -> None:
@@ -34,17 +39,16 @@ OFFLINE = HostControls(_raise, lambda paused: None, lambda: None, lambda: None)
 
 def offline_files(directory: Path | str) -> MemberFiles:
     """Return a `FileHost` for a state machine without a member; its `fail` raises the error."""
-    return MemberFiles(str(directory), *OFFLINE)
+    return MemberFiles(str(directory), *OFFLINE[:4])
 
 
 class MachineFiles(ApplicationFiles):
     """The files of a state machine, or of all state machines in a multiplexer."""
 
     def __init__(self, machine: StateMachine) -> None:
-        machines = [machine]
-        if isinstance(machine, Multiplexer):
-            machines = [machine.primary, *machine.secondaries.values()]
-        self._owners = {m.directory_name: m for m in machines if isinstance(m, FileOwner)}
+        owners = {name: m for name, m in services_of(machine).items() if isinstance(m, FileOwner)}
+        self._owners = {owner.directory_name: owner for owner in owners.values()}
+        self.services = {owner.directory_name: name for name, owner in owners.items()}
         assert "" not in self._owners, "a FileOwner needs a directory_name"
         self.directories = tuple(self._owners)
         self._pausing: set[str] = set()
@@ -54,7 +58,15 @@ class MachineFiles(ApplicationFiles):
         for name, owner in self._owners.items():
             pause = partial(self._pause, controls, name)
             directory = str(data.absolute() / name)
-            owner.open_files(MemberFiles(directory, *controls._replace(pause_delivery=pause)))
+            report = partial(self._report_damage, controls, name)
+            shared = controls._replace(pause_delivery=pause)[:4]
+            owner.open_files(MemberFiles(directory, *shared, report))
+
+    def _report_damage(self, controls: HostControls, name: str, reason: str) -> None:
+        if controls.report_damage is None:
+            controls.fail(FileError(reason))
+        else:
+            controls.report_damage(self.services[name], reason)
 
     def _pause(self, controls: HostControls, name: str, paused: bool) -> None:
         """Pause the delivery of the log for as long as any state machine asks for it."""

@@ -77,6 +77,7 @@ def only_reads(args: Sequence[bytes]) -> bool:
 class Redis:
     """The Redis state machine, with 16 databases.  `StateMachine` documents its methods."""
 
+    service_name = "redis"
     supported_level = LEVEL
     """The newest feature level of this version: see `comitia.machines.cluster_state`."""
 
