@@ -11,7 +11,7 @@ from comitia.cluster_sim.counterexample import shrink
 from comitia.cluster_sim.plan import DEFAULT_SECONDS, ClusterSettings, draw_plan, parse_faults
 from comitia.cluster_sim.run import Scenario, run_checked
 from comitia.kernel import Protocol
-from comitia.torture.workloads import WORKLOADS
+from comitia.torture.workloads import HISTORIES, WORKLOADS
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,7 @@ class SimulateCluster:
         common = ClusterSettings(parse_faults(faults), nodes, door=door, seconds=seconds)
         for seed in self.seeds or range(seeds):
             plan = draw_plan(seed, common)
-            plan = plan._replace(door=door, settings=settings, thresholds=())
+            plan = plan._replace(door=door, mix=HISTORIES, settings=settings, thresholds=())
             result = run_checked(found, plan, self.twice, scenario)
             if result.violation is not None:
                 self.fail(str(shrink(found, plan, result, scenario)), seed)

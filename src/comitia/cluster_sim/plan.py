@@ -15,7 +15,7 @@ from comitia.cluster_sim.faults import FAULTS, Fault
 from comitia.cluster_sim.thresholds import Threshold, draw_thresholds
 from comitia.node.config import TIMEOUT_MS
 from comitia.sim.run import Settings
-from comitia.torture.workloads import WORKLOADS
+from comitia.torture.workloads import HISTORIES, WORKLOADS
 
 DEFAULT_SECONDS = 12
 FLOODED_COMMAND_S = 500e-6
@@ -73,6 +73,8 @@ class Plan(NamedTuple):
     """Clients wait up to this long between two commands."""
     clients: tuple[int, ...] | None = None
     """The numbers of the workload's clients that take part; None draws them from the seed."""
+    mix: str = HISTORIES
+    """Which set of the workload's clients runs."""
     thresholds: tuple[Threshold, ...] = ()
 
 
@@ -111,9 +113,11 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
         log_bytes=rng.choice((16 << 10, 128 << 10, 64 << 20)),
     )
     nodes = settings.nodes or rng.choice((3, 3, 3, 3, 5))
+    door = settings.door or [*WORKLOADS][seed % len(WORKLOADS)]
     return Plan(
         seed=seed,
-        door=settings.door or [*WORKLOADS][seed % len(WORKLOADS)],
+        door=door,
+        mix=WORKLOADS[door].draw_mix(seed),
         nodes=nodes,
         seconds=settings.seconds,
         hardware=hardware,

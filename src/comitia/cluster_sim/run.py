@@ -110,7 +110,7 @@ def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> Run
     they are, without any finalizer running, and no run sees what an earlier one has left behind.
     """
     check_supported(protocol)
-    _import_everything(protocol, plan.door)
+    _import_everything(protocol, plan.door and WORKLOADS[plan.door].module_of(plan.mix))
     with run_directory() as directory, tempfile.TemporaryFile(dir=directory) as answer:
         for stream in (sys.stdout, sys.stderr):
             stream.flush()  # otherwise both processes would write what is buffered
@@ -135,11 +135,11 @@ def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> Run
 _imported: set[tuple[str, str | None]] = set()
 
 
-def _import_everything(protocol: Protocol, door: str | None) -> None:
+def _import_everything(protocol: Protocol, workload: str | None) -> None:
     """Import and prepare what members would, so that not every forked run has to."""
-    if (protocol.name, door) not in _imported:
-        _imported.add((protocol.name, door))
-        for name in LAZY_IMPORTS if door is None else (*LAZY_IMPORTS, WORKLOADS[door].module):
+    if (protocol.name, workload) not in _imported:
+        _imported.add((protocol.name, workload))
+        for name in LAZY_IMPORTS if workload is None else (*LAZY_IMPORTS, workload):
             import_module(name)
         server_factory(protocol)[1]()
         check_node(protocol.make(1, (1, 2, 3)))  # it reads the code of the class only once
@@ -218,10 +218,16 @@ def _workload(protocol: Protocol, plan: Plan, cluster: SimulatedCluster) -> Tort
         faults=(),
         data=Path(),
         door=plan.door,
+        mix=plan.mix,
         pause_ms=plan.pause_ms,
         large_bytes=LARGE_BYTES,
     )
-    workload = TortureWorkload(settings, cluster.targets(WORKLOADS[plan.door].frontend))
+    frontend = WORKLOADS[plan.door].frontend
+    workload = TortureWorkload(
+        settings,
+        cluster.targets(frontend),
+        lambda name: [cluster.address(name, id) for id in cluster.ids],
+    )
     rng, wanted = Random(f"{plan.seed} clients"), plan.clients
     if wanted is None:
         wanted = tuple(each.number for each in workload.clients if rng.random() < CLIENT_SHARE)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
@@ -14,6 +14,7 @@ from comitia.clients.redis import RedisClient
 from comitia.history import Recorder
 from comitia.kernel.cluster_time import FASTER_MS, REPORT_INTERVAL_MS
 from comitia.system import time
+from comitia.system.addresses import Address
 from comitia.torture.lock_history import HoldInterval, LeaseLoss
 
 KEYS = 4
@@ -24,6 +25,9 @@ MIN_HELD_MS = LOCK_MS - LOCK_MS * FASTER_MS // REPORT_INTERVAL_MS - 1
 """A lock lasts at least this long: cluster time may run slightly fast, and counts whole ms."""
 BULK_KEYS, BULK_BYTES = 200, 48 << 10
 """Large enough to cause snapshots: the log grows by 64 MiB in about 1,400 writes."""
+
+Members = Callable[[str], Sequence[Address]]
+"""Returns the addresses at which all present members serve the named front end."""
 
 
 @dataclass
@@ -143,6 +147,10 @@ class ClientPool:
         """The checks of whole histories, which run after the cluster has stopped.  Each may save
         its history in the given directory, and yields its violations as "invariant: text".
         """
+        self.preparations: list[Callable[[], Awaitable[None]]] = []
+        """These run before the first client and the first fault, for example to create users."""
+        self.nodes = 3
+        self.members: Members = lambda frontend: ()
         self.seed, self._pause_s, self._findings = seed, pause_s, results
         self.clients: list[WorkloadClient[Any]] = []
 

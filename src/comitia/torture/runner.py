@@ -15,6 +15,7 @@ import msgspec
 from comitia.clients.admin import call
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused, UnexpectedReply
 from comitia.clients.request_gate import RequestGate
+from comitia.clients.streams import Targets
 from comitia.history import Register, check, operations, to_json_lines
 from comitia.node.config import OFF
 from comitia.ops.local_cluster import LocalCluster
@@ -23,7 +24,7 @@ from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.system.ports import free_block
 from comitia.torture import lock_history
-from comitia.torture.clients import BULK_BYTES, ClientPool, WorkloadClient, WorkloadResults
+from comitia.torture.clients import BULK_BYTES, ClientPool, Members, WorkloadClient, WorkloadResults
 from comitia.torture.faults import FAULTS, RECOVERY_TIMEOUT_S, FaultInjector, RecoveryTimeout
 from comitia.torture.lock_clients import LockContender
 from comitia.torture.partition_proxy import PartitionProxy
@@ -89,20 +90,27 @@ class TortureReport(msgspec.Struct, kw_only=True):
 class TortureWorkload:
     """The clients for one front end, and the checks of the histories that they record."""
 
-    def __init__(self, plan: TorturePlan, targets: Callable[[], Sequence[Address]]) -> None:
-        """Create the test clients for `plan`; `targets()` returns the server addresses they use."""
+    def __init__(self, plan: TorturePlan, targets: Targets, members: Members | None = None) -> None:
+        """Create the test clients for `plan`; `targets()` returns the server addresses they use.
+
+        The simulator's `targets` steer clients to the victim of a fault, so it also passes
+        `members`.
+        """
         self._plan = plan
         self.results, self.gate = WorkloadResults(), RequestGate()
         pool = ClientPool(
             plan.seed, plan.pause_ms / 1000, self.results, plan.protocol, plan.large_bytes
         )
+        pool.nodes, pool.members = plan.nodes, members or (lambda frontend: targets())
         module = import_module(WORKLOADS[plan.door].module_of(plan.mix))
         module.add_clients(pool, targets, self.gate)
-        self._checks = pool.checks
+        self._checks, self._preparations = pool.checks, pool.preparations
         self.clients = pool.clients
 
     async def run_during(self, scenario: Awaitable[None]) -> None:
         """Run the clients until `scenario` completes, and then run their final checks."""
+        for prepare in self._preparations:
+            await prepare()
         ending = asyncio.Event()
         running = [asyncio.create_task(client.run(ending.is_set)) for client in self.clients]
         try:
