@@ -5,6 +5,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from comitia.check import System
 from comitia.cli import main
 
 BODY = """
@@ -87,3 +88,29 @@ def test_random_runs_find_a_violation_or_say_that_they_saw_only_a_part(run):
     assert (result.exit_code, "10 random runs were checked" in result.output) == (3, True)
     result = run(*walk, "--invariant", "x < 120")
     assert (result.exit_code, "Up(2)" in result.output) == (1, True)
+
+
+def test_strict_turns_a_note_into_a_failure(run):
+    clean = ["--invariant", "Small"]
+    assert run(*clean, "--strict").exit_code == run(*clean, "--constant", "n=3").exit_code == 0
+    result = run(*clean, "--constant", "n=3", "--strict")
+    assert result.exit_code == 1 and "note: M has no constant n" in result.output
+    assert json.loads(run("--strict", "-o", "json").stdout)["outcome"] == "broken"
+    assert run("--strict", "--depth", "1").exit_code == 3
+
+
+def counter(strict: bool = False) -> System:
+    return System([0] if strict else [0, 1], lambda n: [("stay", n)])
+
+
+def test_a_model_in_python_may_have_a_bound_called_strict():
+    result = CliRunner().invoke(main, ["check", f"{__name__}:counter", "--strict", "yes"])
+    assert result.exit_code == 0 and " 1 states" in result.output, result.output
+
+
+@pytest.mark.parametrize("suffix", [".cfg", ".CFG"])
+def test_the_suffixes_may_be_in_upper_case(write, suffix):
+    path = write(BODY)
+    path.with_suffix(suffix).write_text("CONSTANT N = 3 INVARIANT Small")
+    result = CliRunner().invoke(main, ["check", str(path.rename(path.with_suffix(".TLA")))])
+    assert "✘ Small" in result.output

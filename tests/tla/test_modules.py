@@ -204,3 +204,15 @@ Inv == I!CanPart /\\ I!Can(Next) /\\ ~I!Can(I!Part) /\\ ~I!Can(Outside)"""
 def test_a_configuration_with_an_expression_is_told_where_to_define_it(spec, text):
     with pytest.raises(SpecError, match="write CONSTANT Name <- Definition"):
         spec("CONSTANT C", f"CONSTANT C = {text}")
+
+
+@pytest.mark.parametrize("module", ["Bags", "Graphs", "SequencesExtTheorems"])
+def test_a_module_passes_on_the_operators_of_those_that_it_extends(spec, module):
+    made = spec('V == BagCardinality("a" :> 2 @@ "b" :> 1)', head=f"EXTENDS {module}\n")
+    assert made.value("V") == 3
+
+
+def test_a_variable_may_replace_a_constant_that_has_an_assumption(write, spec):
+    write("CONSTANT K\nASSUME K \\in Int\nSmall == K < 2", name="Bounds")
+    body = "VARIABLE n\nB == INSTANCE Bounds WITH K <- n\nSpec == n = 0 /\\ [][n' = n + 1]_n"
+    assert spec(body, "INVARIANT B!Small").check().depth == 3

@@ -47,3 +47,28 @@ Steps == [][a' # a]_(Slip)"""
     report = spec(body, "_POSSIBLE Rare PROPERTY Steps").check(jobs=2)
     assert report.outcome == "holds"
     assert ["EXCEPT changed nothing" in each for each in report.cautions] == [True]
+
+
+@pytest.mark.parametrize(
+    "formula",
+    [
+        'pc["p"] # "LABEL"',
+        '"LABEL" = pc["p"]',
+        'pc["p"] \\in {"Done"} \\cup {"LABEL"}',
+        'At("p", "Done") \\/ At("p", "LABEL")',
+        '\\E label \\in {"LABEL"} : At("p", label)',
+        'pc \\in [{"p"} -> {"LABEL", "Done"}]',
+        'pc["p"] = Critical',
+    ],
+)
+def test_a_string_that_is_compared_with_pc_and_is_no_label_gets_a_note(spec, formula):
+    def notes(label):
+        body = f"""CONSTANT Critical (* --algorithm A {{ process (P = "p") {{ cs: skip }} }} *)
+At(p, at) == LET here == pc[p] = at IN here
+F == {formula.replace("LABEL", label)}"""
+        return spec(body, f'INVARIANT F CONSTANT Critical = "{label}"').check().cautions
+
+    assert notes("cs") == []
+    assert notes("CS") == [
+        'pc is compared with "CS" (M.tla, line 5), which is no label; is it "cs"?'
+    ]

@@ -381,3 +381,24 @@ def test_a_deadlock_at_the_end_of_a_procedure_names_the_missing_return(spec, hea
     report = spec(braces(f"procedure F() {{ f: skip }} {head} {{ m: call F() }}")).check()
     assert report.outcome == "broken"
     assert "without a return" in report.reason
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "variables \\* n = 0;\nbegin skip end algorithm",
+        "{ variables process (P = 1) variable (* v *) { a: skip } }",
+    ],
+)
+def test_a_list_of_variables_may_be_empty(spec, text):
+    assert spec(f"(* --algorithm A {text} *)").check().states == 2
+
+
+@pytest.mark.parametrize(("other", "current"), [(7, True), (8, False)])
+def test_a_dependent_choice_as_TLC_translates_it_is_not_stale(write, other, current):
+    path = write(braces("process (P \\in 1..2) variables a = 1, b \\in {a, 7}; { p: skip }"))
+    text = translate(path.read_text(), "")
+    begin, end = text.index("/\\ b \\in ["), text.index("\n  /\\ pc = [")
+    theirs = f"/\\ b \\in [1..2 -> {{a[CHOOSE self \\in 1..2 : TRUE], {other}}}]"
+    path.write_text(text[:begin] + theirs + text[end:])
+    assert load(path).algorithms[0].current == current

@@ -96,7 +96,7 @@ class SubcommandGroup(click.Group):
         if not args and not options:  # run as a program, not called by a test or another tool
             _open_streams()
             _choose_hashes(sys.argv[1:])
-            if any(word.endswith(".tla") for word in sys.argv[1:]):
+            if any(word.lower().endswith(".tla") for word in sys.argv[1:]):
                 sys.setrecursionlimit(10_000)  # TLA+ has no loops, so specifications recurse
         return super().main(*args, **options)
 

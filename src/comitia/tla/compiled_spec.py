@@ -16,6 +16,7 @@ from comitia.tla.compiler.analysis import ACTION, IMPURE, STATE, TEMPORAL, Analy
 from comitia.tla.compiler.environment import CURRENT, NEXT, Environment
 from comitia.tla.compiler.expressions import Compiler
 from comitia.tla.compiler.subactions import NamedActions, Step, by_variables
+from comitia.tla.compiler.subscripts import covered
 from comitia.tla.errors import CheckerLimitError, SpecError
 from comitia.tla.evaluation_warnings import NoteTopic
 from comitia.tla.stdlib.catalog import MODULES
@@ -135,6 +136,16 @@ class CompiledSpec:
     def algorithms(self) -> list[s.Algorithm]:
         """The PlusCal algorithms of all loaded modules."""
         return [each.algorithm for each in self.modules if each.algorithm]
+
+    @property
+    def ignored(self) -> list[str]:
+        """A message for each algorithm or stored translation that is not a part of this model."""
+        return [text for module in self.modules for text in module.ignored]
+
+    def refuse_ignored_text(self) -> None:
+        """Raise SpecError if the files leave open which text is the specification."""
+        if self.ignored:
+            raise SpecError("\n".join(self.ignored))
 
     # Names in the configuration.
 
@@ -324,6 +335,7 @@ class CompiledSpec:
             raise SpecError("the configuration has SPECIFICATION, and also INIT or NEXT: keep one")
         if config.specification:
             self.take_apart(self.named(config.specification), found)
+            found.steps.sort(key=lambda step: bool(self.uncovered(step[1])))  # see `next_action`
         else:
             if config.init:
                 found.initial.append(self.named(config.init))
@@ -414,6 +426,28 @@ class CompiledSpec:
 
     # States and steps.
 
+    def uncovered(self, subscript: Closure) -> list[str]:
+        """Return the variables that may change while `subscript` stays the same."""
+        whole = covered(self.analysis, subscript)
+        return [name for name in self.variables if name not in whole]
+
+    @cached_property
+    def next_action(self) -> Closure:
+        """The action that generates the steps; those of other conjuncts `[][A]_v` filter them.
+
+        That finds every step only if its subscript covers all variables.  Raises CheckerLimitError
+        if there are several conjuncts, and none has such a subscript.
+        """
+        (action, subscript), *others = self.behaviour.steps
+        if others and self.uncovered(subscript):
+            raise CheckerLimitError(
+                "the specification has several parts [][A]_v, and no subscript holds all "
+                "variables, so its steps cannot be enumerated: join the actions in one "
+                f"[][Next]_<<{', '.join(self.variables)}>>",
+                subscript.node.place,
+            )
+        return action
+
     def first(self) -> list[State]:
         """Return the initial states of the specification, possibly with duplicates.
 
@@ -432,9 +466,13 @@ class CompiledSpec:
     def after(self, state: State) -> list[State]:
         """Return the successors of `state`; one that `Next` allows in several ways is repeated."""
         try:
-            return [after for _, steps in self.parts for after in steps(state)]
+            found = [after for _, steps in self.parts for after in steps(state)]
         except EVALUATION_ERRORS as error:
             self.explain(error)
+        return [after for after in found if self._passes_filters(state, after)]
+
+    def _passes_filters(self, before: State, after: State) -> bool:
+        return len(self.behaviour.steps) == 1 or self.allowed(before, after)
 
     @cached_property
     def parts(self) -> list[tuple[int, Callable[[State], list[State]]]]:
@@ -445,7 +483,7 @@ class CompiledSpec:
         """
         if not self.behaviour.steps:
             return []
-        return by_variables(self.actions, self.behaviour.steps[0][0])
+        return by_variables(self.actions, self.next_action)
 
     def named_after(self, state: State) -> Iterator[tuple[Step, State]]:
         """Yield (step, successor state) for each transition that is possible from `state`.
@@ -455,11 +493,12 @@ class CompiledSpec:
         if not self.behaviour.steps:
             return
         if self._named is None:
-            self._named = NamedActions(self.actions, self.behaviour.steps[0][0])
+            self._named = NamedActions(self.actions, self.next_action)
         named = self._named
         for action, arguments, chosen, after in self.run(lambda: list(named.steps(state))):
-            step = Step(action, as_python(arguments), as_python(chosen), self.shown(after))
-            yield step, after
+            if self._passes_filters(state, after):
+                step = Step(action, as_python(arguments), as_python(chosen), self.shown(after))
+                yield step, after
 
     # Conversions and errors.
 

@@ -54,8 +54,8 @@ class Spec(CompiledSpec):
         """Explore every reachable state, and check the invariants and properties.
 
         `jobs` is the number of processes, or None for one per core.  The report's `outcome` is
-        "holds", "broken" (a property is violated) or "cut" (the search stopped early).  For a
-        violated invariant, the report has a shortest counterexample.
+        "holds", "broken" (a property is violated) or "cut" (the search stopped early, or left out a
+        part of the specification).  For a violated invariant, the counterexample is a shortest one.
         """
         return check(self, limits, on_progress, jobs)
 
@@ -87,7 +87,7 @@ def load(
     """
     path = Path(path)
     if not isinstance(config, Config):
-        beside = Path(config) if config is not None else path.with_suffix(".cfg")
+        beside = Path(config) if config is not None else _config_beside(path)
         if beside.exists() or config is not None:
             config = read_config(source_in(beside), beside.name)
         else:
@@ -107,10 +107,15 @@ def load(
         text = "an expression is nested too deeply, or the configuration replaces names in a cycle"
         raise CheckerLimitError(text, module.place) from None
     except SpecError as error:  # a stale translation may hold what is missing
-        if module.algorithm is None or not module.algorithm.notes:
+        if not module.ignored:
             raise
-        text = "\nnote: ".join([error.text, *module.algorithm.notes])
+        text = "\nnote: ".join([error.text, *module.ignored])
         raise type(error)(text, error.place) from error
+
+
+def _config_beside(path: Path) -> Path:
+    usual, upper = path.with_suffix(".cfg"), path.with_suffix(".CFG")
+    return upper if upper.exists() and not usual.exists() else usual
 
 
 def constant(text: str) -> Any:

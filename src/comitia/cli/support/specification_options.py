@@ -47,6 +47,11 @@ OPTIONS = [
 ]
 
 
+def is_specification(word: str) -> bool:
+    """Return whether the command-line argument `word` names the file of a TLA+ specification."""
+    return word.lower().endswith(".tla")
+
+
 def specification_options(command: F) -> F:
     """Add the options `--config`, `--constant`, `--invariant` and `--property` to a subcommand."""
     return reduce(lambda made, option: option(made), reversed(OPTIONS), command)

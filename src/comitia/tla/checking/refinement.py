@@ -247,6 +247,7 @@ class RefinementChecker:
 
     def __init__(self, path: Path, constants: Function, mapping: Specification) -> None:
         self.spec = load(path, constants=constants)
+        self.spec.refuse_ignored_text()
         self.mapping = mapping
         self.witness_sets = [value for value in constants.values() if isinstance(value, WitnessSet)]
         require_existential_use(self.spec)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from functools import cache
-from itertools import product
+from itertools import islice, product
 from typing import Any
 
 from comitia.check import (
@@ -19,7 +20,7 @@ from comitia.check import (
     SystemSpace,
     Violation,
 )
-from comitia.check.search.algorithm import Search
+from comitia.check.search.algorithm import POLL_EVERY, Search
 from comitia.check.search.deadlocks import DEADLOCK
 from comitia.check.state_encoding import BITS, Numbering, NumberingFrozenError
 from comitia.tla.checking.lassos import Graph, lasso, stuttering
@@ -27,7 +28,7 @@ from comitia.tla.checking.memoization import MemoizedEvaluator, Packed
 from comitia.tla.checking.symmetry import representative
 from comitia.tla.checking.tableau import TRUE, Test
 from comitia.tla.checking.temporal_properties import TemporalProperties
-from comitia.tla.checking.vacuity import vacuity_warnings
+from comitia.tla.checking.vacuity import vacuity_warnings, with_omissions
 from comitia.tla.compiled_spec import CompiledSpec, State
 from comitia.tla.compiler.analysis import ACTION
 from comitia.tla.compiler.subactions import NamedActions
@@ -43,6 +44,12 @@ LIMIT = "a limit of the checker"
 """A pseudo-property that stops a search like a violation, but gives the outcome "cut"."""
 STUTTERING_STEP = "nothing changes"
 INITIAL_STATE = "initial state"
+FIRST_LIVENESS_CHECK = 1024
+"""The number of expanded states at which an unfinished search first checks liveness."""
+LIVENESS_GROWTH = 4
+"""The factor by which the graph grows between two such checks."""
+LIVENESS_OVERTIME = 0.25
+"""The share of its time limit, at least a second, that a cut search may add to check liveness."""
 
 
 class StepViolation(Violation):
@@ -271,13 +278,13 @@ class SpecSpace(SystemSpace):
             if not Numbering.allowed:
                 raise NumberingFrozenError from error  # the parent process reports it
             name, why = self._diagnose(ERROR, error)
-            action = NamedActions(self.spec.actions, self.spec.behaviour.steps[0][0])
+            action = NamedActions(self.spec.actions, self.spec.next_action)
             step = action.failing(self.unpack(state)) or "a step"
             raise Violation(name, f"{why}, in {step} from the last state") from error
+        for test in self._other_actions:
+            found = [after for after in found if self._allowed(ERROR, test, state, after)]
         if not found and not self._ends:
             raise Violation(DEADLOCK, f"no step is possible; {self._advice(state)}")
-        for test in self._other_actions:
-            found = [after for after in found if test(state, after)]
         for name, test in self._action_properties:
             for after in found:
                 if not self._allowed(name, test, state, after):
@@ -426,7 +433,7 @@ class BaseSpecSearch(Search):
             else:
                 report.cautions.append(f"_POSSIBLE {name} was never true during the search")
         check_postconditions(spec, report)
-        return report
+        return with_omissions(spec, report)
 
     def liveness_violation(self, graph: Graph, first: list[Packed]) -> Report | None:
         """Search the state `graph` for a fair behaviour that violates a liveness property.
@@ -486,7 +493,9 @@ def check_postconditions(spec: CompiledSpec, report: Report) -> None:
 class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
     """An exhaustive breadth-first search of the states of a TLA+ specification.
 
-    Liveness properties are checked at the end, once all states have been found.
+    Liveness properties are checked as the graph grows, when a limit cuts the search, and at the
+    end.  A lasso in a part of the graph is a real counterexample: its steps are steps of the
+    specification, and fairness evaluates ENABLED on the specification, and not on the graph.
     """
 
     def __init__(self, space: SpecSpace, *more: Any) -> None:
@@ -494,14 +503,42 @@ class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
         self._view = space.view
         self._seen: dict[Any, Packed] = {}
         """For each value of VIEW, the state that represents all states with that value."""
+        self._expanded = 0
+        """At least this many states, the first in `parents`, have been expanded."""
+        self._checked = 0
+        """The number of states among which no behaviour violates a liveness property."""
 
     def one_pass(self) -> Report:
         self.context.level = 1
-        return super().one_pass()
+        try:
+            report = super().one_pass()
+        except SearchLimitReached:
+            report = self.report(Outcome.CUT)
+        if report.outcome != Outcome.CUT or not self.space.properties.has_liveness:
+            return report
+        return self._check_liveness_after_cut() or report
+
+    def check(self) -> Report:
+        report = super().check()
+        unfinished = report.outcome == Outcome.CUT and self._checked < report.states
+        if unfinished and self.space.properties.has_liveness:
+            report.cautions.append(f"liveness was checked only on {self._checked:,} of the states")
+        return report
+
+    def advance(self) -> Report | None:
+        if (broken := super().advance()) is not None or self.cut:
+            return broken
+        self._expanded = self.count() - self.waiting()
+        is_due = self.waiting() and self._expanded >= self._next_check()
+        # A formula with side effects would change what the rest of the search computes.
+        if is_due and self.space.properties.has_liveness and not self.space.evaluator.impure:
+            return self._check_graph(self._graph(self._expanded))
+        return None
 
     def expand_level(self, level: list[Packed]) -> Iterator[list[Packed]]:
         self.context.level = self.depth + 1
         for fresh in super().expand_level(level):
+            self._expanded += 1
             yield fresh
             if "exit" in self.context.registers:
                 self.cut = 'the specification said TLCSet("exit", TRUE)'
@@ -527,18 +564,54 @@ class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
         """Check the liveness properties, after all states and steps have passed the safety
         checks."""
         space, self.limits = self.space, replace(self.limits, states=None)  # no states are added
-        graph = stuttering(
-            (key, map(self._representative, space.expand(key))) for key in self.parents
-        )
-        first = [state for state, parent in self.parents.items() if parent is None]
-        if (broken := self.liveness_violation(graph, first)) is not None:
+        graph = self._graph(self.count())
+        if (broken := self._check_graph(graph)) is not None:
             return broken
         fairness = space.properties.fairness
         report = self.report(Outcome.HOLDS)
-        if fairness != TRUE and lasso(fairness, graph, first, self._look) is None:
+        if fairness != TRUE and lasso(fairness, graph, self._roots(graph), self._look) is None:
             where = " stays within the constraints" if space.bounded else " exists"
             report.cautions.append(f"no fair behaviour{where}, so liveness holds vacuously")
         return report
+
+    def _check_liveness_after_cut(self) -> Report | None:
+        """Check ever larger parts of the expanded states, while time and memory last."""
+        seconds = self.limits.seconds
+        if seconds is not None:
+            overtime = max(1, seconds * LIVENESS_OVERTIME)
+            seconds = max(seconds, time.monotonic() - self._began) + overtime
+        self.cut, self.limits = "", replace(self.limits, states=None, seconds=seconds)
+        with suppress(SearchLimitReached):  # `check` notes how far this got
+            while self._checked < self._expanded:
+                graph = self._graph(min(self._next_check(), self._expanded))
+                if (broken := self._check_graph(graph)) is not None:
+                    return broken
+        return None
+
+    def _next_check(self) -> int:
+        return max(FIRST_LIVENESS_CHECK, LIVENESS_GROWTH * self._checked)
+
+    def _check_graph(self, graph: Graph) -> Report | None:
+        broken = self.liveness_violation(graph, self._roots(graph))
+        if broken is None:
+            self._checked = len(graph)
+        return broken
+
+    def _graph(self, size: int) -> Graph:
+        """Return the first `size` states, which were all expanded, and the steps among them."""
+        inside = self.parents if size == self.count() else set(islice(self.parents, size))
+
+        def steps() -> Iterator[tuple[Packed, list[Packed]]]:
+            for count, state in enumerate(islice(self.parents, size), 1):
+                if count % POLL_EVERY == 0:
+                    self._look()
+                successors = map(self._representative, self.space.expand(state))
+                yield state, [after for after in successors if after in inside]
+
+        return stuttering(steps())
+
+    def _roots(self, graph: Graph) -> list[Packed]:
+        return [state for state in graph if self.parents[state] is None]
 
     def _representative(self, state: Packed) -> Packed:
         return state if self._view is None else self._seen[self._view(state)]
@@ -560,7 +633,7 @@ def check_constant_module(spec: CompiledSpec) -> Report:
     notes = [f"{lacks}: only the {checked} were checked", *spec.context.notes.values()]
     report = Report(Outcome.HOLDS, cautions=notes)
     check_postconditions(spec, report)
-    return report
+    return with_omissions(spec, report)
 
 
 def check(

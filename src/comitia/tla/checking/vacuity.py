@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import combinations
 
+from comitia.check import Outcome, Report
+from comitia.tla.checking.unknown_labels import unknown_labels
 from comitia.tla.compiled_spec import CompiledSpec, State
-from comitia.tla.compiler.analysis import ACTION, FIRST_VARIABLE, IMPURE, STATE, TEMPORAL
+from comitia.tla.compiler.analysis import ACTION, IMPURE, STATE, TEMPORAL
 from comitia.tla.syntax import tree as s
 from comitia.tla.syntax.scopes import Closure, Operator
 from comitia.tla.values import ordered, plain, show
@@ -30,15 +32,28 @@ def vacuity_warnings(spec: CompiledSpec, first: State) -> Iterator[str]:
             yield f"{name} mentions no variable, so it says nothing about behaviours"
         elif name not in config.invariants and not depends & TEMPORAL:
             yield f"PROPERTY {name} speaks only of initial states: for all, name it in INVARIANT"
-    watched = spec.behaviour.steps[0][1]
-    depends = spec.analysis.dependencies(watched.node, watched.scope) >> FIRST_VARIABLE
-    if free := [name for at, name in enumerate(spec.variables) if not depends >> at & 1]:
-        yield (
-            f"the subscript of [][Next]_ lacks {', '.join(free)}: the specification allows "
-            "any step that changes nothing else, and such steps were not checked"
+    yield from unknown_labels(spec)
+
+
+def with_omissions(spec: CompiledSpec, report: Report) -> Report:
+    """Add notes about what the search has left out to `report`, and return it.
+
+    If text or steps of the specification were left out, the outcome "holds" becomes "cut".
+    """
+    omissions, steps = spec.ignored, spec.behaviour.steps
+    if steps and (free := spec.uncovered(steps[0][1])):
+        omissions.append(
+            f"the subscript of [][Next]_ lacks {', '.join(free)}: the specification allows any "
+            "step that leaves the subscript unchanged, and such steps were not checked; write "
+            f"[][Next]_<<{', '.join(spec.variables)}>>"
         )
+    report.cautions[:0] = omissions
+    if omissions and report.outcome == Outcome.HOLDS:
+        report.outcome = Outcome.CUT
+        report.cut = "the end of the search, but a part of the specification was not checked"
     if spec.unused:
-        yield f"{spec.module.name} has no constant {', '.join(spec.unused)}"
+        report.cautions.append(f"{spec.module.name} has no constant {', '.join(spec.unused)}")
+    return report
 
 
 def _shared_identifiers(spec: CompiledSpec, first: State) -> Iterator[str]:

@@ -94,6 +94,27 @@ class Analysis:
             raise SpecError(f"{node.name} has no meaning here", node.place)
         return found
 
+    def resolved(self, formula: Closure) -> Meaning | None:
+        """Return the meaning of the name that `formula` applies, or None if it applies none."""
+        if isinstance(formula.node, s.Apply):
+            with suppress(SpecError):  # the operators of the language are in no scope
+                return self.meaning(formula.node, formula.scope)
+        return None
+
+    def unfolded(self, formula: Closure) -> Closure:
+        """Expand the LETs, parameters and non-recursive definitions at the top of `formula`."""
+        node, scope = formula.node, formula.scope
+        match node, self.resolved(formula):
+            case s.Let() as let, _:
+                return self.unfolded(Closure(let.body, self.let_scope(let, scope)))
+            case s.Apply(arguments=[]), Closure() as meaning:
+                return self.unfolded(meaning)
+            case s.Apply(arguments=arguments), Operator() as called:
+                fits = len(called.definition.parameters) == len(arguments)
+                if fits and not self.is_recursive(called):
+                    return self.unfolded(Closure(*self.inlined(called, arguments, scope)))
+        return formula
+
     def operator_of(self, meaning: Meaning) -> Operator | None:
         """Return the definition or LAMBDA that `meaning` refers to, or None if it is neither."""
         match meaning:

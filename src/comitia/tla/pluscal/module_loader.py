@@ -9,7 +9,7 @@ from typing import Any
 
 from comitia.tla.errors import Place, SpecError
 from comitia.tla.pluscal import parser
-from comitia.tla.pluscal.source import AlgorithmSource, find
+from comitia.tla.pluscal.source import TO_DISABLE, AlgorithmSource, find, unread_algorithms
 from comitia.tla.pluscal.stale_translation import differences
 from comitia.tla.pluscal.translation import Translation
 from comitia.tla.syntax import tree as s
@@ -26,11 +26,22 @@ def read_module(text: str, file: str) -> s.Module:
     All positions in the result refer to `text`.  Raises SpecError.
     """
     source = find(text, file)
-    if source is None:
-        return parse(text, file)
+    unread = unread_algorithms(text, file, source)
+    if unread and not (source and source.stored) and not parse(text, file).declared("VARIABLE"):
+        raise SpecError(unread[0])  # no TLA+ shows which behaviour is meant
+    module = parse(text, file) if source is None else _with_algorithm(source)
+    module.ignored += unread
+    return module
+
+
+def _with_algorithm(source: AlgorithmSource) -> s.Module:
+    file = source.file
     if (module := _written_by_hand(source)) is not None:
-        note = f"the algorithm in {file} is not checked, because the module defines Next itself"
-        module.algorithm = s.Algorithm({}, [note], [], current=True)
+        module.ignored.append(
+            f"the algorithm in {file} is not checked, because the module defines Next itself; "
+            + TO_DISABLE
+        )
+        module.algorithm = s.Algorithm({}, [], [], current=True)
         return module
     translated = TranslatedModule(source)
     module = translated.module()
@@ -41,7 +52,7 @@ def read_module(text: str, file: str) -> s.Module:
         for label in translated.translation.idle_marks()
     ]
     if stale:
-        notes.insert(0, _stale_note(file, stale))
+        module.ignored.append(_stale_note(file, stale))
     properties = ["Termination"] * (translated.options.termination)
     current = translated.is_stored and not stale
     made = translated.translation
@@ -56,6 +67,8 @@ def translate(text: str, file: str) -> str:
     Raises SpecError.
     """
     source = find(text, file)
+    if unread := unread_algorithms(text, file, source):
+        raise SpecError(unread[0])
     if source is None:
         raise SpecError(f"{file} holds no algorithm: no comment has --algorithm in it")
     if _written_by_hand(source) is not None:
@@ -84,8 +97,9 @@ def _written_by_hand(source: AlgorithmSource) -> s.Module | None:
 def _stale_note(file: str, names: list[str]) -> str:
     shown = ", ".join(names[:MAX_NAMES_SHOWN]) + ", ..." * (len(names) > MAX_NAMES_SHOWN)
     note = (
-        f"the translation in {file} is stale: it differs in {shown}. Comitia used the algorithm; "
-        f"for other tools, run: comitia translate {file}"
+        f"the translation in {file} is stale: it differs in {shown}. Comitia reads only the "
+        "algorithm. To check the translation instead, remove the dashes before the word "
+        f"algorithm; to replace it, run: comitia translate {file}"
     )
     if names == ["Spec"]:
         note += " (if the translator had an option such as -wf, write PlusCal options (wf) first)"

@@ -161,6 +161,8 @@ class AlgorithmParser(Parser):
     def variables(self) -> list[p.Variable]:
         found = []
         while self.skip("variable") or self.skip("variables"):
+            if self.sees("{", "begin", "define", "macro", "procedure", "process", "fair"):
+                break  # the list is empty
             found.append(self.variable())
             while self.skip(",") or self.skip(";"):
                 if self.peek().kind == "name":

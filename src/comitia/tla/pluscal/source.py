@@ -4,16 +4,25 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from itertools import zip_longest
 
 from comitia.tla.errors import Place, SpecError
-from comitia.tla.syntax.tokens import module_start
+from comitia.tla.syntax.tokens import HEADER, module_start
 
 ALGORITHM = re.compile(r"--(?:fair\s+)?algorithm\b")
+LIKE_ALGORITHM = re.compile(
+    r"[-\u2010-\u2015]{1,2}[ \t]*(?:fair\+?\s*)?algo\w*+\s+\w++(?:\s|\\\*.*|\(\*[\s\S]*?\*\))*+"
+    r"(?:(?P<brace>\{)|(?:variables?|define|macro|procedure|process|fair|begin)\b)",
+    re.I,
+)
+"""The beginning of an algorithm, also with a misspelt keyword."""
+END_ALGORITHM = re.compile(r"\bend\s+algorithm\b")
 OPTIONS = re.compile(r"PlusCal\s+options\s*\(([^)]*)\)")
 BEGIN = re.compile(r"^[ \t]*\\\*+[ \t]*BEGIN[ \t]+TRANSLATION.*\n", re.M)
 END = re.compile(r"^[ \t]*\\\*+[ \t]*END[ \t]+TRANSLATION.*\n?", re.M)
 OUTSIDE = re.compile(r'\(\*|\\\*.*|"(?:\\.|[^"\\\n])*"|====+|-{4,}[ \t]*MODULE\b')
 INSIDE = re.compile(r"\(\*|\*\)")
+TO_DISABLE = "to leave an algorithm out, remove the dashes before the word algorithm"
 FAIRNESS = ("wf", "sf", "wfNext", "nof")
 IGNORED = ("nocfg", "unixEOL", "debug")
 IGNORED_WITH_VALUE = ("lineWidth", "version")
@@ -113,6 +122,41 @@ def find(text: str, file: str) -> AlgorithmSource | None:
     if not (end := END.search(text, begin.end(), module_end)):
         raise SpecError("this line has no END TRANSLATION", _place(text, file, begin.start()))
     return AlgorithmSource(text, file, algorithm, (begin.start(), end.end()))
+
+
+def unread_algorithms(text: str, file: str, source: AlgorithmSource | None) -> list[str]:
+    """Return a message for each algorithm of the file's first module other than `source`."""
+    if not LIKE_ALGORITHM.search(text):
+        return []
+    _, end = _comments(text, module_start(text))
+    if source is None and not re.search(r"\bVARIABLES?\b", text[:end]):
+        # Drafts may follow a module, but this one specifies nothing without them.
+        end = following.start() if (following := HEADER.search(text, end)) else len(text)
+    candidates, messages = list(LIKE_ALGORITHM.finditer(text, 0, end)), []
+    for found, following in zip_longest(candidates, candidates[1:]):
+        at, until = found.start(), following.start() if following else end
+        if source is not None and _is_within(source, at):
+            continue
+        if not found["brace"] and not END_ALGORITHM.search(text, at, until):
+            continue  # prose
+        if source is not None:
+            why = f"the module has another in line {source.place(source.algorithm[0]).line}"
+        elif ALGORITHM.match(text, at):
+            why = "it is not in a comment (* *) of the module"
+        else:
+            why = "it does not begin with exactly --algorithm or --fair algorithm"
+        messages.append(
+            f"the algorithm in {file}, line {_place(text, file, at).line}, is not checked, "
+            f"because {why}; {TO_DISABLE}"
+        )
+    return messages
+
+
+def _is_within(source: AlgorithmSource, at: int) -> bool:
+    """Return whether the offset `at` begins the algorithm, or lies in a line comment of it."""
+    start, end = source.algorithm
+    line = source.text[source.text.rfind("\n", 0, at) + 1 : at]
+    return at == start or (start < at < end and "\\*" in line)
 
 
 def _comments(text: str, at: int) -> tuple[list[tuple[int, int]], int]:

@@ -36,6 +36,8 @@ def _formulas(translation: str) -> dict[str, Hashable]:
         for each in module.definitions
         if each.name not in ("Terminating", "vars")
     }
+    if module.assumptions:
+        found["ASSUME"] = _shape(module.assumptions, known)
     return found | {"VARIABLES": frozenset(each.name for each in module.declared("VARIABLE"))}
 
 
@@ -46,6 +48,8 @@ def _shape(node: Any, known: dict[str, Hashable]) -> Hashable:
     messages of assertions.
     """
     match node:
+        case s.Junction() if (choice := _choice_as_in_tlc(node, known)) is not None:
+            return choice
         case s.Junction():
             items = frozenset(_items(node, node.conjunction, known))
             return next(iter(items)) if len(items) == 1 else (node.conjunction, items)
@@ -73,6 +77,36 @@ def _shape(node: Any, known: dict[str, Hashable]) -> Hashable:
         parts = [getattr(node, field.name) for field in fields(node)]
         return type(node).__name__, _shape(parts, known)
     return repr(node)
+
+
+def _choice_as_in_tlc(node: s.Junction, known: dict[str, Hashable]) -> Hashable:
+    r"""Return the normal form of what TLC's translator writes instead of `node`, if `node` lets
+    each process of a set P choose `v` from a set S of its own, and otherwise None.
+
+    That translator writes `v \in [P -> S]`, with `CHOOSE self \in P : TRUE` for `self` in S.
+    """
+    match node.items:
+        case [
+            s.Apply(name="\\in", arguments=[variable, s.FunctionSet() as functions]),
+            s.Quantifier(universal=True, body=s.Apply(name="\\in", arguments=[_, own])),
+        ] if node.conjunction:
+            at, processes = node.place, functions.domain
+        case _:
+            return None
+
+    def chosen_from(values: s.Node) -> s.Node:
+        return s.Apply(at, "\\in", [variable, s.FunctionSet(at, processes, values)])
+
+    bounds = [s.Bound(["self"], processes)]
+    entry = s.FunctionApplication(at, variable, [s.Apply(at, "self")])
+    ours = [
+        chosen_from(s.Apply(at, "UNION", [s.SetMap(at, own, bounds)])),
+        s.Quantifier(at, True, bounds, s.Apply(at, "\\in", [entry, own])),
+    ]
+    if _shape(node.items, known) != _shape(ours, known):
+        return None
+    anyone = s.Choose(at, "self", processes, s.Literal(at, True))
+    return _shape(chosen_from(own), known | {"self": _shape(anyone, known)})
 
 
 def _items(node: s.Junction, conjunction: bool, known: dict[str, Hashable]) -> Iterator[Hashable]:

@@ -38,7 +38,7 @@ MODULES = STANDARD | {
     "SequencesExt": FINITE | SEQUENCES | BAGS | TLC | SEQUENCES_EXT,
     "BagsExt": BAGS_EXT,
     "Relation": INTEGERS | FINITE_SETS | RELATION,
-    "Graphs": FINITE | SEQUENCES | SEQUENCES_EXT | RELATION | GRAPHS,
+    "Graphs": FINITE | SEQUENCES | BAGS | TLC | SEQUENCES_EXT | RELATION | GRAPHS,
     "UndirectedGraphs": UNDIRECTED,
     "Combinatorics": INTEGERS | COMBINATORICS,
     "DyadicRationals": DYADIC_RATIONALS,
@@ -50,6 +50,14 @@ MODULES = STANDARD | {
     "CSV": CSV,
     "IOUtils": IO_UTILS,
     "SVG": SVG,
+}
+MODULES |= {  # a module of theorems passes on the operators that they are about
+    "FoldsTheorems": FOLDS | FINITE_SETS,
+    "FunctionTheorems": MODULES["Functions"] | FINITE_SETS | FOLDS,
+    "FiniteSetsExtTheorems": MODULES["FiniteSetsExt"],
+    "SequencesExtTheorems": MODULES["SequencesExt"],
+    "GraphTheorems": MODULES["Graphs"],
+    "QuorumTheorems": INTEGERS | FINITE_SETS,
 }
 RESERVED = {
     "Naturals": NATURALS,

@@ -520,7 +520,7 @@ STANDARD: dict[str, dict[str, Builtin]] = {
     "Sequences": NATURALS | SEQUENCES,
     "FiniteSets": NATURALS | SEQUENCES | FINITE_SETS,
     "TLC": NATURALS | SEQUENCES | FINITE_SETS | TLC,
-    "Bags": NATURALS | BAGS,
+    "Bags": NATURALS | SEQUENCES | FINITE_SETS | TLC | BAGS,
     "TLCExt": table(
         ("AssertEq", assert_equal, 2),
         ("AssertError", assert_error, 2, "", None, True),

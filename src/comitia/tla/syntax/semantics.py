@@ -175,7 +175,7 @@ class SemanticChecker:
                 self._definition(unit, context)
                 if not unit.local:
                     context.interface.symbols[unit.name] = context.names[unit.name]
-            case _:
+            case _ if not constants:  # an assumption has the level that it has before substitution
                 _at_most(self._level(unit, context), CONSTANT, "an assumption", unit.place)
 
     def _import(self, found: Interface, context: Context, place: Place, exported: bool) -> None:

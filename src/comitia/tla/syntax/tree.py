@@ -296,6 +296,8 @@ class Module:
     units: list[Unit] = field(default_factory=list)
     appended: dict[str, str] = field(default_factory=dict)
     """The text of each module that follows this one in its file, by name."""
+    ignored: list[str] = field(default_factory=list)
+    """A message for each algorithm or stored translation in the file that `units` leave out."""
 
     def declared(self, kind: str) -> list[Declaration]:
         return [unit for unit in self.units if isinstance(unit, Declaration) and unit.kind == kind]

@@ -16,6 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from comitia.tla.checking.unknown_labels import unknown_labels
 from comitia.tla.compiled_spec import CompiledSpec, State
 from comitia.tla.errors import SpecError
 from comitia.tla.stdlib.standard import as_json
@@ -187,6 +188,7 @@ class TraceValidator:
     """Tracks the states of a specification that fit a trace, line by line."""
 
     def __init__(self, spec: CompiledSpec) -> None:
+        spec.refuse_ignored_text()
         if not spec.variables or not spec.behaviour.steps:
             raise SpecError(f"{spec.module.name} has no steps that a trace could take")
         if len(spec.behaviour.steps) > 1:
@@ -235,7 +237,7 @@ class TraceValidator:
             raise SpecError('there is nothing to compare: no line has an "event" or a "state"')
         found.unknown = list(unknown)
         found.notes = [note for algorithm in spec.algorithms for note in algorithm.notes]
-        found.notes += spec.context.notes.values()
+        found.notes += [*unknown_labels(spec), *spec.context.notes.values()]
         if found.holds:
             self._add_limits(found, possible)
         return found

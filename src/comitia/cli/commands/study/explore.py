@@ -10,6 +10,7 @@ import click
 
 from comitia.cli.support.object_loader import protocol_named, with_refinement
 from comitia.cli.support.specification_options import (
+    is_specification,
     load_specification,
     specification_options,
     specification_settings,
@@ -88,16 +89,16 @@ def command(
     """
     story = what is None and refines is None and seed == 1
     what = what or "raft"
-    is_file = what.endswith(".tla") or _is_file(what)
+    is_file = is_specification(what) or _is_file(what)
     if export is not None and (is_file or refines is not None):
         raise click.UsageError("--export writes protocols, and takes neither a file nor --refines")
-    if protocol is not None and not (is_file and not what.endswith(".tla")):
+    if protocol is not None and not (is_file and not is_specification(what)):
         raise click.UsageError(f"--protocol belongs to a trace; try: comitia explore {protocol}")
     if refines is not None and is_file:
         raise click.UsageError(f"--refines wants a protocol, and {what} is a file")
-    if refines and not refines.endswith(".tla"):
+    if refines and not is_specification(refines):
         raise click.UsageError(f"write the protocol first: comitia explore {refines} --refines")
-    if what.endswith(".tla"):
+    if is_specification(what):
         wanted = specification_settings(what, config, constants, invariants, properties)
         app = _specification_app(wanted)
     else:

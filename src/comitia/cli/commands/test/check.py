@@ -22,6 +22,7 @@ from comitia.cli.support.engine_options import on_option
 from comitia.cli.support.object_loader import load_object, protocol_named, with_refinement
 from comitia.cli.support.progress import progress_bar
 from comitia.cli.support.specification_options import (
+    is_specification,
     load_specification,
     refusal,
     specification_options,
@@ -56,7 +57,21 @@ class Target:
     """The names of the other models of the same protocol."""
 
 
+class CheckCommand(click.Command):
+    """Leaves `--strict` to a model in Python, which may have a bound of that name."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        given = any(word.partition("=")[0] == "--strict" for word in args)
+        ctx.meta["strict is a bound"] = given and not any(map(is_specification, args))
+        return super().parse_args(ctx, args)
+
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        is_bound = ctx.meta.get("strict is a bound")
+        return [p for p in super().get_params(ctx) if not (is_bound and p.name == "strict")]
+
+
 @click.command(
+    cls=CheckCommand,
     context_settings={"ignore_unknown_options": True},
     epilog="Example: comitia check paxos --acceptors 3 --ballots 2",
 )
@@ -114,6 +129,11 @@ class Target:
     help="For a TLA+ specification: let it run programs with IOExec.",
 )
 @click.option(
+    "--strict",
+    is_flag=True,
+    help="For a TLA+ specification: fail if everything holds, but the result has a note.",
+)
+@click.option(
     "--trace",
     type=click.Path(dir_okay=False),
     help="Write the counterexample to this file.  [default: one in a temporary directory]",
@@ -146,6 +166,7 @@ def command(
     allow_exec: bool,
     trace: str | None,
     output: str,
+    strict: bool = False,
 ) -> None:
     """Explore every order of events in a small model of PROTOCOL.
 
@@ -156,7 +177,8 @@ def command(
     PROTOCOL can also be the file of a TLA+ specification, such as TwoPhase.tla.
 
     Exit status: 0 everything holds, or the model breaks the property that it is known to break; 1 a
-    property is broken; 2 wrong usage; 3 a limit ended the search first.
+    property is broken; 2 wrong usage; 3 a limit ended the search first, or a part of a
+    specification was not checked.
     """
     from comitia.check import Counterexample, Limits, WrongModel
     from comitia.kernel import Protocol
@@ -165,14 +187,14 @@ def command(
         raise click.UsageError("walks never end: give --seconds or --states")
     if on != PROCESSES and folder is None:
         raise click.UsageError(f"the workers of {on} need a --folder that they all see")
-    if folder is not None and (search != "breadth" or protocol.endswith(".tla")):
+    if folder is not None and (search != "breadth" or is_specification(protocol)):
         raise click.UsageError("--folder serves the breadth-first search of a model in Python")
     limits = Limits(
         states=states, depth=depth, seconds=seconds, memory_mib=memory or _default_memory_limit()
     )
-    if refines and not refines.endswith(".tla"):  # the word after the option is a model
+    if refines and not is_specification(refines):  # the word after the option is a model
         refines, arguments = "", (refines, *arguments)
-    if protocol.endswith(".tla"):
+    if is_specification(protocol):
         if refines is not None:
             raise click.UsageError(
                 f"write the protocol first: comitia check raft --refines {protocol}"
@@ -184,13 +206,13 @@ def command(
         if tlc and search == "walk":
             raise click.UsageError("--tlc compares whole searches, and not --search walk")
         spec = load_specification(wanted, allow_exec)
-        _check_specification(
-            spec, wanted, limits, jobs, seed if search == "walk" else None, tlc, trace, output
-        )
+        walk = seed if search == "walk" else None
+        _check_specification(spec, wanted, limits, jobs, walk, tlc, strict, trace, output)
     if tlc:
         raise click.UsageError(f"TLC reads TLA+ specifications, and {protocol} is none")
-    if allow_exec:
-        raise click.UsageError(f"--allow-exec serves TLA+ specifications, and {protocol} is none")
+    if allow_exec or strict:
+        option = "--strict" if strict else "--allow-exec"
+        raise click.UsageError(f"{option} serves TLA+ specifications, and {protocol} is none")
     # A Python model may have bounds with the same names as these options for TLA+.
     bounds = [("--config", config)] if config is not None else []
     bounds += [("--constant", value) for value in constants]
@@ -238,6 +260,7 @@ def _check_specification(
     jobs: int | None,
     seed: int | None,
     tlc: bool,
+    strict: bool,
     trace: str | None,
     output: str,
 ) -> NoReturn:
@@ -245,6 +268,7 @@ def _check_specification(
 
     With a `seed` it simulates random behaviors; with None it searches all states.
     """
+    from comitia.check import Outcome
     from comitia.tla import SpecError
 
     target = Target(spec.module.name, None, (), None, None, "")
@@ -257,6 +281,9 @@ def _check_specification(
     except SpecError as error:
         raise refusal(error) from error
     other = _tlc_differences(spec, wanted.specification, report, limits.seconds) if tlc else []
+    if strict and report.outcome == Outcome.HOLDS and report.cautions:
+        report.outcome, report.property = Outcome.BROKEN, "--strict"
+        report.reason = "no property is broken, but the result has notes"
     if output == "json":
         steps = [] if report.counterexample is None else report.counterexample.as_json()
         print(_as_json(target, report, run=steps, **({"tlc": other} if tlc else {})))
