@@ -66,10 +66,12 @@ def test_the_specification_refuses(mutant, model) -> None:
 
 
 ETCD = os.environ.get("COMITIA_ETCD_RAFT")
+if ETCD and os.path.isdir(ETCD):
+    ETCD = os.path.join(ETCD, "etcdraft.tla")
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not ETCD, reason="set COMITIA_ETCD_RAFT to the file etcdraft.tla")
+@pytest.mark.skipif(not ETCD, reason="set COMITIA_ETCD_RAFT to etcdraft.tla or its folder")
 def test_the_specification_of_etcd_allows_the_class_and_refuses_a_second_vote() -> None:
     promises = refining(etcd_mapping.PROTOCOL, ETCD).invariants[-1:]
     model, limits = elections(crashes=0), Limits(states=300)
