@@ -96,6 +96,7 @@ def pytest_make_collect_report():
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     for mark in item.iter_markers("peer"):
+        assert mark.args, "the mark `peer` must name the program that the test needs"
         for program in mark.args:
             if shutil.which(program) is None:
                 reason = f"needs {program}, which is not installed"

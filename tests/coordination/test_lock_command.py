@@ -111,6 +111,7 @@ def stubborn(member: str, said: Path, terminal: int) -> tuple[subprocess.Popen[b
 
 @pytest.mark.slow
 @pytest.mark.parametrize("typed", [False, True], ids=["in the background", "at a terminal"])
+@pytest.mark.peer("ps")
 def test_nothing_that_a_command_has_started_goes_on_when_its_lock_is_lost(
     member: str, connect: Connect, tmp_path: Path, typed: bool
 ) -> None:
@@ -163,6 +164,7 @@ def test_the_lock_is_kept_until_all_that_was_terminated_has_ended(
     assert (tmp_path / "work.tidy").exists()
 
 
+@pytest.mark.peer("ps")
 def test_nothing_that_a_command_has_started_goes_on_when_the_holder_is_killed(
     member: str, tmp_path: Path
 ) -> None:

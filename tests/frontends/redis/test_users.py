@@ -398,7 +398,7 @@ RULES = [
 ]  # fmt: skip
 
 
-@pytest.mark.peer
+@pytest.mark.peer("redis-server")
 def test_acl_answers_as_redis_does(connect: Callable[[], Peer], peer: Callable[[], Peer]) -> None:
     ours, theirs = connect(), peer()
     for rule in RULES:
