@@ -62,6 +62,7 @@ def server_factory(settings: Settings, timeout_ms: int) -> Callable[[], Server]:
     def make() -> Server:
         machine = TopologyMachine()
         replicated = ControllerLog(ReplicatedService(machine, "index", timeout_ms), machine)
+        replicated.service.compared_settings = settings.compared()
         return Server(replicated.service, {SERVICE: ControllerService(settings, replicated)})
 
     return make

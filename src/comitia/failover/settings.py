@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Final
+
+import msgspec
 
 from comitia.failover.planning.topology import Policy
 from comitia.failover.servers.connection import Login
+from comitia.kernel.uniformity import Equal, Free, Uniformity
 from comitia.system.addresses import Address
 
 
@@ -22,3 +26,27 @@ class Settings:
     hook: str = ""
     """A program that restarts and rebuilds servers, and learns of each new primary."""
     dry_run: bool = False
+
+    def compared(self) -> dict[str, str]:
+        """Return the values whose differences between controllers `comitia status` shows."""
+        values = msgspec.structs.asdict(self.policy) | {
+            "servers": ",".join(f"{name}={at}" for name, at in sorted(self.servers.items())),
+            "site": ",".join(sorted(self.policy.site)),
+            "dry_run": self.dry_run,
+        }
+        return {f"mysql.{name}": str(value) or "not set" for name, value in values.items()}
+
+
+_POLICY: Final = Free("The leading controller's value applies, and its decisions go into the log.")
+UNIFORMITY: Final[Mapping[str, Uniformity]] = {
+    "name": Equal("It is part of the cluster's name.", "Start new controllers, with new data."),
+    "login": Free("Each controller logs in to the servers by itself."),
+    "servers": Free(
+        "The leading controller's list applies. A name must mean the same server everywhere, "
+        "because each proxy connects to its own address of the primary."
+    ),
+    **dict.fromkeys(("prefer", "site", "alone", "hook"), _POLICY),
+    **dict.fromkeys(("cooldown_ms", "silence_ms", "stuck_ms", "switch_ms"), _POLICY),
+    "dry_run": Free("While such a controller leads, no failover happens."),
+}
+"""How controllers may differ in each field of `Settings` and of `Policy`."""

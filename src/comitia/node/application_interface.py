@@ -35,6 +35,8 @@ class Application:
     """The memory limit and the quotas that this node reports to its peers."""
     reporters: Mapping[str, Reporter] = MappingProxyType({})
     """The services that operators see, by name, while clients are served."""
+    compared_settings: Mapping[str, str] = MappingProxyType({})
+    """The application's own settings, whose differences between members operators should see."""
     files = ApplicationFiles()
     """The files in which the application keeps a part of its state, if any."""
     applies_early = False
@@ -206,6 +208,9 @@ class HostAPI(Protocol):
 
     def reports_below(self, level: int) -> bool:
         """Return whether a member has reported that it does not support the feature `level`."""
+
+    def members_without(self, library: str) -> Sequence[NodeId]:
+        """Return the other members that have reported that `library` is not installed."""
 
     @property
     def memories(self) -> Sequence[MemoryReport]:

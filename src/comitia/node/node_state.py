@@ -17,6 +17,7 @@ from comitia.kernel import (
 )
 from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
+from comitia.node.member_settings import NOT_INSTALLED
 from comitia.node.storage.durable_state import Storage
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring
@@ -180,6 +181,12 @@ class NodeState:
         view, reports = self.view, self.links.reports
         members = (*view.voters, *view.learners)
         return any(reports[id].knows < level for id in members if id in reports)
+
+    def members_without(self, library: str) -> list[NodeId]:
+        """Return the other members that have reported that `library` is not installed."""
+        peers = {} if self.links.settings is None else self.links.settings.peers
+        members = (*self.view.voters, *self.view.learners)
+        return [id for id in members if peers.get(id, {}).get(library) == NOT_INSTALLED]
 
     @property
     def memories(self) -> list[MemoryReport]:

@@ -15,6 +15,7 @@ from comitia.node.transport.frames import slow_checksums
 from comitia.ops.cluster_health import assess_health, different_versions, extension_usage
 from comitia.ops.cluster_status import ClusterUnreachable, cluster_status
 from comitia.ops.membership import tolerated_faults
+from comitia.ops.setting_differences import describe_differences
 from comitia.system.fsync import sync, sync_data
 
 SYNCS = 200
@@ -105,7 +106,7 @@ def check_cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
         yield health.serves, f"leader: {leader}"
     if not different_versions(found):
         yield True, f"version: {reference.version}"
-    for line in extension_usage(found):
+    for line in (*extension_usage(found), *describe_differences(found)):
         yield True, line
     for note in health.notes:
         yield False, note

@@ -17,6 +17,7 @@ from comitia.node.clocks import wall_ms
 from comitia.node.config import Config, ConfigError
 from comitia.node.host import Host
 from comitia.node.listen_addresses import announce, places
+from comitia.node.member_settings import MemberSettings
 from comitia.node.step_trace import StepRecorder
 from comitia.node.storage.file_ownership import check_owners
 from comitia.node.storage.node_id_change import renumbered
@@ -102,6 +103,8 @@ class ClusterMember:
         rings = {id(ring): ring for ring in (self.host.links.keyring, self.host.certificates)}
         self._renewals = [asyncio.create_task(r.keep_renewed()) for r in rings.values() if r]
         await self.host.start(peers)
+        if (settings := self.host.links.settings) is not None:  # a single voter meets no peer
+            settings.record(self.host.links.book.io_thread)
 
     async def close(self, drain: Callable[[], Awaitable[None]] | None = None) -> None:
         """Shut this member down cleanly.  First hand over the leadership if it leads, then await
@@ -143,6 +146,7 @@ def _build_host(
     except (TypeError, ValueError) as error:
         given = ", ".join(f"{name}={value}" for name, value in config.options.items())
         raise ConfigError(f"options {given}: {error}") from error
+    settings = MemberSettings(config, protocol, node, application.compared_settings)
     known = places(config, listed if listed != config.node else 0)
     if not operated:
         known[-1] = replace(known[-1], http=None)
@@ -158,6 +162,7 @@ def _build_host(
         segment_bytes,
     )
     host.certificates = certificates
+    host.links.settings = settings
     if config.trace:
         host.recorder = StepRecorder(Path(config.trace), protocol, tuple(config.founders()))
     if not fixed_members:

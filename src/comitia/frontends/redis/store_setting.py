@@ -39,18 +39,28 @@ async def apply_store_setting(service: ReplicatedService, machine: Redis) -> Non
     wanted = service.settings.store
     if wanted == "memory" and machine.store == "disk":
         raise StoreConflict(wanted, "on disk")
-    told = False
+    logged: Sequence[int] | None = None
     while wanted == "disk" and machine.store != "disk":
-        if service.takes_writes and service.usable >= store_choice.NEEDS:
+        lacking = service.host.members_without("rocksdict")  # the command would stop them
+        if not lacking and service.takes_writes and service.usable >= store_choice.NEEDS:
             replies = await _outcome(partial(service.write, [store_choice.USE_DISK], 16))
             if not isinstance(replies, FailedOutcomes):
                 if replies[0] == store_choice.HAS_KEYS:
                     raise StoreConflict(wanted, "in memory")
                 continue
-        if not told:
-            told = True
-            log.info("waiting for all members", reason="a new cluster moves to the store on disk")
+        if lacking != logged:
+            logged = lacking
+            _log_waiting(lacking)
         await asyncio.sleep(RETRY_S)
+
+
+def _log_waiting(lacking: Sequence[int]) -> None:
+    if lacking:
+        names = ", ".join(f"n{id}" for id in lacking)
+        reason = f"store = disk needs rocksdict, which is not installed on {names}"
+        log.warning("waiting for all members", reason=f"{reason}: install the extra `store` there")
+    else:
+        log.info("waiting for all members", reason="a new cluster moves to the store on disk")
 
 
 async def _outcome(submit: Callable[[ReplyCallback], None]) -> Sequence[Reply] | FailedOutcomes:

@@ -110,6 +110,8 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     """The figures and alarms of each service, by name."""
     budget: dict[str, Usage] = {}
     """The use of each resource that all clients share."""
+    settings: dict[str, str] = {}
+    """The settings, options and library versions in force; empty from an earlier version."""
 
 
 def status(host: Host, doors: dict[str, str]) -> NodeStatus:
@@ -168,6 +170,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         free=1 + max(host.id, *_numbers(host)),
         troubles={f"n{id}": reason for id, reason in members.troubles},
         quorum=view.quorum,
+        settings={} if links.settings is None else links.settings.values(),
         budget=dict(host.application.budget_usage()),
         level=host.application.supported_level,
         services={name: each.summary() for name, each in host.application.reporters.items()},

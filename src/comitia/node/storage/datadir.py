@@ -17,6 +17,8 @@ ADDRESS_BOOK: Final = "book"
 """The members' addresses: see `comitia.node.transport.address_book`."""
 CLOCK: Final = "clock"
 """The last known cluster time: see `comitia.node.clocks`."""
+OPTIONS: Final = "options"
+"""The protocol's options that must never change: see `comitia.node.member_settings`."""
 EVENTS: Final = "events"
 """The history that `comitia events` shows: see `comitia.node.admin.event_log`."""
 

@@ -31,6 +31,8 @@ class Handshake(Record):
     """This node's report; None from a version without reports."""
     heeds: bool = False
     """Whether the sender understands `frames.SUCCESSOR`."""
+    settings: dict[str, str] = msgspec.field(default_factory=dict)
+    """See `comitia.node.member_settings`; empty from clients and from older versions."""
 
 
 class HandshakeError(ValueError):

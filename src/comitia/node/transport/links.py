@@ -17,6 +17,7 @@ from typing import Protocol
 
 from comitia.kernel import NodeId
 from comitia.kernel.admission import SourceCluster
+from comitia.node.member_settings import MemberSettings
 from comitia.node.storage.identity import AdmissionGate
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.certificates import clock_advice
@@ -114,6 +115,8 @@ class PeerLinks:
         """Called with the reports of peers that are not refused."""
         self.level: Callable[[], int] = lambda: 0
         """Returns the feature level that peers need: an older version would misread messages."""
+        self.settings: MemberSettings | None = None
+        """Compares this member's settings with each peer's; clients have none."""
         self.on_keys: Callable[[], None] = lambda: None
         """Called when there are new or changed keys."""
         self._writing_s: dict[NodeId, float] = {}
@@ -359,9 +362,10 @@ class PeerLinks:
     # Events of connections.
 
     def greet(self, to: NodeId, nonce: bytes) -> bytes:
-        places = self.book.places
+        places, report = self.book.places, self.reporter()
+        settings = {} if self.settings is None or to < 0 else self.settings.values()
         return handshake.encode(
-            Handshake(handshake.WIRE, self.identity, to, nonce, places, self.reporter(), heeds=True)
+            Handshake(handshake.WIRE, self.identity, to, nonce, places, report, True, settings)
         )
 
     def report(self) -> bytes:
@@ -406,7 +410,18 @@ class PeerLinks:
             if silent_s < ALIVE_S and (src < 0 or older.disk == disk_of(hello) is not None):
                 # Stop here: otherwise the running process would be taken for the older of the two.
                 return runs_already(src)
-        return self._heard(src, hello.report)
+        return self._check_handshake(src, hello)
+
+    def _check_handshake(self, src: NodeId, theirs: Handshake, dialled: bool = False) -> str | None:
+        """Check and record a peer's settings and report; return the reason to refuse it, if any."""
+        if self.settings is None or src < 0:
+            return self._heard(src, theirs.report, dialled)
+        if (reason := self.settings.conflict(src, theirs.settings)) is not None:
+            self.refusals[src] = reason
+        elif (reason := self._heard(src, theirs.report, dialled)) is None:
+            self.settings.peers[src] = theirs.settings
+            self.settings.record(self.book.io_thread)
+        return reason
 
     def _heard(self, src: NodeId, report: PeerReport | None, dialled: bool = False) -> str | None:
         """Check and record the status report of the peer `src`.
@@ -520,7 +535,7 @@ class PeerLinks:
 
     def on_welcome(self, peer: NodeId, welcome: Handshake) -> None:
         assert self._receiver is not None
-        if (reason := self._heard(peer, welcome.report, dialled=True)) is not None:
+        if (reason := self._check_handshake(peer, welcome, dialled=True)) is not None:
             self._complain("peer refused", peer, reason)
             self._disconnect(peer)
             return

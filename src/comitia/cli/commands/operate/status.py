@@ -12,6 +12,7 @@ from comitia.node.admin.service_summary import ServiceSummary, described
 from comitia.node.admin.status import NodeStatus
 from comitia.ops.cluster_health import ClusterHealth, assess_health, extension_usage
 from comitia.ops.cluster_status import cluster_status
+from comitia.ops.setting_differences import describe_differences, setting_differences
 from comitia.system.operator_statistics import OUTDATED
 
 
@@ -40,6 +41,7 @@ def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) ->
             "tolerates": max(0, health.tolerates),
             "nodes": [found[id] for id in sorted(found)],
             "services": health.services,
+            "differences": setting_differences(found),
             "unreachable": {f"n{id}": reason for id, reason in sorted(failed.items())},
             "troubles": {f"n{id}": reason for id, reason in sorted(health.troubles.items())},
         }
@@ -93,7 +95,7 @@ def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int
         )
     _print_aligned(rows)
     _print_aligned([_service_row(service) for service in health.services])
-    for line in extension_usage(found):
+    for line in (*extension_usage(found), *describe_differences(found)):
         click.echo(line)
     for note in health.notes:
         click.echo(f"! {note}")

@@ -1,0 +1,132 @@
+"""The settings, options and library versions that members compare when they connect."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Mapping
+from functools import cache
+from importlib import metadata
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from comitia import extension
+from comitia.kernel import Node, NodeId, Protocol
+from comitia.kernel.uniformity import Equal
+from comitia.node.config import Config, ConfigError
+from comitia.node.setting_rules import COMPARED, LIBRARIES
+from comitia.node.storage import datadir
+from comitia.node.tls.keyring import write_atomically
+from comitia.system import seams
+from comitia.system.io_thread import IOThread
+from comitia.system.logging import Logger
+
+NOT_INSTALLED: Final = "not installed"
+OPTION_PREFIX: Final = "options."
+_UNEXPLAINED: Final = Equal("", "Stop all members, and start them with the new value.")
+"""The rule of an option that a protocol lists only in `Protocol.alike`."""
+
+log = Logger("comitia.node")
+
+
+class MemberSettings:
+    """Compares one member's settings with those of its peers, and with those of its own data."""
+
+    def __init__(
+        self, config: Config, protocol: Protocol, node: Node, further: Mapping[str, str]
+    ) -> None:
+        """`further` are the application's settings.
+
+        Raises ConfigError if the data were written with another value of an option that must stay.
+        """
+        self._protocol, self._node = protocol, node
+        self._fixed = {name: _text(getattr(config, name)) for name in COMPARED} | dict(further)
+        if seams.simulator is None:  # one seed sends the same bytes with every installation
+            self._fixed |= installed_software()
+        rules = {name: protocol.uniformity.get(name) for name in protocol.equal_options}
+        self._equal = {
+            OPTION_PREFIX + name: rule if isinstance(rule, Equal) else _UNEXPLAINED
+            for name, rule in rules.items()
+        }
+        self.peers: dict[NodeId, Mapping[str, str]] = {}
+        """The values of each peer that this member has accepted; older versions send none."""
+        self._path = Path(config.data) / datadir.OPTIONS
+        self._recorded = self._read()
+        if (name := self._differing_option(self._recorded)) is not None:
+            raise ConfigError(
+                f"{name} is {self.values()[name]}, but the data in {config.data} were written with "
+                f"{self._recorded[name]}: set that value again. "
+                f"To change it: {self._equal[name].change}"
+            )
+
+    def values(self) -> dict[str, str]:
+        """Return the values in force, defaults included."""
+        options = self._protocol.option_values(self._node)
+        return self._fixed | {OPTION_PREFIX + name: value for name, value in options.items()}
+
+    def conflict(self, peer: NodeId, theirs: Mapping[str, str]) -> str | None:
+        """Return why this member must refuse `peer`, whose values are `theirs`; or None."""
+        if (name := self._differing_option(theirs)) is None:
+            return None
+        return (
+            f"n{peer} has {name} = {theirs[name]:.80}, and n{self._node.id} has "
+            f"{self.values()[name]:.80}: all members need the same value. "
+            f"To change it for all: {self._equal[name].change}"
+        )
+
+    def _differing_option(self, others: Mapping[str, str]) -> str | None:
+        own = self.values()
+        known_to_both = (name for name in self._equal if name in own and name in others)
+        return next((name for name in known_to_both if own[name] != others[name]), None)
+
+    def record(self, io_thread: IOThread) -> None:
+        """Store the options that must never change, once most voters are known to share them.
+
+        Before that, this member's value may be a mistake that its operator has yet to correct.
+        """
+        own = self.values()
+        stored = {n: own[n] for n, rule in self._equal.items() if rule.stored and n in own}
+        if stored.keys() <= self._recorded.keys():
+            return
+        voters = self._protocol.view(self._node).voters
+        agreeing = {self._node.id, *(id for id, values in self.peers.items() if values)}
+        if 2 * len(agreeing.intersection(voters)) <= len(voters):
+            return
+        try:
+            io_thread.run_blocking(lambda: write_atomically(self._path, json.dumps(stored), 0o640))
+        except OSError as error:  # the next connection tries again
+            log.warning("options not recorded", error=str(error))
+        else:
+            self._recorded = stored
+
+    def _read(self) -> dict[str, str]:
+        try:
+            return msgspec.json.decode(self._path.read_bytes(), type=dict[str, str])
+        except FileNotFoundError:
+            return {}
+        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+            log.warning("recorded options are damaged, and will be replaced", error=str(error))
+            return {}
+
+
+@cache
+def installed_software() -> dict[str, str]:
+    """Return the versions of Python and of the `LIBRARIES`, without importing them."""
+    return {
+        "python": "{}.{}.{}".format(*sys.version_info),
+        "extension": "used" if extension.USED else "not used",
+        **{name: _version(name) for name in LIBRARIES},
+    }
+
+
+def _version(library: str) -> str:
+    try:
+        return metadata.version(library)
+    except metadata.PackageNotFoundError:
+        return NOT_INSTALLED
+
+
+def _text(value: object) -> str:
+    return str(value).lower() if isinstance(value, bool) else str(value) or "not set"
