@@ -6,6 +6,7 @@ import os
 from collections.abc import Iterator
 from typing import Any
 
+from comitia.engine.checksummed_database import ChecksummedDatabase
 from comitia.engine.database import Database
 from comitia.engine.executor import Call, Executor
 from comitia.engine.machine import EngineMachine
@@ -57,3 +58,11 @@ class NotesExecutor(Executor):
                 call.send("started")
             for (value,) in connection.execute(request):
                 yield value
+
+
+class ChecksummedNotes(InProcessNotes):
+    executor = "notes_machine:ChecksummedNotesExecutor"
+
+
+class ChecksummedNotesExecutor(NotesExecutor):
+    open_database = ChecksummedDatabase

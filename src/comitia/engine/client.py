@@ -29,7 +29,7 @@ from comitia.engine.messages import (
     encode,
     weight,
 )
-from comitia.machines.file_owner import FileError
+from comitia.machines.file_owner import FileDamaged, FileError
 
 POLL_S = 0.05
 LINGER_BYTES = 256 << 10
@@ -167,7 +167,9 @@ class EngineClient:
             self._link.send(messages)
 
     def execute(self, database: str, command: EngineCommand) -> None:
-        """Queue `command` for `database`."""
+        """Queue `command` for `database`, or drop it if the engine has stopped."""
+        if self._link is None:
+            return
         last = self._outbox[-1] if self._outbox else None
         if type(last) is Execute and last.database == database:
             last.commands.append(command)
@@ -235,7 +237,7 @@ class EngineClient:
         elif isinstance(message, Usage):
             self.usage = message
         else:
-            self.close(error := FileError(message.reason))
+            self.close(error := (FileDamaged if message.damaged else FileError)(message.reason))
             self._observer.engine_failed(error)
 
     def close(self, reason: FileError) -> None:
@@ -244,7 +246,7 @@ class EngineClient:
         if self._linger_timer is not None:
             self._linger_timer.cancel()
         if link is not None:
-            self.error = reason
+            self.error, self.pending_bytes = reason, 0
             link.close()
             self._abandon_waiters()
 

@@ -7,14 +7,18 @@ import threading
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import apsw
 
+from comitia.engine import row_digests
 from comitia.engine.directory import SUFFIX, WAL_SUFFIX
-from comitia.engine.executor import Call
 from comitia.engine.messages import WINDOW_BYTES, EngineCommand, Position
+from comitia.machines.file_owner import FileDamaged
 from comitia.system.fsync import sync, sync_directory
+
+if TYPE_CHECKING:
+    from comitia.engine.executor import Call
 
 TABLE = "_comitia"
 """The table whose one row holds the file's `Position`."""
@@ -23,9 +27,11 @@ IDLE_READERS = 4
 BUSY_TIMEOUT_MS = 60_000
 WAL_LIMIT_BYTES = 64 << 20
 """SQLite's write-ahead log shrinks to this size after a long read has let it grow."""
-_WAL_HEADER_BYTES, _FRAME_HEADER_BYTES = 32, 24
+URGENT_STEPS = 16
+"""Beyond that size, the rows are hashed this many times as fast, since that is such a read."""
+WAL_HEADER_BYTES, FRAME_HEADER_BYTES = 32, 24
 
-DAMAGE = (apsw.CorruptError, apsw.NotADBError, apsw.IOError)
+DAMAGE = (apsw.CorruptError, apsw.NotADBError, apsw.IOError, FileDamaged)
 """The errors after which a member cannot trust its file."""
 _LOCAL = (
     *DAMAGE,
@@ -157,28 +163,56 @@ class Database:
         there during the copy, but the copied part of the log has them too.  So the copy waits for
         no reader, and no writer waits for the copy.
         """
-        path, flags = str(self.path), apsw.SQLITE_OPEN_READWRITE
-        with closing(_configured(apsw.Connection(path, flags=flags))) as pin:
+        with closing(self.connect(readonly=False)) as pin:
             pin.execute(f"BEGIN; SELECT * FROM {TABLE}").fetchall()
-            with closing(_configured(apsw.Connection(path, flags=flags))) as other:
+            with closing(self.connect(readonly=False)) as other:
                 busy, frames, moved = other.execute("PRAGMA wal_checkpoint(PASSIVE)").get
             if busy or frames < 0:
                 raise OSError("another program is writing to it")
             yield SUFFIX, b""
-            for piece in _pieces(self._fd, os.fstat(self._fd).st_size):
+            for piece in self._main_pieces():
                 yield SUFFIX, piece
             if moved < frames:
-                size = _WAL_HEADER_BYTES + frames * (_FRAME_HEADER_BYTES + self.page_bytes)
+                size = WAL_HEADER_BYTES + frames * (FRAME_HEADER_BYTES + self.page_bytes)
                 with self._wal.open("rb") as wal:
-                    for piece in _pieces(wal.fileno(), size):
+                    for piece in self._wal_pieces(wal.fileno(), size):
                         yield WAL_SUFFIX, piece
 
+    def _main_pieces(self) -> Iterator[bytes]:
+        return pieces(self._fd, os.fstat(self._fd).st_size)
+
+    def _wal_pieces(self, wal: int, size: int) -> Iterator[bytes]:
+        return pieces(wal, size)
+
+    def check(self) -> Iterator[int]:
+        """Read the whole file, and yield the bytes of each step; the writer thread takes the first.
+
+        Raises the errors in `DAMAGE`.
+        """
+        self.size()
+        yield 0
+        yield from map(len, self._main_pieces())
+
+    def contents(self) -> Iterator[int | tuple[str, bytes]]:
+        """Yield the digest of each table's rows; see `Executor.contents`."""
+        with closing(self.connect(readonly=True)) as connection:
+            connection.execute(f"BEGIN; SELECT * FROM {TABLE}").fetchall()
+            yield 0
+            for count, step in enumerate(row_digests.digest_steps(connection)):
+                if step is not None:
+                    yield f"table {step[0]}", step[1].digest
+                elif not count % URGENT_STEPS or self._wal.stat().st_size <= WAL_LIMIT_BYTES:
+                    yield row_digests.STEP_BYTES
+
     def size(self) -> int:
-        """Return the bytes of the files.  Raises OSError if one was removed or replaced."""
-        found = self.path.stat()
+        """Return the bytes of the files.  Raises FileDamaged if one was removed or replaced."""
+        try:
+            found, wal = self.path.stat(), self._wal.stat()
+        except FileNotFoundError as error:
+            raise FileDamaged(f"{error.filename} is missing") from error
         if not os.path.samestat(found, os.fstat(self._fd)):
-            raise OSError("the file was replaced while it was in use")
-        return found.st_size + self._wal.stat().st_size
+            raise FileDamaged(f"{self.path} was replaced while it was in use")
+        return found.st_size + wal.st_size
 
     def close(self) -> None:
         """Close all connections of this object, and the file."""
@@ -211,7 +245,7 @@ def _configured(connection: apsw.Connection) -> apsw.Connection:
     return connection
 
 
-def _pieces(fd: int, size: int) -> Iterator[bytes]:
+def pieces(fd: int, size: int) -> Iterator[bytes]:
     """Yield the first `size` bytes of a file, or fewer if it shrinks."""
     at = 0
     while piece := os.pread(fd, min(WINDOW_BYTES, size - at), at):

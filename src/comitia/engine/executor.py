@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
 
 import apsw
 
+from comitia.engine.database import Database
 from comitia.engine.messages import EngineCommand
-
-if TYPE_CHECKING:
-    from comitia.engine.database import Database
 
 
 class Call:
@@ -38,6 +37,11 @@ class Executor:
         """Open a connection for the writer or for a reader; override this to choose a VFS."""
         return apsw.Connection(path, flags=flags)
 
+    @classmethod
+    def open_database(cls, directory: Path, name: str, options: dict[str, Any]) -> Database:
+        """Open or create the file of the database `name`."""
+        return Database(directory, name, options, cls.connect)
+
     def execute_batch(self, commands: Sequence[EngineCommand]) -> list[Any]:
         """Execute and commit `commands`, and return a result for each.
 
@@ -58,9 +62,17 @@ class Executor:
         """Yield the items that answer a local `request`; this must commit nothing.
 
         The generator pauses while the client is slow, and may continue on another thread.  An
-        exception ends the request with its text.  Damage or an I/O error also stops the member.
+        exception ends the request with its text.  Damage or an I/O error also stops the engine.
         """
         raise NotImplementedError
+
+    def contents(self) -> Iterator[int | tuple[str, bytes]]:
+        """Yield the name and the digest of each part of the database, for the members to compare.
+
+        A number ends a step, and counts the bytes read.  The first step runs on the writer thread,
+        between two commands: it must be short, and fix the state that the others read.
+        """
+        return self.database.contents()
 
     def notify(self, message: Any) -> None:
         """Handle a local `message` in the engine's main thread, which must not block."""

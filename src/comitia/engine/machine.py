@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import struct
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -16,8 +17,10 @@ from comitia.engine import snapshots
 from comitia.engine.client import NO_RESULT, EngineClient, Stream
 from comitia.engine.directory import DATABASE_NAME
 from comitia.engine.messages import EngineCommand, Kind, Notify, Open, Position, Start, encode
+from comitia.engine.stepped_request import SteppedRequest, contents_of
 from comitia.kernel import DecodeError
-from comitia.machines.file_owner import FileError, FileHost, FileOwner
+from comitia.machines.contents import ContentQuery, Contents
+from comitia.machines.file_owner import FileDamaged, FileError, FileHost, FileOwner
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command, Millis, OnReplies
 from comitia.system import seams
@@ -48,6 +51,7 @@ class EngineMachine(FileOwner):
     """How long a command may wait for further ones, if no client of this member needs it yet.  This
     delays its events too.
     """
+    content_format = "rows 1"
     supported_level = level = 0  # the multiplexer keeps the feature level
 
     def __init__(self) -> None:
@@ -214,9 +218,13 @@ class EngineMachine(FileOwner):
                 resume()
 
     def engine_failed(self, error: FileError) -> None:
-        """Stop the member."""
+        """Stop the member, or only this service if the member can repair its files."""
         assert self._host is not None
-        self._host.fail(error)
+        if isinstance(error, FileDamaged):
+            self._host.report_damage(str(error))
+            self._pause(False)
+        else:
+            self._host.fail(error)
 
     # -- see `StateMachine` --
 
@@ -307,11 +315,34 @@ class EngineMachine(FileOwner):
         for name in self.databases:
             self._open(name)
         if self._loop is None or self._loop is not _running_loop():  # no client waits meanwhile
-            client.wait(lambda: client.found.keys() >= self.databases.keys())
+            with contextlib.suppress(FileDamaged):  # `engine_failed` has reported it
+                client.wait(lambda: client.found.keys() >= self.databases.keys())
         if self._loop is not None:
             self._loop.call_soon_threadsafe(client.attach, self._loop)
 
+    # -- see `ContentSource` --
+
+    def contents(self, query: ContentQuery) -> Contents | None:
+        """Return the digests that the engine computes of each database; see `Executor.contents`."""
+        if query.part or not self.databases:
+            return iter(())
+        requests = {
+            name: SteppedRequest(self._open(name), name, Kind.CONTENTS) for name in self.databases
+        }
+        contents = contents_of(self._header(), requests, query.bytes_per_s)
+        for request in requests.values():
+            weakref.finalize(contents, _call_in, self._loop, request.stream.cancel)
+        return contents
+
     # -- see `FileOwner` --
+
+    def check_files(self) -> Iterator[int]:
+        for name in list(self.databases):
+            request = SteppedRequest(self._open(name), name, Kind.CHECK)
+            try:
+                yield from (size or 0 for size in request.items())
+            finally:
+                request.stream.cancel()
 
     def open_files(self, host: FileHost) -> None:
         self._host, self._loop = host, _running_loop()

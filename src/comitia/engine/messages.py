@@ -81,6 +81,10 @@ class Kind(IntEnum):
     """Streams the file as it is before the next command."""
     STALE_READ = 4
     """Does what `READ` does, but may overtake commands that are not executed yet."""
+    CONTENTS = 5
+    """Calls `Executor.contents`, and pauses after each of its steps."""
+    CHECK = 6
+    """Calls `Database.check`, and pauses after each of its steps."""
 
 
 class Request(Message):
@@ -149,9 +153,11 @@ class Usage(Message):
 
 
 class Fatal(Message):
-    """Reports that the engine has stopped; the member must stop too."""
+    """Reports that the engine has stopped."""
 
     reason: str
+    damaged: bool = False
+    """Whether a file is damaged or missing, which the member can repair.  Otherwise it stops."""
 
 
 ToEngine = Start | Open | Execute | Request | More | Cancel | Notify

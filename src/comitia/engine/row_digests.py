@@ -14,7 +14,6 @@ from typing import Any, Final, NamedTuple
 import apsw
 
 from comitia.engine.messages import encode
-from comitia.wire.sql_text import quote
 
 SCHEMA: Final = "sqlite_schema"
 """The name under which the definitions, `user_version` and `application_id` are hashed."""
@@ -67,13 +66,19 @@ def _hash(rows: Iterable[Any]) -> Generator[None, None, TableDigest]:
 
 def _query(connection: apsw.Connection, table: str) -> str:
     """Return the query for the rowid and the stored columns of `table`."""
-    info = [*connection.execute(f"PRAGMA main.table_xinfo({quote(table)})")]
-    columns = [quote(name) for _, name, *_, hidden in info if hidden != 2]  # 2: computed on reading
+    info = [*connection.execute(f"PRAGMA main.table_xinfo({_quote(table)})")]
+    columns = [
+        _quote(name) for _, name, *_, hidden in info if hidden != 2
+    ]  # 2: computed on reading
     # A text need not be valid UTF-8.
     values = [f"iif(typeof({each}) = 'text', hex({each}), {each})" for each in columns]
-    *_, without_rowid, _ = connection.execute(f"PRAGMA main.table_list({quote(table)})").get
+    *_, without_rowid, _ = connection.execute(f"PRAGMA main.table_list({_quote(table)})").get
     has_room = len(values) < connection.limit(apsw.SQLITE_LIMIT_COLUMN)
     if has_room and not without_rowid and table != "sqlite_sequence":  # its rowids mean nothing
         taken = {name.lower() for _, name, *_ in info}
         values += [each for each in ("_rowid_", "rowid", "oid") if each not in taken][:1]
-    return f"SELECT {', '.join(values)} FROM main.{quote(table)} NOT INDEXED"
+    return f"SELECT {', '.join(values)} FROM main.{_quote(table)} NOT INDEXED"
+
+
+def _quote(name: str) -> str:
+    return '"{}"'.format(name.replace('"', '""'))

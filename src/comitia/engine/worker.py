@@ -18,7 +18,7 @@ import apsw
 import msgspec
 
 from comitia.engine import directory
-from comitia.engine.database import DAMAGE, Database
+from comitia.engine.database import DAMAGE
 from comitia.engine.executor import Call, Executor
 from comitia.engine.messages import (
     WINDOW_BYTES,
@@ -42,7 +42,7 @@ from comitia.engine.messages import (
     weight,
 )
 from comitia.engine.scheduler import Job, Pool, Scheduler
-from comitia.machines.file_owner import FileError
+from comitia.machines.file_owner import FileDamaged, FileError
 from comitia.system import disk
 
 READER_THREADS = 32
@@ -50,6 +50,8 @@ MAX_GROUP = 1000
 """Commands that arrive while the writer is busy share a batch, until it has this many."""
 RESERVE_BYTES = 256 << 20
 """The disk is low with less free space than this, or than a twentieth of a small disk."""
+_WRONG_DATA = (FileDamaged, apsw.CorruptError, apsw.NotADBError)
+_STEPPED = (Kind.CONTENTS, Kind.CHECK)
 
 
 class Engine:
@@ -85,7 +87,7 @@ class Engine:
         try:
             if not self._failed:
                 job()
-        except BaseException as error:  # noqa: BLE001 - the member reports it, and stops
+        except BaseException as error:  # noqa: BLE001 - the member reports it
             self._failed = True
             if isinstance(error, FileError):
                 reason = str(error)
@@ -93,7 +95,7 @@ class Engine:
                 reason = f"{path}: {error}"
             else:
                 reason = f"{path}: the engine has failed:\n{traceback.format_exc()}"
-            self.send(Fatal(reason))
+            self.send(Fatal(reason, isinstance(error, _WRONG_DATA)))
 
     def handle(self, message: ToEngine) -> None:
         """Start the work that `message` asks for."""
@@ -159,13 +161,14 @@ class DatabaseWriter:
     def _open(self, message: Open) -> None:
         engine, expected = self._engine, message.position
         if expected.number and not self._path.exists():
-            raise FileError(f"{self._path} is missing")
-        connect = engine.executor_class.connect
-        self.database = Database(engine.directory, self._name, engine.options, connect)
+            raise FileDamaged(f"{self._path} is missing")
+        self.database = engine.executor_class.open_database(
+            engine.directory, self._name, engine.options
+        )
         try:
             found = self.database.position
             if found.number < expected.number:
-                raise FileError(
+                raise FileDamaged(
                     f"{self._path} is older than this node's snapshot: it ends with command "
                     f"{found.number}, not {expected.number}"
                 )
@@ -240,7 +243,7 @@ class DatabaseWriter:
         """Start `request` once all commands that have arrived so far are executed."""
         overtakes = request.kind is Kind.STALE_READ and self.opened and not self.replaying
         with self._lock:
-            if request.kind in (Kind.WRITER, Kind.COPY):
+            if request.kind in (Kind.WRITER, Kind.COPY, *_STEPPED):
                 self._group = None  # later commands must not overtake it
                 run = self.on_writer
             elif self._executed < self._received and not overtakes:
@@ -279,8 +282,12 @@ class RunningRequest:
             writer.database.sync()
         elif self.kind is Kind.COPY:
             yield from writer.database.copy()
+        elif self.kind is Kind.CHECK:
+            yield from writer.database.check()
         elif writer.replaying:
             raise LookupError("this member is still replaying its log; try again")
+        elif self.kind is Kind.CONTENTS:
+            yield from writer.executor.contents()
         else:
             yield from writer.executor.read(msgspec.msgpack.decode(self._request.body), self._call)
 
@@ -293,9 +300,12 @@ class RunningRequest:
         ended, text = True, None
         try:
             ended = self._fill_window()
+        except FileDamaged:
+            raise
         except Exception as error:
             if isinstance(error, DAMAGE) or self.kind in (Kind.SYNC, Kind.COPY):
-                raise FileError(f"{self._writer.database.path}: {error}") from error
+                kind = FileDamaged if isinstance(error, _WRONG_DATA) else FileError
+                raise kind(f"{self._writer.database.path}: {error}") from error
             text = str(error) or type(error).__name__
         items, self._window = self._window, []
         with self._lock:
@@ -310,12 +320,12 @@ class RunningRequest:
         size = 0
         while not self._call.cancelled:
             try:
-                data = encode(next(self._items))
+                data = encode(item := next(self._items))
             except StopIteration:
                 break
             self._window.append(msgspec.Raw(data))
             size += len(data)
-            if size >= WINDOW_BYTES:
+            if size >= WINDOW_BYTES or (type(item) is int and self.kind in _STEPPED):
                 return False
         return True
 

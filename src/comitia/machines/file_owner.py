@@ -22,6 +22,14 @@ class FileError(Error):
     """
 
 
+class FileDamaged(FileError, OSError):
+    """A file is missing, or does not hold what was written to it.
+
+    This does not stop the member, which can fetch the data again: see `FileHost.report_damage`.
+    Like any OSError, it ends a snapshot that is in progress.
+    """
+
+
 class FileHost(Protocol):
     """What a member provides to a state machine with files."""
 
@@ -107,6 +115,20 @@ class FileOwner:
         Raises FileError and DecodeError.
         """
         cast(StateMachine, self).restore(chunks)
+
+    def check_files(self) -> Iterator[int]:
+        """Read and verify all files in short steps, while `apply` continues.
+
+        Each step yields the bytes that it has read, or 0 while it waits for the disk.  The machine
+        reports any damage to its host, and raises FileDamaged.  Raises FileError and OSError.
+        """
+        return iter(())
+
+    def check_checkpoint(self, directory: str) -> Iterator[int]:
+        """Do the same for the files of a `checkpoint`, but report nothing to the host: the member
+        takes a new checkpoint if this raises FileDamaged.
+        """
+        return iter(())
 
     def file_digest(self) -> Callable[[], bytes] | None:
         """Return a function that hashes the files as they are now, or None if `digest` suffices.

@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-import apsw
 import msgspec
 
+from comitia.engine.checksummed_database import ChecksummedDatabase
 from comitia.engine.couchdb import blobs
 from comitia.engine.couchdb import messages as m
 from comitia.engine.couchdb.reads import answer
@@ -44,12 +44,8 @@ class CouchExecutor(Executor):
         self._swept = False
 
     @classmethod
-    def connect(cls, path: str, flags: int) -> apsw.Connection:
-        """Let a new file shrink.  Otherwise no deletion could end the refusals of a full disk."""
-        connection = super().connect(path, flags)
-        if not Path(path).stat().st_size:
-            connection.pragma("auto_vacuum", "incremental")
-        return connection
+    def open_database(cls, directory: Path, name: str, options: dict[str, Any]) -> Database:
+        return ChecksummedDatabase(directory, name, options)
 
     def execute_batch(self, commands: Sequence[EngineCommand]) -> list[Any]:
         self._swept = False

@@ -1,0 +1,268 @@
+"""A SQLite file whose pages are verified whenever SQLite reads them, and whenever they are copied.
+
+A VFS computes the CRC-32C of each page that SQLite writes.  Those of the main file are kept in a
+file beside it, so the database keeps its format, and a lost or misplaced write is found too.  Those
+of the write-ahead log stay in memory, because SQLite verifies that log itself after a restart.
+(SQLite's own `cksumvfs` does not verify a page in the log, and then gives it a valid checksum.)
+
+A crash may leave a page of the main file without its checksum.  That page is still in the log,
+which SQLite reuses only after a sync of the main file, and so of the checksums.  The database
+therefore begins with a checkpoint, which writes both again.
+
+An earlier version, or any program that reads the file of a stopped member, may move pages from the
+log to the main file without their checksums.  Every commit changes the page with the file's
+position, so that page shows whether the checksums belong to this state of the file.  If not, they
+are computed anew, and only the comparison of the members vouches for the rows.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+from google_crc32c import value as crc32c
+
+from comitia.engine.database import FRAME_HEADER_BYTES, WAL_HEADER_BYTES, Database, pieces
+from comitia.engine.directory import SUFFIX
+from comitia.engine.messages import WINDOW_BYTES
+from comitia.machines.file_owner import FileDamaged
+from comitia.system import disk
+from comitia.system.fsync import sync, sync_directory
+
+CHECKSUMS_SUFFIX: Final = SUFFIX + "-checksums"
+PAGE_BYTES: Final = 4096
+_FRAME_BYTES: Final = FRAME_HEADER_BYTES + PAGE_BYTES
+_ENTRY: Final = struct.Struct("<I")
+_EMPTY: Final[int] = crc32c(bytes(PAGE_BYTES))
+_AUTO_VACUUM_AT: Final = 52  # in SQLite's header
+
+
+def _entry(page: bytes) -> bytes:
+    """Return the stored checksum of `page`.  It is zero for a page that was never written."""
+    return _ENTRY.pack(crc32c(page) ^ _EMPTY)
+
+
+def _entry_at(offset: int) -> int:
+    return offset // PAGE_BYTES * _ENTRY.size
+
+
+def _split(data: bytes, size: int, offset: int) -> Iterator[tuple[bytes, int]]:
+    return ((data[at : at + size], offset + at) for at in range(0, len(data), size))
+
+
+class PageChecksums:
+    """The checksums of one database, for all of its connections."""
+
+    def __init__(self, path: Path) -> None:
+        """Load or compute the checksums of the file at `path`, which SQLite has not opened yet."""
+        self._main, self._path = path, path.with_suffix(CHECKSUMS_SUFFIX)
+        self.lock = threading.Lock()
+        """Held while the main file and its checksums may disagree."""
+        self.in_wal: dict[int, int] = {}
+        """The checksums of the pages in the write-ahead log, by offset."""
+        self.damage: str | None = None
+        self._entries = bytearray(self._stored() or b"")
+        with ExitStack() as opened:
+            main = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o640)
+            opened.callback(os.close, main)
+            if self._belong_to(main):
+                self._fd = os.open(self._path, os.O_RDWR | os.O_CLOEXEC)
+                return
+            self._entries.clear()
+            for piece in pieces(main, os.fstat(main).st_size):
+                self._entries += b"".join(_entry(page) for page, _ in _split(piece, PAGE_BYTES, 0))
+            self._fd = self._save()
+
+    def _stored(self) -> bytes | None:
+        try:
+            return self._path.read_bytes()
+        except FileNotFoundError:
+            return None
+
+    def _belong_to(self, main: int) -> bool:
+        # The position is in the first table, which follows the schema and any map of pointers.
+        offset = PAGE_BYTES * (2 if any(os.pread(main, 4, _AUTO_VACUUM_AT)) else 1)
+        return self._entries.startswith(
+            _entry(os.pread(main, PAGE_BYTES, offset)), _entry_at(offset)
+        )
+
+    def _save(self) -> int:
+        making = self._path.with_name(f"{self._path.name}.making")
+        with making.open("wb") as file:
+            file.write(self._entries)
+            file.flush()
+            sync(file.fileno())
+        making.rename(self._path)
+        sync_directory(self._path.parent)
+        return os.open(self._path, os.O_RDWR | os.O_CLOEXEC)
+
+    def repair(self) -> None:
+        """Write the checksums again from memory, if their own file is missing or has changed."""
+        with self.lock:
+            if self._stored() != bytes(self._entries):
+                old, self._fd = self._fd, self._save()
+                os.close(old)
+
+    def record(self, page: bytes, offset: int) -> None:
+        """Store the checksum of a page of the main file."""
+        at, entry = _entry_at(offset), _entry(page)
+        self._entries += bytes(max(0, at - len(self._entries)))
+        self._entries[at : at + _ENTRY.size] = entry
+        disk.pwrite(self._fd, entry, at)
+
+    def truncate(self, size: int) -> None:
+        """Forget the pages beyond the first `size` bytes of the main file."""
+        del self._entries[_entry_at(size) :]
+        os.ftruncate(self._fd, len(self._entries))
+
+    def sync(self) -> None:
+        """Make the checksums of the main file durable."""
+        with self.lock:
+            sync(self._fd)
+
+    @property
+    def file_bytes(self) -> int:
+        """The least size of the main file."""
+        return len(self._entries) // _ENTRY.size * PAGE_BYTES
+
+    def verify(self, page: bytes, offset: int) -> None:
+        """Raise apsw.CorruptError unless the main file should have `page` at `offset`."""
+        at = _entry_at(offset)
+        expected = self._entries[at : at + _ENTRY.size] or bytes(_ENTRY.size)
+        if _entry(page.ljust(PAGE_BYTES, b"\0")) != expected:
+            raise self.damaged(f"page {offset // PAGE_BYTES + 1} has a wrong checksum")
+
+    def verify_in_wal(self, page: bytes, offset: int) -> None:
+        """Do the same for the write-ahead log; SQLite verifies the pages of an earlier run."""
+        if self.in_wal.setdefault(offset, found := crc32c(page)) != found:
+            raise self.damaged(f"its write-ahead log has a wrong checksum at offset {offset}")
+
+    def damaged(self, reason: str) -> apsw.CorruptError:
+        """Return the error to raise.  SQLite ignores some errors, so `damage` keeps it too."""
+        self.damage = f"{self._main}: {reason}"
+        return apsw.CorruptError(reason)
+
+    def close(self) -> None:
+        """Close the file."""
+        os.close(self._fd)
+
+
+class _File(apsw.VFSFile):
+    def __init__(self, name: Any, flags: list[int], checksums: PageChecksums) -> None:
+        super().__init__("", name, flags)
+        self._checksums = checksums
+
+
+class _MainFile(_File):
+    def xRead(self, amount: int, offset: int) -> bytes:
+        data = super().xRead(amount, offset)
+        if amount == PAGE_BYTES:  # SQLite reads no page that a checkpoint may be writing
+            self._checksums.verify(data, offset)
+        elif amount >= 512:  # the smallest page; less is a part of the header
+            raise self._checksums.damaged("its header has a wrong page size")
+        return data
+
+    def xWrite(self, data: Any, offset: int) -> None:
+        with self._checksums.lock:
+            super().xWrite(data, offset)
+            self._checksums.record(bytes(data), offset)
+
+    def xTruncate(self, newsize: int) -> None:
+        with self._checksums.lock:
+            super().xTruncate(newsize)
+            self._checksums.truncate(newsize)
+
+    def xSync(self, flags: int) -> None:
+        super().xSync(flags)
+        self._checksums.sync()
+
+
+class _WalFile(_File):
+    def xRead(self, amount: int, offset: int) -> bytes:
+        data = super().xRead(amount, offset)
+        if (header := amount - PAGE_BYTES) >= 0:  # a page, or a frame
+            self._checksums.verify_in_wal(data[header:], offset + header)
+        return data
+
+    def xWrite(self, data: Any, offset: int) -> None:
+        super().xWrite(data, offset)
+        if len(data) == PAGE_BYTES:
+            self._checksums.in_wal[offset] = crc32c(bytes(data))
+
+
+class _Vfs(apsw.VFS):
+    def __init__(self, checksums: PageChecksums) -> None:
+        self.name, self._checksums = f"checksums-{id(self)}", checksums
+        super().__init__(self.name, "")
+
+    def xOpen(self, name: Any, flags: list[int]) -> apsw.VFSFile:
+        if flags[0] & apsw.SQLITE_OPEN_MAIN_DB:
+            return _MainFile(name, flags, self._checksums)
+        if flags[0] & apsw.SQLITE_OPEN_WAL:
+            return _WalFile(name, flags, self._checksums)
+        return super().xOpen(name, flags)
+
+
+class ChecksummedDatabase(Database):
+    """A `Database` with page checksums."""
+
+    def __init__(self, directory: Path, name: str, options: dict[str, Any]) -> None:
+        with ExitStack() as opened:
+            self._checksums = PageChecksums(directory / f"{name}{SUFFIX}")
+            opened.callback(self._checksums.close)
+            self._vfs = _Vfs(self._checksums)
+            opened.callback(self._vfs.unregister)
+            super().__init__(directory, name, options, self._open)
+            opened.callback(super().close)
+            self.writer.wal_checkpoint()
+            self._opened = opened.pop_all()
+
+    def _open(self, path: str, flags: int) -> apsw.Connection:
+        connection = apsw.Connection(path, flags=flags, vfs=self._vfs.name)
+        connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)  # closing must not fail
+        if not os.fstat(self._fd).st_size:
+            connection.pragma("page_size", PAGE_BYTES)
+            # The file can shrink.  Otherwise no deletion could end the refusals of a full disk.
+            connection.pragma("auto_vacuum", "incremental")
+        return connection
+
+    def _main_pieces(self) -> Iterator[bytes]:
+        checksums = self._checksums
+        size = max(os.fstat(self._fd).st_size, checksums.file_bytes)
+        for at in range(0, size, WINDOW_BYTES):
+            with checksums.lock:
+                piece = os.pread(self._fd, wanted := min(WINDOW_BYTES, size - at), at)
+                for page, offset in _split(piece.ljust(wanted, b"\0"), PAGE_BYTES, at):
+                    checksums.verify(page, offset)
+            yield piece
+            if len(piece) < wanted:  # SQLite has shrunk the file
+                return
+
+    def _wal_pieces(self, wal: int, size: int) -> Iterator[bytes]:
+        yield os.pread(wal, WAL_HEADER_BYTES, 0)
+        step = WINDOW_BYTES // _FRAME_BYTES * _FRAME_BYTES
+        for at in range(WAL_HEADER_BYTES, size, step):
+            piece = os.pread(wal, wanted := min(step, size - at), at)
+            for frame, offset in _split(piece.ljust(wanted, b"\0"), _FRAME_BYTES, at):
+                page = frame[FRAME_HEADER_BYTES:]
+                self._checksums.verify_in_wal(page, offset + FRAME_HEADER_BYTES)
+            yield piece
+
+    def check(self) -> Iterator[int]:
+        self.writer.wal_checkpoint()  # it reads the pages in the log
+        yield from super().check()
+        self._checksums.repair()
+
+    def size(self) -> int:
+        if self._checksums.damage is not None:
+            raise FileDamaged(self._checksums.damage)
+        return super().size()
+
+    def close(self) -> None:
+        self._opened.close()
