@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import os
 import re
+import shutil
 from pathlib import Path
 
 from comitia.machines.file_owner import FileError
@@ -12,9 +13,19 @@ from comitia.system import time
 
 SUFFIX = ".sqlite"
 WAL_SUFFIX = SUFFIX + "-wal"
+CHECKSUMS, JOURNAL = "-checksums", "-redo."
+"""These follow `SUFFIX` in the files of `comitia.engine.pages`; a journal also has a number."""
+COPIED_SUFFIXES = SUFFIX, WAL_SUFFIX, SUFFIX + CHECKSUMS, f"{SUFFIX}{JOURNAL}1"
+"""Those of the files that a snapshot may have."""
 DATABASE_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
 """Names have no capitals, because some file systems would take two of them for one file."""
 LOCK_TIMEOUT_S = 30.0
+RESERVE_BYTES = 256 << 20
+
+
+def reserve_bytes(directory: Path) -> int:
+    """Return the free space below which a disk is low: at most a twentieth of a small one."""
+    return min(RESERVE_BYTES, shutil.disk_usage(directory).total // 20)
 
 
 def lock(directory: Path) -> int:

@@ -1,0 +1,144 @@
+"""The open files of one database.  All their writes and syncs pass `comitia.system.seams`."""
+
+from __future__ import annotations
+
+import errno
+import os
+import weakref
+from collections.abc import Callable
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+from comitia.engine.directory import reserve_bytes
+from comitia.engine.pages.errors import DamagedPage
+from comitia.system import disk, fsync
+
+SCRATCH: Final = "-scratch"
+UNSYNCED_BYTES = 16 << 20
+"""A bulk write syncs this often.  One sync of gigabytes would hold up those of the member's log."""
+_SPACE_CHECK_BYTES: Final = 4 << 20
+
+
+class File:
+    """An open file.  It closes with its last reference, so a reader can outlive the file's name."""
+
+    fd = -1
+
+    def __init__(self, path: Path, flags: int, on_damage: Callable[[str], None]) -> None:
+        self.path, self._on_damage = path, on_damage
+        self.fd = os.open(path, os.O_RDWR | os.O_CLOEXEC | flags, 0o640)
+        self._unsynced = 0
+
+    def read(self, offset: int, size: int) -> bytes:
+        """Return `size` bytes, with zeros for those beyond the end.  Raises DamagedPage."""
+        try:
+            return os.pread(self.fd, size, offset).ljust(size, b"\0")
+        except OSError as error:
+            raise self.damage(f"the bytes at {offset} cannot be read: {error}") from error
+
+    def write(self, offset: int, data: bytes) -> None:
+        """Write all of `data`.  Raises OSError."""
+        self._unsynced += len(data)
+        while (written := disk.pwrite(self.fd, data, offset)) < len(data):
+            offset, data = offset + written, data[written:]
+
+    def truncate(self, size: int) -> None:
+        """Give the file `size` bytes."""
+        os.ftruncate(self.fd, size)
+
+    def sync(self) -> None:
+        """Make the contents durable."""
+        self._unsynced = 0
+        fsync.sync(self.fd)
+
+    def pace(self) -> None:
+        """Sync if much was written since the last time."""
+        if self._unsynced >= UNSYNCED_BYTES:
+            self.sync()
+
+    def size(self) -> int:
+        """Return the size.  Raises DamagedPage if the file was removed or replaced."""
+        try:
+            found = self.path.stat()
+        except FileNotFoundError:
+            raise self.damage("it is missing") from None
+        if not os.path.samestat(found, os.fstat(self.fd)):
+            raise self.damage("it was replaced while it was in use")
+        return found.st_size
+
+    def damage(self, finding: str) -> DamagedPage:
+        """Report damage for repair, and return the error for the reader that has met it."""
+        text = f"{self.path} is damaged: {finding}"
+        self._on_damage(text)
+        return DamagedPage(text)
+
+    def close(self) -> None:
+        """Close the file, unless it is closed."""
+        fd, self.fd = self.fd, -1
+        if fd >= 0:
+            os.close(fd)
+
+    __del__ = close
+
+
+class ScratchFile(File):
+    """A file that no restart needs.  It never takes the disk's last space, which the log needs."""
+
+    _granted = _SPACE_CHECK_BYTES
+
+    def write(self, offset: int, data: bytes) -> None:
+        if offset + len(data) > self._granted:
+            if disk.free_bytes(self.path.parent) < reserve_bytes(self.path.parent) // 2:
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+            self._granted = offset + len(data) + _SPACE_CHECK_BYTES
+        super().write(offset, data)
+
+
+class Files:
+    """Opens the files whose names begin with that of the database at `path`."""
+
+    def __init__(self, path: Path, on_damage: Callable[[str], None]) -> None:
+        """Any thread may call `on_damage`, with a description."""
+        self.path, self._on_damage = path, on_damage
+        self._open: weakref.WeakSet[File] = weakref.WeakSet()
+        self._scratch_numbers = count()
+        for suffix in self.suffixes(SCRATCH):
+            self.remove(suffix)
+
+    def named(self, suffix: str) -> Path:
+        """Return the path of the file with `suffix`."""
+        return self.path.with_name(self.path.name + suffix)
+
+    def suffixes(self, prefix: str) -> list[str]:
+        """Return those suffixes of existing files that begin with `prefix`."""
+        found = self.path.parent.glob(f"{self.path.name}{prefix}*")
+        return sorted(each.name.removeprefix(self.path.name) for each in found)
+
+    def open(self, suffix: str, create: bool = False) -> File:
+        """Open an existing file, or create one that does not exist."""
+        file = File(self.named(suffix), os.O_CREAT | os.O_EXCL if create else 0, self._on_damage)
+        self._open.add(file)
+        return file
+
+    def scratch(self, named: bool = False) -> File:
+        """Create a scratch file.  If it is `named`, the caller must remove it."""
+        path = self.named(f"{SCRATCH}.{next(self._scratch_numbers)}")
+        file = ScratchFile(path, os.O_CREAT | os.O_EXCL, lambda text: None)  # it needs no repair
+        self._open.add(file)
+        if not named:
+            path.unlink()
+        return file
+
+    def remove(self, suffix: str) -> None:
+        """Remove the file with `suffix`, if it exists."""
+        self.named(suffix).unlink(missing_ok=True)
+
+    def sync_names(self) -> None:
+        """Make the creations and removals so far durable."""
+        fsync.sync_directory(self.path.parent)
+
+    def close(self) -> None:
+        """Close all files, even those that a reader still has."""
+        for file in list(self._open):
+            file.close()
