@@ -20,7 +20,6 @@ from comitia.engine.messages import (
     Kind,
     More,
     Opened,
-    Position,
     Request,
     Start,
     ToEngine,
@@ -118,8 +117,8 @@ class EngineClient:
         self._ids = count()
         self.pending_bytes = 0
         """The weight of the commands that the engine has not executed yet."""
-        self.found: dict[str, Position] = {}
-        """The position of each database file when it was opened."""
+        self.found: dict[str, Opened] = {}
+        """What the files of each database held when they were opened."""
         self.usage: Usage | None = None
         self.error: FileError | None = None
         """Why the engine no longer runs."""
@@ -233,7 +232,7 @@ class EngineClient:
             if (stream := self.streams.get(message.id)) is not None:
                 stream.deliver(message)
         elif isinstance(message, Opened):
-            self.found[message.database] = message.position
+            self.found[message.database] = message
         elif isinstance(message, Usage):
             self.usage = message
         else:

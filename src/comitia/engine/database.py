@@ -163,7 +163,7 @@ class Database:
         there during the copy, but the copied part of the log has them too.  So the copy waits for
         no reader, and no writer waits for the copy.
         """
-        with closing(self.connect(readonly=False)) as pin:
+        with closing(self.connect(readonly=False)) as pin, self._wal.open("rb") as wal:
             pin.execute(f"BEGIN; SELECT * FROM {TABLE}").fetchall()
             with closing(self.connect(readonly=False)) as other:
                 busy, frames, moved = other.execute("PRAGMA wal_checkpoint(PASSIVE)").get
@@ -174,9 +174,8 @@ class Database:
                 yield SUFFIX, piece
             if moved < frames:
                 size = WAL_HEADER_BYTES + frames * (FRAME_HEADER_BYTES + self.page_bytes)
-                with self._wal.open("rb") as wal:
-                    for piece in self._wal_pieces(wal.fileno(), size):
-                        yield WAL_SUFFIX, piece
+                for piece in self._wal_pieces(wal.fileno(), size):
+                    yield WAL_SUFFIX, piece
 
     def _main_pieces(self) -> Iterator[bytes]:
         return pieces(self._fd, os.fstat(self._fd).st_size)

@@ -70,6 +70,7 @@ class EngineMachine(FileOwner):
         self._loop: asyncio.AbstractEventLoop | None = None
         self._client: EngineClient | None = None
         self._opened: set[str] = set()
+        self._removed: set[str] = set()
         self._unpacked_bytes = 0  # nonzero if the files come from a complete snapshot
         self._paused = False
 
@@ -89,6 +90,9 @@ class EngineMachine(FileOwner):
 
     def load_state(self, state: bytes) -> None:
         """Adopt a result of `save_state`.  Raises DecodeError."""
+
+    def adopt_file(self, database: str, description: bytes) -> None:
+        """Make that state match files that are ahead of the log; see `FileOwner.adopt_files`."""
 
     # -- commands --
 
@@ -114,6 +118,15 @@ class EngineMachine(FileOwner):
         if client.pending_bytes > PAUSE_BYTES:
             self._pause(True)
         return number
+
+    def submit_removal(self, database: str, payload: bytes) -> None:
+        """Submit the command that removes `database`, and forget the database.
+
+        Its executor must keep its position, for a restart from an earlier checkpoint.
+        """
+        self.submit(database, payload)
+        del self.databases[database]
+        self._removed.add(database)
 
     def result(self, number: int, done: Callable[[Any], None]) -> None:
         """Pass the result of the command `number` to `done`, once the command is committed.
@@ -166,6 +179,11 @@ class EngineMachine(FileOwner):
     def disk_low(self) -> bool:
         """Whether the disk is nearly full.  Refuse writes then: a full one stops the member."""
         return bool(self._client and self._client.usage and self._client.usage.disk_low)
+
+    @property
+    def alarms(self) -> dict[str, str]:
+        """Those of `BaseExecutor.alarms`."""
+        return self._client.usage.alarms if self._client and self._client.usage else {}
 
     @property
     def pid(self) -> int | None:
@@ -280,6 +298,8 @@ class EngineMachine(FileOwner):
 
     def _snapshot(self, kind: Kind) -> Iterator[bytes]:
         readers = [snapshots.FileReader(self._open(name), name, kind) for name in self.databases]
+        for name in sorted(self._removed & self._opened):  # a crash must not bring its files back
+            readers.append(snapshots.FileReader(self._open(name), name, Kind.SYNC))
         chunks = snapshots.chunks_of(self._header(), readers)
         for reader in readers:  # an abandoned copy would let SQLite's log grow for ever
             weakref.finalize(chunks, _call_in, self._loop, reader.stream.cancel)
@@ -290,7 +310,7 @@ class EngineMachine(FileOwner):
         rest = iter(chunks)
         header = snapshots.decode_header(next(rest, b""))
         self._stop()
-        if header.databases or self.databases:
+        if header.number or self.number:
             assert self._host is not None, "the machine has no directory: call open_files first"
             self._unpacked_bytes = snapshots.unpack(rest, header, Path(self._host.directory))
         self._adopt(header, rest)
@@ -364,15 +384,16 @@ class EngineMachine(FileOwner):
     def files_ahead(self) -> bool:
         found = self._client.found if self._client is not None else {}
         return any(
-            name not in found or found[name].number > position.number
+            name not in found or found[name].position.number > position.number
             for name, position in self.databases.items()
         )
 
     def adopt_files(self) -> None:
-        for name, found in self._client.found.items() if self._client is not None else ():
-            if name in self.databases and found.number > self.databases[name].number:
-                self.databases[name] = found
-                self.number = max(self.number, found.number)
+        for name, opened in self._client.found.items() if self._client is not None else ():
+            if name in self.databases and opened.position.number > self.databases[name].number:
+                self.databases[name] = opened.position
+                self.number = max(self.number, opened.position.number)
+                self.adopt_file(name, opened.description)
 
 
 def _running_loop() -> asyncio.AbstractEventLoop | None:

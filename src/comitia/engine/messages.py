@@ -120,6 +120,8 @@ class Opened(Message):
 
     database: str
     position: Position
+    description: bytes
+    """The result of `BaseExecutor.describe`."""
 
 
 class Executed(Message):
@@ -150,6 +152,7 @@ class Usage(Message):
 
     file_bytes: int
     disk_low: bool
+    alarms: dict[str, str]
 
 
 class Fatal(Message):

@@ -2,6 +2,7 @@
 
 A checkpoint is one chunk, the `Header`.  In a complete snapshot the files follow it: a chunk with
 the name of each file, and then chunks with its contents.  Their first byte tells which is which.
+If a name comes again, its file continues.
 """
 
 from __future__ import annotations
@@ -56,6 +57,7 @@ class FileReader:
         self._client, self._database = client, database
         self._pieces: deque[Any] = deque()
         self._ended = False
+        self._error: str | None = None
         self.stream = client.request(database, kind, None, self._on_items, self._on_end)
         self.stream.pause()
 
@@ -65,10 +67,10 @@ class FileReader:
             self.stream.pause()
 
     def _on_end(self, error: str | None) -> None:
-        self._ended = error is None  # any error has stopped the engine, and `poll` raises it
+        self._ended, self._error = True, error
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the chunks, and empty ones while the engine works.  Raises FileError."""
+        """Yield the chunks, and empty ones while the engine works.  Raises FileError, OSError."""
         current = None
         while self._pieces or not self._ended:
             if len(self._pieces) <= PREFETCHED // 2:
@@ -83,6 +85,8 @@ class FileReader:
                 current = suffix
                 yield NAME + (self._database + suffix).encode()
             yield DATA + data
+        if self._error is not None:
+            raise self._client.error or OSError(self._error)
 
 
 def chunks_of(header: bytes, readers: Sequence[FileReader]) -> Iterator[bytes]:
@@ -98,9 +102,10 @@ def unpack(chunks: Iterable[bytes], header: Header, into: Path) -> int:
     A crash in between does no harm: the member then starts from the same snapshot again.  Raises
     DecodeError and FileError.
     """
-    suffixes = directory.SUFFIX, directory.WAL_SUFFIX
+    suffixes = directory.COPIED_SUFFIXES
     names = {(name + suffix).encode() for name in header.databases for suffix in suffixes}
-    files: list[BinaryIO] = []
+    files: dict[bytes, BinaryIO] = {}
+    current = b""
     try:
         with contextlib.ExitStack() as opened:
             opened.callback(os.close, directory.lock(into))
@@ -108,17 +113,18 @@ def unpack(chunks: Iterable[bytes], header: Header, into: Path) -> int:
                 path.unlink()
             for chunk in chunks:
                 if chunk[:1] == DATA and files:
-                    extend(files[-1], chunk[1:])
+                    extend(files[current], chunk[1:])
                 elif chunk[:1] == NAME and chunk[1:] in names:
-                    path = into / chunk[1:].decode()
-                    files.append(opened.enter_context(open(path, "wb", opener=_private)))
+                    if (current := chunk[1:]) not in files:
+                        path = into / current.decode()
+                        files[current] = opened.enter_context(open(path, "wb", opener=_private))
                 elif chunk:
                     raise DecodeError("the snapshot has a chunk that belongs to no database")
-            for file in files:
+            for file in files.values():
                 file.flush()
                 sync(file.fileno())
             sync_directory(into)
-            return sum(file.tell() for file in files)
+            return sum(file.tell() for file in files.values())
     except OSError as error:
         raise FileError(f"{into}: a snapshot cannot be unpacked: {error}") from error
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import pkgutil
-import shutil
 import threading
 import traceback
 from collections import deque
@@ -19,7 +18,7 @@ import msgspec
 
 from comitia.engine import directory
 from comitia.engine.database import DAMAGE
-from comitia.engine.executor import Call, Executor
+from comitia.engine.executor import BaseExecutor, Call, DatabaseHost
 from comitia.engine.messages import (
     WINDOW_BYTES,
     Cancel,
@@ -41,6 +40,7 @@ from comitia.engine.messages import (
     encode,
     weight,
 )
+from comitia.engine.pages.errors import PageError
 from comitia.engine.scheduler import Job, Pool, Scheduler
 from comitia.machines.file_owner import FileDamaged, FileError
 from comitia.system import disk
@@ -48,8 +48,6 @@ from comitia.system import disk
 READER_THREADS = 32
 MAX_GROUP = 1000
 """Commands that arrive while the writer is busy share a batch, until it has this many."""
-RESERVE_BYTES = 256 << 20
-"""The disk is low with less free space than this, or than a twentieth of a small disk."""
 _WRONG_DATA = (FileDamaged, apsw.CorruptError, apsw.NotADBError)
 _STEPPED = (Kind.CONTENTS, Kind.CHECK)
 
@@ -72,7 +70,7 @@ class Engine:
         self._guarded(self.directory, partial(self._start, start.executor))
 
     def _start(self, executor: str) -> None:
-        self.executor_class: type[Executor] = pkgutil.resolve_name(executor)
+        self.executor_class: type[BaseExecutor] = pkgutil.resolve_name(executor)
         self._lock_fd = directory.lock(self.directory)
 
     def pool(self, size: int, path: Path) -> Callable[[Job], object]:
@@ -88,14 +86,18 @@ class Engine:
             if not self._failed:
                 job()
         except BaseException as error:  # noqa: BLE001 - the member reports it
-            self._failed = True
-            if isinstance(error, FileError):
-                reason = str(error)
-            elif isinstance(error, apsw.Error | OSError):
-                reason = f"{path}: {error}"
-            else:
-                reason = f"{path}: the engine has failed:\n{traceback.format_exc()}"
-            self.send(Fatal(reason, isinstance(error, _WRONG_DATA)))
+            self.fail(path, error)
+
+    def fail(self, path: Path, error: BaseException) -> None:
+        """Stop the engine because of an `error` about `path`.  Any thread may call this."""
+        self._failed = True
+        if isinstance(error, FileError):
+            reason = str(error)
+        elif isinstance(error, apsw.Error | OSError):
+            reason = f"{path}: {error}"
+        else:
+            reason = f"{path}: the engine has failed:\n{''.join(traceback.format_exception(error))}"
+        self.send(Fatal(reason, isinstance(error, _WRONG_DATA)))
 
     def handle(self, message: ToEngine) -> None:
         """Start the work that `message` asks for."""
@@ -122,9 +124,12 @@ class Engine:
         self._guarded(self.directory, self._check_files)
 
     def _check_files(self) -> None:
-        size = sum(each.database.size() for each in self._writers.values() if each.opened)
-        reserve = min(RESERVE_BYTES, shutil.disk_usage(self.directory).total // 20)
-        usage = Usage(size, disk.free_bytes(self.directory) < reserve)
+        opened = [each for each in self._writers.values() if each.opened]
+        usage = Usage(
+            sum(each.database.size() for each in opened),
+            disk.free_bytes(self.directory) < directory.reserve_bytes(self.directory),
+            {name: text for each in opened for name, text in each.executor.alarms().items()},
+        )
         if usage != self._usage:
             self._usage = usage
             self.send(usage)
@@ -160,11 +165,11 @@ class DatabaseWriter:
 
     def _open(self, message: Open) -> None:
         engine, expected = self._engine, message.position
-        if expected.number and not self._path.exists():
-            raise FileDamaged(f"{self._path} is missing")
-        self.database = engine.executor_class.open_database(
-            engine.directory, self._name, engine.options
+        in_background, fail = engine.pool(1, self._path), partial(engine.fail, self._path)
+        self.executor = engine.executor_class.open(
+            DatabaseHost(self._name, self._path, engine.options, expected, in_background, fail)
         )
+        self.database = self.executor.database
         try:
             found = self.database.position
             if found.number < expected.number:
@@ -175,12 +180,12 @@ class DatabaseWriter:
             if found.number == expected.number and found != expected:
                 raise self._foreign()
             self.replaying = found != expected
-            self.executor = engine.executor_class(self.database)
         except BaseException:
+            self.executor.close()
             self.database.close()
             raise
         self.opened = True
-        engine.send(Opened(self._name, found))
+        engine.send(Opened(self._name, found, self.executor.describe()))
         self._advance(expected.number)
 
     def _foreign(self) -> FileError:
@@ -214,10 +219,8 @@ class DatabaseWriter:
         skipped = self._skip(commands) if self.replaying else []
         new, results = commands[len(skipped) :], []
         if new:
-            pairs = zip(new, self.executor.execute_batch(new), strict=True)
+            pairs = zip(new, self.executor.apply(new), strict=True)
             results = [(command.number, result) for command, result in pairs if command.wanted]
-            if database.position.number != new[-1].number:
-                database.commit(new[-1])
         events, database.events = database.events, []
         unanswered = [command.number for command in skipped if command.wanted]
         self._engine.send(
@@ -302,6 +305,8 @@ class RunningRequest:
             ended = self._fill_window()
         except FileDamaged:
             raise
+        except PageError as error:  # any damage is reported already
+            text = str(error)
         except Exception as error:
             if isinstance(error, DAMAGE) or self.kind in (Kind.SYNC, Kind.COPY):
                 kind = FileDamaged if isinstance(error, _WRONG_DATA) else FileError
