@@ -1,141 +1,141 @@
-"""Whole databases: pieces from the log, import, export, and the digest of all rows."""
+"""Whole databases: import, export, and the digest of all rows."""
 
 from __future__ import annotations
 
-import contextlib
 import re
-from collections.abc import Iterator
+from contextlib import closing
 from hashlib import blake2b
-from pathlib import Path
-from typing import BinaryIO, Final
+from typing import TYPE_CHECKING, Final
 
 import apsw
 
-from comitia.engine.database import CREATE_TABLE, TABLE, Database
-from comitia.engine.messages import EngineCommand, Position
-from comitia.engine.sql.connection import LARGEST_ROWID
+from comitia.engine.messages import encode
+from comitia.engine.pages import view
+from comitia.engine.pages.files import Files
+from comitia.engine.pages.page_set import FilePages
+from comitia.engine.pages.vfs import CHANGE_COUNTER
 from comitia.engine.sql.errors import failure
-from comitia.engine.sql.messages import Piece, encode
 from comitia.engine.sql.tables import Table, all_rows, stored_tables
 from comitia.wire.hrana import INTERNAL_PREFIX, HranaError
 from comitia.wire.sql_text import quote
 
-_SCRATCH: Final = "-scratch"
-"""A scratch file is named after its database, with this suffix and a distinguishing one."""
-_OURS: Final = f"GLOB '{INTERNAL_PREFIX}*'"
-_BAD_CONTENT: Final = (apsw.CorruptError, apsw.NotADBError)
+if TYPE_CHECKING:
+    from comitia.engine.sql.database import SqlDatabase
+
+_MAGIC: Final = b"SQLite format 3\0"
+_FORMAT_VERSIONS, _PAGE_COUNT, _COUNT_VALID_FOR = 18, 28, 92  # offsets in SQLite's header
+_OURS: Final = "IN ('_comitia', '_comitia_pieces')"
 _MOST_STUBS: Final = 1000
 _MISSING: Final = re.compile(
     r"no such collation sequence: (?P<collation>.+)|unknown function: (?P<function>.{1,60})\(\)"
 )
 
 
-def store_piece(db: apsw.Connection, piece: Piece) -> None:
-    """Store `piece` as a row, so that it is as durable as the position in the log."""
-    if piece.index == 0:
-        discard_pieces(db)
-        db.execute("CREATE TABLE _comitia_pieces (id INTEGER PRIMARY KEY, data BLOB)")
-    db.execute("INSERT INTO _comitia_pieces VALUES (?, ?)", (piece.index, piece.data))
+class PlainFile:
+    """A scratch file that SQLite can open by itself, and whose pages then become a database's."""
+
+    def __init__(self, files: Files) -> None:
+        self._files, self.file = files, files.scratch(named=True)
+
+    def connect(self) -> closing[apsw.Connection]:
+        """Open the file, which no longer asks for a write-ahead log then.  Raises apsw.Error."""
+        if self.file.read(_FORMAT_VERSIONS, 2) == b"\2\2":
+            self.file.write(_FORMAT_VERSIONS, b"\1\1")
+        db = apsw.Connection(str(self.file.path))
+        db.execute("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF").fetchall()
+        return closing(db)
+
+    def finish(self, commit_count: int) -> FilePages:
+        """Return the pages, without the tables of `legacy`, and with a new change counter."""
+        with self.connect() as db:
+            drop_internal_tables(db)
+            pages, page_bytes = db.pragma("page_count"), db.pragma("page_size")
+        self.file.truncate(pages * page_bytes)
+        self.file.write(_PAGE_COUNT, pages.to_bytes(4))
+        for offset in (CHANGE_COUNTER, _COUNT_VALID_FOR):
+            self.file.write(offset, (commit_count % 2**32).to_bytes(4))
+        return FilePages(self._files, self.file)
+
+    def close(self) -> None:
+        """Remove the file; the result of `finish` stays readable."""
+        self.file.path.unlink(missing_ok=True)
 
 
-def stored_pieces(db: apsw.Connection) -> Iterator[bytes]:
-    """Yield the stored pieces in order."""
-    for (data,) in db.execute("SELECT data FROM _comitia_pieces ORDER BY id"):
-        yield data
+def copy_of_legacy(files: Files, source: apsw.Connection) -> FilePages:
+    """Return the pages of a database that SQLite itself keeps.  Raises apsw.Error and OSError."""
+    with closing(PlainFile(files)) as plain:
+        with plain.connect() as copy, copy.backup("main", source, "main") as backup:
+            backup.step()
+        return plain.finish(commit_count=1)
 
 
-def discard_pieces(db: apsw.Connection) -> None:
-    """Delete the stored pieces, if there are any."""
-    db.execute("DROP TABLE IF EXISTS _comitia_pieces")
+class Import:
+    """Collects a client's file, and puts it in the place of a database."""
+
+    def __init__(self, database: SqlDatabase) -> None:
+        self._overlay, self._plain = database.overlay, PlainFile(database.overlay.files)
+        self.size = 0
+
+    def append(self, data: bytes) -> None:
+        """Add the next bytes of the file.  Raises OSError."""
+        self._plain.file.write(self.size, data)
+        self.size += len(data)
+
+    def publish(self) -> None:
+        """Check the file, and make it the overlay's tip.  Raises HranaError and PageError."""
+        tip = self._overlay.tip
+        if self._plain.file.read(0, len(_MAGIC)) != _MAGIC:
+            raise unusable("file is not a database")
+        try:
+            with self._plain.connect() as db:
+                db.pragma("ignore_check_constraints", True)
+                if (damage := first_damage(db)) is not None:
+                    raise unusable(f"it is damaged: {damage}")
+            pages = self._plain.finish(int.from_bytes(view.read(tip, CHANGE_COUNTER, 4)) + 1)
+        except (apsw.Error, UnicodeError) as error:
+            raise unusable(str(error)) from None
+        self._overlay.publish(tip, (pages,), pages.size, object(), replaces=True)
+
+    def close(self) -> None:
+        """Remove the scratch file."""
+        self._plain.close()
 
 
-def remove_scratch_files(path: Path, kind: str = "") -> None:
-    """Remove the scratch files of the database at `path` whose suffix begins with `kind`."""
-    for each in path.parent.glob(f"{path.name}{_SCRATCH}{kind}*"):
-        each.unlink()
+class Export:
+    """The bytes of a database as a plain SQLite file, whatever is committed meanwhile."""
+
+    def __init__(self, source: view.View) -> None:
+        self._source: view.View | None = source
+        self.size = source.size
+
+    def read(self, offset: int, amount: int) -> bytes:
+        """Return `amount` bytes, or fewer at the end.  Raises PageError."""
+        assert self._source is not None
+        return view.read(self._source, offset, amount)
+
+    def close(self) -> None:
+        """Release the snapshot."""
+        self._source = None
 
 
-@contextlib.contextmanager
-def _scratch_file(database: Database, kind: str) -> Iterator[str]:
-    try:
-        yield f"{database.path}{_SCRATCH}-{kind}.db"
-    finally:
-        remove_scratch_files(database.path, f"-{kind}.db")
+def export(database: SqlDatabase) -> Export:
+    """Return the decided state of `database`.  Raises apsw.Error and OSError."""
+    if (source := database.plain_view()).size:
+        return Export(source)
+    with closing(PlainFile(database.overlay.files)) as plain:
+        with plain.connect() as db:
+            db.pragma("user_version", 0)  # an import accepts no file without a header
+        return Export(view.of_file(source, plain.finish(commit_count=1)))
 
 
-def _open_scratch(path: str) -> contextlib.closing[apsw.Connection]:
-    return contextlib.closing(apsw.Connection(path))
-
-
-def _drop_our_tables(db: apsw.Connection) -> None:
+def drop_internal_tables(db: apsw.Connection) -> None:
+    """Drop the tables that a file has while the log carries its statements."""
     names = all_rows(db, f"SELECT name FROM sqlite_schema WHERE type = 'table' AND name {_OURS}")
     for (name,) in names:
         db.execute(f"DROP TABLE {quote(name)}")
 
 
-def import_pieces(database: Database, live: apsw.Connection, command: EngineCommand) -> None:
-    """Replace the database by the file in the stored pieces, and commit `command`, in one step.
-
-    Raises HranaError if the file is unusable, which every member finds alike.
-    """
-    with _scratch_file(database, "import") as path:
-        with Path(path).open("wb") as file:
-            file.writelines(stored_pieces(live))
-        try:
-            path = _prepare(path, live, command)
-        except (apsw.Error, UnicodeError) as error:
-            if Database.is_fatal(error) and not isinstance(error, _BAD_CONTENT):
-                raise
-            raise _unusable(str(error)) from None
-        with _open_scratch(path) as source, live.backup("main", source, "main") as backup:
-            backup.step()
-        database.position = Position(command.number, command.checksum)
-
-
-def _prepare(path: str, live: apsw.Connection, command: EngineCommand) -> str:
-    """Check the file, and give it the page size of `live` and the position of `command`.
-
-    Return its path, which may be a new one.
-    """
-    with _open_scratch(path) as source:
-        _check(source)
-        source.execute("PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF").fetchall()
-        if source.pragma("page_size") != (page_size := live.pragma("page_size")):
-            source.pragma("page_size", page_size)  # a file in WAL mode cannot change its own
-            try:
-                source.execute("VACUUM INTO ?", (path := path + "-resized",))  # keeps rowids
-            except apsw.SQLError as error:
-                raise _unusable(f"its pages must have {page_size} bytes ({error})") from None
-    with _open_scratch(path) as source:
-        source.execute("PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF").fetchall()
-        with source:
-            _drop_our_tables(source)
-            source.execute(CREATE_TABLE)
-            source.execute(f"INSERT INTO {TABLE} VALUES (?, ?)", (command.number, command.checksum))
-    return path
-
-
-def _check(source: apsw.Connection) -> None:
-    """Refuse a file that would later stop the members, or make them differ."""
-    source.pragma("ignore_check_constraints", True)
-    if (encoding := source.pragma("encoding")) != "UTF-8":
-        raise _unusable(f"its encoding is {encoding}, not UTF-8; dump it and load the dump")
-    if (damage := _damage(source)) is not None:
-        raise _unusable(f"it is damaged: {damage}")
-    mentions = (
-        f"SELECT name FROM sqlite_schema WHERE lower(sql) GLOB '*{INTERNAL_PREFIX}*' "
-        "AND NOT (type = 'table' AND name IN ('_comitia', '_comitia_pieces'))"
-    )
-    if found := source.execute(mentions).fetchall():
-        raise _unusable(f"{found[0][0]} uses a name that begins with {INTERNAL_PREFIX}")
-    for table in stored_tables(source).values():
-        last = "seq" if table.name == "sqlite_sequence" else table.rowid
-        has_largest = f"SELECT 1 FROM {table.quoted} WHERE {last} = {LARGEST_ROWID}"
-        if last and source.execute(has_largest).fetchall():
-            raise _unusable(f"{table.name} has the rowid {LARGEST_ROWID}")
-
-
-def _damage(source: apsw.Connection) -> str | None:
+def first_damage(source: apsw.Connection) -> str | None:
     """Return the first damage that SQLite finds.  Raises apsw.Error if it cannot look."""
     if (verdict := _verdict(source, "integrity_check(1)")) is not None:
         return None if verdict == "ok" else verdict
@@ -168,28 +168,13 @@ def _verdict(source: apsw.Connection, check: str) -> str | None:
         return None
 
 
-def _unusable(reason: str) -> HranaError:
+def unusable(reason: str) -> HranaError:
+    """Return the error of a refused import."""
     return failure("SQLITE_NOTADB", f"the file cannot be imported: {reason}")
 
 
-def export(database: Database, live: apsw.Connection, session: int) -> BinaryIO:
-    """Return an open file without a name that holds a copy of the database, without our tables."""
-    with _scratch_file(database, f"export-{session}") as path:
-        with _open_scratch(path) as copy:
-            copy.pragma("synchronous", "off")
-            with copy.backup("main", live, "main") as backup:
-                backup.step()
-        with _open_scratch(path) as copy:
-            copy.execute("PRAGMA journal_mode = DELETE; PRAGMA synchronous = OFF").fetchall()
-            _drop_our_tables(copy)
-        return Path(path).open("rb")
-
-
 def digest_rows(db: apsw.Connection) -> str:
-    """Return a digest of the schema and the rows, which `db` must read from one snapshot.
-
-    Pages are no use for this: they depend on how a member has grouped the commands.
-    """
+    """Return a digest of the schema and the rows, which `db` must read from one snapshot."""
     digest = blake2b(digest_size=16)
     schema = f"SELECT type, name, sql FROM main.sqlite_schema WHERE NOT tbl_name {_OURS} ORDER BY 2"
     versions = db.pragma("user_version"), db.pragma("application_id")

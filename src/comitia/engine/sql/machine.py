@@ -1,75 +1,127 @@
-"""The SQL state machine: it decides which writes take effect, and hands those to the engine.
+"""The SQL state machine: it decides which entries take effect, and hands those to the engine.
+
+It needs no file for that, so all members accept and refuse alike, and answer at once.
 
 | command | effect |
 |---|---|
-| `write DATABASE VERSION PAYLOAD` | executes the payload, unless a transaction holds the lock |
-| `lock DATABASE OWNER`, `share DATABASE OWNER` | claims the write lock |
-| `piece DATABASE VERSION PAYLOAD OWNER` | executes the payload if the owner holds the lock |
-| `commit DATABASE VERSION PAYLOAD OWNER` | the same, and then passes the lock on |
+| `lock DATABASE OWNER` | claims the write lock |
 | `renew DATABASE OWNER`, `unlock DATABASE OWNER` | renews the owner's lease, or ends its claim |
 | `expire DATABASE RENEWAL` | ends a lease |
-| `replicate VERSION` | chooses between statements and changesets |
+| `pages DATABASE OWNER HEADER DATA NOTE...` | applies a piece of the lock holder's entry |
+| `remove DATABASE OWNER` | removes the database, if the owner holds the lock |
+| `freeze DATABASE` | begins the conversion of a legacy database, which then accepts no statement |
+| `vote DATABASE ROWS SOUND` | records what a member has found in its file |
+| `convert DATABASE ROWS HEADER DATA` | applies a piece of the adopted file |
 
-VERSION names the SQLite that must execute the payload, or is `ANY_VERSION`.  A command that reaches
-the engine is answered with its number, and any other with a status.
+`_apply_legacy` has the commands of feature level 3, whose log carries statements.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import msgspec
 
 from comitia.engine.machine import EngineMachine
+from comitia.engine.messages import encode
+from comitia.engine.pages.entries import EMPTY, decode_header
+from comitia.engine.sql.commands import ApplyPiece, DiscardPieces, Remove, Vote
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.sql.write_locks import Claim, WriteLocks
 from comitia.machines.state_machine import Command, Millis
 
+PAGES_LEVEL: Final = 4
+"""The feature level from which the log carries pages."""
 ANY_VERSION: Final = b""
-"""The version of a payload that every SQLite executes alike, such as a changeset."""
+"""The version of a legacy payload that every SQLite executes alike, such as a changeset."""
 
 OK: Final = "OK"
-LOCKED: Final = "LOCKED"
-"""The write was refused, because a transaction holds the lock."""
 EXPIRED: Final = "EXPIRED"
-"""The commit was refused, because its transaction has lost the lock."""
-WRONG_VERSION: Final = "WRONG_VERSION"
-"""The write was refused, because other members might execute it differently."""
+"""The command was refused, because its sender has lost the lock."""
+STALE: Final = "STALE"
+"""The piece was refused, because it rests on another version, or an earlier piece is missing."""
+CONVERTING: Final = "CONVERTING"
+"""The write was refused, because the database does not have its format yet, or any more."""
 TOO_MANY_DATABASES: Final = "TOO_MANY_DATABASES"
+LOCKED: Final = "LOCKED"
+"""The legacy write was refused, because a transaction holds the lock."""
+WRONG_VERSION: Final = "WRONG_VERSION"
+"""The legacy write was refused, because other members might execute it differently."""
 _MALFORMED: Final = Failure("ERR unknown or malformed SQL command")
 
 
+class UnfinishedEntry(msgspec.Struct, array_like=True, frozen=True):
+    """An entry that lacks its last piece."""
+
+    id: int
+    pieces: int
+    owner: bytes | None
+    """That of its sender's claim; None in a conversion."""
+
+
+class PageState(msgspec.Struct, array_like=True):
+    """What the machine knows of the files, by database."""
+
+    versions: dict[str, int] = {}
+    """The ID of the newest version; a legacy database has none."""
+    unfinished: dict[str, UnfinishedEntry] = {}
+    votes: dict[str, dict[int, Vote]] = {}
+    """For each frozen database, the votes by member."""
+    begun: bool = False
+    """Whether the log has had a command of `PAGES_LEVEL`; no legacy database is created then."""
+
+
+class _SavedState(msgspec.Struct, array_like=True):
+    version: bytes | None
+    locks: bytes
+    pages: PageState = msgspec.field(default_factory=PageState)
+
+
 class Sql(EngineMachine):
-    """Keeps the write locks and the cluster's version of SQLite; the engine keeps the rows."""
+    """Keeps the write locks and the version of each file; the engine keeps the pages."""
 
     directory_name = "sql"
     executor = "comitia.engine.sql.executor:SqlExecutor"
     linger_s = 0.02
+    content_format = "pages 1"
 
     def __init__(self) -> None:
         super().__init__()
-        self.locks = WriteLocks()
+        self.locks, self.pages = WriteLocks(), PageState()
         self.version: bytes | None = None
-        """The SQLite that all members must have, which the first write chooses.  `ANY_VERSION`
-        while the cluster replicates changesets.
-        """
+        """The SQLite that legacy statements must come from, which the first of them chooses."""
+        self.on_entry: Callable[[str, Sequence[bytes]], None] = lambda database, notes: None
+        """Called with the notes of each accepted last piece."""
+        self.on_legacy: Callable[[], object] = lambda: None
+        """Called, from any thread, when a legacy database appears."""
+
+    def is_legacy(self, database: str) -> bool:
+        """Return whether `database` exists, and has not been converted."""
+        return database in self.databases and database not in self.pages.versions
+
+    def is_frozen(self, database: str) -> bool:
+        """Return whether `database` accepts no write, because its conversion is in progress."""
+        return database in self.pages.votes
 
     def apply_command(self, command: Command, origin: int) -> Reply:
+        reply = self._apply(command, origin)
+        if self.pages.unfinished:
+            self._discard_abandoned_entries()
+        return reply
+
+    def _apply(self, command: Command, origin: int) -> Reply:
         match command:
-            case [b"write", name, version, payload]:
-                database = _text(name)
-                if not self.locks.admits_single_writes(database):
-                    return LOCKED
-                return self._execute(database, version, payload)
-            case [b"commit" | b"piece" as verb, name, version, payload, owner]:
-                database = _text(name)
-                if self.locks.holder(database) != owner:
+            case [b"pages", name, owner, header, data, *notes]:
+                if self.locks.holder(database := _text(name)) != owner:
                     return EXPIRED
-                reply = self._execute(database, version, payload)
-                if verb == b"commit":
-                    self.locks.release(database, owner)
-                return reply
+                if self.is_legacy(database):
+                    return CONVERTING
+                return self._apply_piece(database, owner, header, data, notes)
+            case [b"remove", name, owner]:
+                if self.locks.holder(_text(name)) != owner:
+                    return EXPIRED
+                self._remove(_text(name))
             case [b"lock" | b"share" as verb, name, owner]:
                 if not self.accepts(_text(name)):
                     return TOO_MANY_DATABASES
@@ -80,34 +132,134 @@ class Sql(EngineMachine):
                 self.locks.renew(_text(name), owner)
             case [b"expire", name, renewal] if renewal.isdigit():
                 self.locks.expire(_text(name), int(renewal[:20]))
-            case [b"replicate", version]:
-                self.version = version
+            case [b"freeze" | b"vote" | b"convert", name, *_]:
+                return self._convert(_text(name), command, origin)
             case _:
-                return _MALFORMED
+                return self._apply_legacy(command)
         return OK
 
-    def _execute(self, database: str, version: bytes, payload: bytes) -> Reply:
-        if database not in self.databases and not self.accepts(database):
+    # -- pages --
+
+    def _apply_piece(
+        self,
+        database: str,
+        owner: bytes | None,
+        encoded: bytes,
+        data: bytes,
+        notes: Sequence[bytes] = (),
+        rows: bytes = b"",
+    ) -> Reply:
+        try:
+            pages, header = self.pages, decode_header(encoded)
+        except msgspec.DecodeError:
+            return _MALFORMED
+        if not self.accepts(database):
+            return TOO_MANY_DATABASES
+        continues = pages.unfinished.get(database) == UnfinishedEntry(
+            header.id, header.index, owner
+        )
+        if header.base != pages.versions.get(database, EMPTY) or (header.index and not continues):
+            return STALE
+        if database not in self.databases:
+            pages.versions[database], pages.begun = EMPTY, True
+        self.submit(database, encode(ApplyPiece(header, data, rows)))
+        if header.last:
+            self._settle(database, header.id)
+            self.on_entry(database, notes)
+        else:
+            pages.unfinished[database] = UnfinishedEntry(header.id, header.index + 1, owner)
+        return OK
+
+    def _settle(self, database: str, version: int) -> None:
+        self.pages.versions[database], self.pages.begun = version, True
+        self.pages.unfinished.pop(database, None)
+        self.pages.votes.pop(database, None)
+
+    def _discard_abandoned_entries(self) -> None:
+        for database, entry in list(self.pages.unfinished.items()):
+            if entry.owner not in (None, self.locks.holder(database)):
+                del self.pages.unfinished[database]
+                self.submit(database, encode(DiscardPieces()))
+
+    def _remove(self, database: str) -> None:
+        if database in self.databases:
+            self.submit_removal(database, encode(Remove()))
+            self._settle(database, EMPTY)
+            del self.pages.versions[database]
+
+    # -- legacy databases --
+
+    def _convert(self, database: str, command: Command, origin: int) -> Reply:
+        match command:
+            case [b"freeze", _] if self.is_legacy(database):
+                self.pages.votes.setdefault(database, {})
+                self.pages.begun = True
+            case [b"vote", _, rows, sound] if self.is_frozen(database):
+                self.pages.votes[database][origin] = Vote(rows, sound == b"1")
+            case [b"convert", _, rows, header, data] if self.is_frozen(database):
+                return self._apply_piece(database, None, header, data, rows=rows)
+            case _:
+                return STALE
+        return OK
+
+    def _apply_legacy(self, command: Command) -> Reply:
+        """Apply a command with statements.  One that reaches the engine gets its number."""
+        match command:
+            case [b"write", name, version, payload]:
+                if not self.locks.admits_single_writes(_text(name)):
+                    return LOCKED
+                return self._execute_statements(_text(name), version, payload)
+            case [b"commit" | b"piece" as verb, name, version, payload, owner]:
+                if self.locks.holder(database := _text(name)) != owner:
+                    return EXPIRED
+                reply = self._execute_statements(database, version, payload)
+                if verb == b"commit":
+                    self.locks.release(database, owner)
+                return reply
+            case [b"replicate", version]:
+                self.version = version
+                return OK
+        return _MALFORMED
+
+    def _execute_statements(self, database: str, version: bytes, payload: bytes) -> Reply:
+        if self.pages.begun and (self.is_frozen(database) or not self.is_legacy(database)):
+            return CONVERTING
+        if not self.accepts(database):
             return TOO_MANY_DATABASES
         if version not in (self.version, ANY_VERSION):
             if self.version is not None:
                 return WRONG_VERSION
             self.version = version
+        if database not in self.databases:
+            self.on_legacy()
         return self.submit(database, payload)
+
+    # -- restarts and snapshots --
 
     def forget(self, origin: int) -> None:
         self.locks.forget(origin)
 
     def resume(self) -> None:
-        """Free the locks of a restored backup: their holders belong to another cluster."""
+        """Forget the locks and votes of a restored backup: they belong to another cluster."""
         self.locks.load(WriteLocks().save())
+        for votes in self.pages.votes.values():
+            votes.clear()
+
+    def adopt_file(self, database: str, description: bytes) -> None:
+        self.pages.unfinished.pop(database, None)
+        if (version := msgspec.msgpack.decode(description)) is not None:
+            self._settle(database, version)
 
     def save_state(self) -> bytes:
-        return msgspec.msgpack.encode((self.version, self.locks.save()))
+        state = self.version, self.locks.save()  # all that members of level 3 can read
+        return encode((*state, self.pages) if self.pages.begun else state)
 
     def load_state(self, state: bytes) -> None:
-        self.version, locks = msgspec.msgpack.decode(state, type=tuple[bytes | None, bytes])
-        self.locks.load(locks)
+        saved = msgspec.msgpack.decode(state, type=_SavedState)
+        self.version, self.pages = saved.version, saved.pages
+        self.locks.load(saved.locks)
+        if any(map(self.is_legacy, self.databases)):
+            self.on_legacy()
 
     # -- see `LeaseOwner` and `RenewalClassifier` --
 

@@ -17,6 +17,7 @@ from comitia.system.operator_statistics import Excerpt, HeldLock, Summary
 
 if TYPE_CHECKING:
     from comitia.frontends.sql.connection import SqlConnection
+    from comitia.frontends.sql.conversion import Converter
     from comitia.frontends.sql.databases import Databases
     from comitia.frontends.sql.engine_session import Callback
     from comitia.frontends.sql.stream import Stream
@@ -35,6 +36,7 @@ class SqlListener(Listener["SqlConnection"]):
         self.http_state: Any = None
         """What the HTTP handlers share between connections; it has a method `close`."""
         self._streams: dict[Stream, None] = {}
+        self._converter: Converter | None = None
         backend.guard.follow_users(self._review_users)
         backend.service.sql_queries.answer = self._answer_member
 
@@ -57,6 +59,21 @@ class SqlListener(Listener["SqlConnection"]):
     def welcome(self, connection: SqlConnection, transport: asyncio.Transport) -> None:
         super().welcome(connection, transport)
         self.note_stranger(connection.id, self.backend.guard.protected)
+
+    # -- legacy databases --
+
+    def start_maintenance(self) -> None:
+        loop = asyncio.get_running_loop()
+        self.machine.on_legacy = lambda: loop.call_soon_threadsafe(self._convert)
+        self._convert()
+
+    def _convert(self) -> None:
+        if self._converter is None and any(map(self.machine.is_legacy, self.machine.databases)):
+            from comitia.frontends.sql.conversion import Converter
+
+            self._converter = Converter(self.backend, self.machine, self.cluster)
+        if self._converter is not None:
+            self._converter.start()
 
     # -- users --
 
@@ -152,6 +169,9 @@ class SqlListener(Listener["SqlConnection"]):
             "databases": len(machine.databases),
             "lock_claims": len(machine.locks),
         }
+        summary.alarms |= machine.alarms
+        if self._converter is not None and self._converter.obstacle:
+            summary.alarms["CONVERSION"] = self._converter.obstacle
         if machine.disk_low:
             summary.alarms["NOSPACE"] = "writes are refused: make room on the disk of this member"
         if machine.version == ANY_VERSION:
@@ -170,7 +190,10 @@ class SqlListener(Listener["SqlConnection"]):
         return Excerpt(held=held)
 
     async def close(self) -> None:
+        self.machine.on_legacy = lambda: None
         await super().close()
+        if self._converter is not None:
+            self._converter.close()
         if self.http_state is not None:
             self.http_state.close()
         for stream in list(self._streams):

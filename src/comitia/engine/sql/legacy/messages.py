@@ -1,0 +1,144 @@
+"""The payloads of commands that carry statements.  Logs store them, so they must never change."""
+
+from __future__ import annotations
+
+from typing import Any, Final, TypeAlias
+
+import msgspec
+
+from comitia.wire.hrana import (
+    Error,
+    Function,
+    HranaError,
+    Return,
+    StmtResult,
+)
+
+MAX_RESULT: Final = 60 << 20
+"""The most bytes of one value, and of a result that does not come in pages."""
+
+# The bits of `Statement.settings`.  Each departs from SQLite's default.
+FOREIGN_KEYS: Final = 1
+DEFER_FOREIGN_KEYS: Final = 2
+RECURSIVE_TRIGGERS: Final = 4
+LEGACY_ALTER_TABLE: Final = 8
+IGNORE_CHECK_CONSTRAINTS: Final = 16
+REVERSE_UNORDERED_SELECTS: Final = 32
+CHANGESET: Final = 64
+"""The statement copies rows that another has changed, so triggers must not fire again."""
+PRAGMA_SETTINGS: Final = {
+    "foreign_keys": FOREIGN_KEYS,
+    "defer_foreign_keys": DEFER_FOREIGN_KEYS,
+    "recursive_triggers": RECURSIVE_TRIGGERS,
+    "legacy_alter_table": LEGACY_ALTER_TABLE,
+    "ignore_check_constraints": IGNORE_CHECK_CONSTRAINTS,
+    "reverse_unordered_selects": REVERSE_UNORDERED_SELECTS,
+}
+
+NEEDS_TRIAL: Final = "NEEDS_TRIAL"
+"""The error code of a write that might never end or fill the disk, and so needs a trial run."""
+
+Counters: TypeAlias = tuple[int, int, int]
+"""A client's `last_insert_rowid()`, `changes()` and `total_changes()`."""
+
+
+class _Record(msgspec.Struct, array_like=True):
+    """A part of a message."""
+
+
+class Statement(_Record):
+    """A statement, with everything besides the database on which its effect depends."""
+
+    sql: str
+    args: Any = ()
+    """A list or a dictionary of values; with `many`, a list of those."""
+    many: bool = False
+    dml: bool = False
+    """Whether it is an INSERT, UPDATE or DELETE."""
+    settings: int = 0
+    seed: bytes = b""
+    """Determines the results of `random()` and `randomblob()`."""
+    counters: Counters | None = None
+    """None continues with those that the statement before it has left."""
+    time_ms: int = 0
+    """The time of `'now'`; 0 stands for the time of the batch in the log."""
+    returns: list[Return] = []
+    """What the program's functions have returned in the trial run, in the order of the calls."""
+    expected: bytes | None = None
+    """A digest of the outcome of the trial run, which the client has seen."""
+
+
+class Profile(_Record):
+    """Those properties of a connection that cannot be taken back without a trace.
+
+    It travels in encoded form, which is empty for a connection without any.
+    """
+
+    functions: list[Function] = []
+    case_sensitive_like: bool = False
+
+
+# -- the payloads of commands in the log --
+
+
+class Write(msgspec.Struct, array_like=True, tag=0):
+    """Execute encoded `Statement`s as one transaction."""
+
+    statements: list[bytes]
+    version: str
+    """The SQLite of the member that has sent the write."""
+    atomic: bool = False
+    """Whether an error undoes everything, even what OR FAIL would keep."""
+    profile: bytes = b""
+    tried: bool = False
+    """Whether the statements have had a trial run."""
+    portable: bool = False
+    """Whether other versions of SQLite may execute them."""
+
+
+class Vacuum(msgspec.Struct, array_like=True, tag=1):
+    """Execute VACUUM."""
+
+    profile: bytes = b""
+
+
+class Piece(msgspec.Struct, array_like=True, tag=2):
+    """Store a piece of a large `Write` or of a file.  The index 0 discards earlier pieces."""
+
+    index: int
+    data: bytes
+
+
+class WritePieces(msgspec.Struct, array_like=True, tag=3):
+    """Execute the `Write` that the stored pieces make up."""
+
+
+class ImportPieces(msgspec.Struct, array_like=True, tag=4):
+    """Replace the database by the file that the stored pieces make up."""
+
+
+class DiscardPieces(msgspec.Struct, array_like=True, tag=5):
+    """Discard the stored pieces."""
+
+
+Payload: TypeAlias = Write | Vacuum | Piece | WritePieces | ImportPieces | DiscardPieces
+
+
+class Outcome(_Record):
+    """The result of a payload: that of each statement up to the one that has failed, if any."""
+
+    results: list[StmtResult] = []
+    error: Error | None = None
+
+
+def needs_trial() -> HranaError:
+    """Return the error that makes the sender repeat a write in a trial run."""
+    return HranaError(Error("the write needs a trial run", NEEDS_TRIAL, 1))
+
+
+encode: Final = msgspec.msgpack.Encoder().encode
+decode_statement: Final = msgspec.msgpack.Decoder(Statement).decode
+decode_profile: Final = msgspec.msgpack.Decoder(Profile).decode
+decode_outcome: Final = msgspec.msgpack.Decoder(Outcome).decode
+_payload_decoder: msgspec.msgpack.Decoder[Payload] = msgspec.msgpack.Decoder(Payload)
+decode_payload: Final = _payload_decoder.decode
