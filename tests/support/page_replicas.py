@@ -17,6 +17,7 @@ from comitia.engine.pages import entries, overlay, page_set, store, vfs, view
 from comitia.engine.pages.connection import PageConnection
 from comitia.engine.pages.entries import Piece
 from comitia.engine.pages.files import Files
+from comitia.engine.sql.legacy.messages import Statement, Write
 from comitia.system import fsync
 
 
@@ -24,6 +25,12 @@ def fill(rows: int, value: str = "printf('%.200c', char(65 + i % 26))") -> str:
     """Return a statement that adds `rows` to the table `t (a, b)`."""
     numbers = f"WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {rows})"
     return f"{numbers} INSERT INTO t SELECT i * 7919 % 1009, {value} FROM n;"
+
+
+def legacy_write(sql: str, database: bytes = b"main") -> list[bytes]:
+    """Return a command of feature level 3, from a member with an older SQLite."""
+    write = Write([entries.encode(Statement(sql))], "3.40.0", tried=True)
+    return [b"write", database, b"3.40.0", entries.encode(write)]
 
 
 def shrink_thresholds(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,6 +16,7 @@ import traceback
 from comitia.engine.messages import FrameBuffer, Start, ToMember, decode_to_engine, framed
 from comitia.engine.scheduler import Scheduler
 from comitia.engine.worker import Engine
+from comitia.system.logging import Logger
 
 CHECK_S = 1.0
 """How often the engine checks its files, and that its parent is alive."""
@@ -87,6 +88,7 @@ def main() -> None:
     with contextlib.suppress(ValueError, OSError):  # macOS refuses an unlimited number
         most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each connection needs two
+    Logger.to_logging = True  # which writes warnings to the member's standard error
     code = 0
     try:
         with contextlib.suppress(ConnectionError):  # the member ended without reading everything

@@ -209,7 +209,9 @@ class SqlDatabase:
         return self._store.check()
 
     def contents(self) -> Iterator[int | tuple[str, bytes]]:
-        if not self.is_legacy:  # the conversion compares the rows
+        if self.is_legacy:
+            yield from self._using_legacy(self.legacy().file.contents())
+        else:
             yield "pages", encode((self.version.id, self.version.size, self.version.digest))
 
     def size(self) -> int:

@@ -25,7 +25,7 @@ from comitia.engine.sql.copies import first_damage
 from comitia.engine.sql.legacy.log_writer import LogWriter
 from comitia.engine.sql.legacy.messages import encode
 from comitia.engine.sql.legacy.pool import ConnectionPool
-from comitia.system.fsync import sync, sync_directory
+from comitia.system import fsync
 
 CHECKPOINT_PAGES: Final = 8000
 """SQLite moves its write-ahead log to the main file at this size, which takes three syncs."""
@@ -74,9 +74,9 @@ class LegacyDatabase:
         aside.parent.mkdir(exist_ok=True)
         for suffix in ("", "-wal"):
             with Path(shutil.copy(f"{self.file.path}{suffix}", f"{aside}{suffix}")).open() as copy:
-                sync(copy.fileno())
-        sync_directory(aside.parent)
-        sync_directory(aside.parent.parent)
+                fsync.sync(copy.fileno())
+        fsync.sync_directory(aside.parent)
+        fsync.sync_directory(aside.parent.parent)
 
     def close(self) -> None:
         """Close the file and the idle connections."""

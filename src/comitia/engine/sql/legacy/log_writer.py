@@ -29,9 +29,12 @@ from comitia.engine.sql.legacy.connection import (
 from comitia.engine.sql.legacy.messages import Outcome, Statement, Write, needs_trial
 from comitia.engine.sql.legacy.pool import ConnectionPool
 from comitia.system import disk
+from comitia.system.logging import Logger
 from comitia.wire.hrana import Error, HranaError, Return, StmtResult
 
 VERSION = apsw.sqlite_lib_version()
+
+log = Logger("comitia.sql")
 
 
 class OutOfSteps(Exception):
@@ -295,6 +298,7 @@ def _mismatch(result: StmtResult | Error) -> Outcome:
     """Return the outcome of a transaction that does not do what its client has seen it do."""
     cause = result.message if isinstance(result, Error) else "a statement had another result"
     text = f"the members could not repeat the transaction, so it was rolled back: {cause}"
+    log.warning("transaction not repeated", sqlite=VERSION, reason=cause)
     return Outcome(error=failure("SQLITE_ERROR", text).error)
 
 

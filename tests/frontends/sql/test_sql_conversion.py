@@ -1,0 +1,116 @@
+"""Members agree on one file of each database that has had statements in its log."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+import apsw
+import pytest
+from node_cluster import eventually
+from page_replicas import fill, legacy_write, shrink_thresholds
+from sql_cluster import SqlCluster, sql_cluster
+
+from comitia.engine.sql.commands import Vote
+from comitia.frontends.sql import conversion
+from comitia.service.engine_backend import EngineBackend
+
+COUNT = "SELECT count(*) FROM t"
+
+
+@pytest.mark.parametrize(
+    ("votes", "running", "expected"),
+    [
+        ("A--", "123", ""),
+        ("AA-", "123", "12"),
+        ("AB-", "12", ""),
+        ("ABB", "123", "23"),
+        ("ABB", "1", ""),
+        ("ABC", "123", "123"),
+        ("aA-", "123", "2"),
+        ("aa-", "123", ""),
+        ("aaB", "123", "12"),
+        ("AB-B", "1234", ""),
+    ],
+)
+def test_the_adopted_file_has_the_rows_of_the_majority(
+    votes: str, running: str, expected: str
+) -> None:
+    """A letter stands for rows, and is small if the file fails its check.  n4 is a learner."""
+    cast = {
+        id: Vote(each.upper().encode(), each.isupper())
+        for id, each in enumerate(votes, 1)
+        if each != "-"
+    }
+    assert conversion.candidates(cast, (1, 2, 3), {*map(int, running)}) == [*map(int, expected)]
+
+
+async def create_legacy_database(cluster: SqlCluster) -> int:
+    """Return the leader."""
+    listener = cluster.listener()
+    for sql in ("CREATE TABLE t (a, b)", fill(2000)):
+        await EngineBackend(listener.backend, listener.machine).execute(legacy_write(sql))
+    for id in cluster.running:
+        assert await cluster.client(id).value(COUNT) == 2000
+    return listener.cluster.view.leader
+
+
+async def assert_converted(cluster: SqlCluster) -> None:
+    machines = [cluster.listener(id).machine for id in cluster.running]
+    await eventually(lambda: all("main" in each.pages.versions for each in machines))
+    for id in cluster.running:
+        await cluster.client(id).execute(fill(1))
+    assert await cluster.client().value(COUNT) == 2003
+    await cluster.assert_equal_rows()
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
+@pytest.mark.usefixtures("patience")
+async def test_a_diverged_leader_waits_for_the_third_vote_and_keeps_its_file_aside(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(conversion, "PAGES_LEVEL", 99)
+    async with sql_cluster(tmp_path, compare_ms=0) as cluster:
+        leader = await create_legacy_database(cluster)
+        directory, listener = tmp_path / f"n{leader}" / "sql", cluster.listener(leader)
+        with contextlib.closing(apsw.Connection(str(directory / "main.sqlite"))) as db:
+            db.execute(fill(7))
+        await cluster.stop(absent := leader % 3 + 1)
+        monkeypatch.setattr(conversion, "PAGES_LEVEL", 4)
+        await eventually(lambda: f"n{absent}" in listener.summary().alarms.get("CONVERSION", ""))
+        await cluster.start(absent)
+        await assert_converted(cluster)
+        (aside,) = tmp_path.glob("n*/sql/diverged/*.sqlite")
+        assert str(aside) in listener.summary().alarms["DIVERGED"]
+        assert apsw.Connection(str(aside)).execute(COUNT).get == 2007
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
+@pytest.mark.usefixtures("patience")
+async def test_another_member_sends_its_file_if_the_first_stops_half_way(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shrink_thresholds(monkeypatch)
+    monkeypatch.setattr(conversion, "PAGES_LEVEL", 99)
+    monkeypatch.setattr(conversion, "STALLED_S", 0.5)
+    write, senders = conversion.Converter._write, []
+
+    async def write_until_the_third_piece(self: conversion.Converter, *words: bytes) -> None:
+        await write(self, *words)
+        senders.extend([self._cluster.id] * (words[0] == b"convert"))
+        if len(senders) == 3 and words[0] == b"convert":
+            self.close()
+
+    monkeypatch.setattr(conversion.Converter, "_write", write_until_the_third_piece)
+    async with sql_cluster(tmp_path) as cluster:
+        await create_legacy_database(cluster)
+        monkeypatch.setattr(conversion, "PAGES_LEVEL", 4)
+        await eventually(lambda: len(senders) >= 3)
+        assert await cluster.client().value(COUNT) == 2000
+        await cluster.stop(senders[2])
+        await eventually(lambda: senders[-1] != senders[2])
+        await cluster.start(senders[2])
+        await assert_converted(cluster)
+        assert not [*tmp_path.glob("n*/sql/diverged")]
