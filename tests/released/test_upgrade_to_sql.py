@@ -1,21 +1,18 @@
-"""SQL becomes available during a rolling upgrade, as soon as no member would misread it."""
+"""SQL during rolling upgrades: from a version without it, and from one that logs statements."""
 
 from __future__ import annotations
 
 import contextlib
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
-from sql_members import PATIENT, SqlMembers
+from sql_members import PATIENT, SqlMembers, execute, sql_members, writing
 from test_rolling_upgrade import program_of
 from timeouts import wait
 
 import comitia.sqlite
-
-
-def execute(url: str, sql: str) -> list[tuple]:
-    with contextlib.closing(comitia.sqlite.connect(url, isolation_level=None)) as db:
-        return db.execute(sql).fetchall()
 
 
 def creates_table(url: str) -> bool:
@@ -50,3 +47,44 @@ def test_sql_is_refused_until_the_last_member_is_upgraded(tmp_path: Path) -> Non
         wait(lambda: len({execute(url, "PRAGMA comitia_digest")[0] for url in urls}) == 1, "rows")
     finally:
         members.stop()
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("patience")
+def test_statements_become_pages_in_a_rolling_upgrade_and_in_a_restore_under_another_sqlite(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    members, old = SqlMembers(tmp_path, 3), program_of("8236f36", tmp_path)
+    members.programs = dict.fromkeys(members.ids, old)
+    search, insert = "SELECT count(*) FROM notes('fox')", "INSERT INTO notes VALUES ('a fox')"
+    try:
+        members.serve(*members.ids)
+        wait(lambda: creates_table(members.url()), "the feature level")
+        execute(members.url("other"), "CREATE VIRTUAL TABLE notes USING fts5(text)")
+        execute(members.url("other"), insert)
+        backup = ["backup", tmp_path / "backup", "--node", members.http(1)]
+        subprocess.run([sys.executable, *old, *backup], check=True)
+        with writing(members.url()):
+            for id in members.ids:
+                del members.programs[id]
+                members.kill(id)
+                members.serve(id)
+                execute(members.url("other", id), insert)
+            wait(lambda: len([*tmp_path.glob("n*/sql/*-checksums")]) == 6, "the conversion")
+        assert execute(members.url("other"), search) == [(4,)]
+        copies = [*tmp_path.glob("n*/sql/main.sqlite")]
+        wait(lambda: len({each.read_bytes() or each for each in copies}) == 1, "equal files")
+        assert not [*tmp_path.glob("n*/sql/diverged")]
+    finally:
+        members.stop()
+
+    newer = "import apsw\napsw.sqlite_lib_version = lambda: '3.99.0'\n"
+    (tmp_path / "sitecustomize.py").write_text(newer)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    restore = ["restore", tmp_path / "backup", "--data", tmp_path / "new", "--nodes", "1", "--yes"]
+    output = subprocess.check_output(
+        [sys.executable, "-m", "comitia", *restore], stderr=subprocess.STDOUT, text=True
+    )
+    with sql_members(tmp_path / "new", cluster=output.split("new cluster ")[1].split()[0]) as new:
+        execute(new.url("other"), insert)
+        assert execute(new.url("other"), search) == [(2,)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -54,6 +55,40 @@ def sql_members(directory: Path, size: int = 1, **settings: str) -> Iterator[Sql
         raise
     finally:
         members.stop()
+
+
+def execute(url: str, sql: str, *args: object) -> list[tuple]:
+    with contextlib.closing(comitia.sqlite.connect(url, isolation_level=None)) as db:
+        return db.execute(sql, args).fetchall()
+
+
+@contextlib.contextmanager
+def writing(url: str) -> Iterator[None]:
+    """Commit transactions during the block, and then check that none is lost."""
+    acknowledged, errors, stop = [], [], threading.Event()
+
+    def write() -> None:
+        with contextlib.closing(comitia.sqlite.connect(url)) as db:
+            while not (stop.wait(0.05) and acknowledged):
+                try:
+                    with db:
+                        added = db.execute("INSERT INTO log VALUES (random()) RETURNING x")
+                        row = added.fetchone()
+                    acknowledged.append(row)
+                except comitia.sqlite.OperationalError as error:
+                    errors.append(error)
+                    if stop.is_set() and len(errors) > 100:
+                        return
+
+    execute(url, "CREATE TABLE IF NOT EXISTS log (x)")
+    (thread := threading.Thread(target=write)).start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+    assert acknowledged, errors
+    assert set(acknowledged) <= set(execute(url, "SELECT x FROM log"))
 
 
 def drop_everything(url: str) -> None:

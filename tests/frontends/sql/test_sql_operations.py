@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from sql_members import PATIENT, SqlMembers, sql_members
+from sql_members import PATIENT, SqlMembers, execute, sql_members, writing
 from timeouts import wait
 
 import comitia.sqlite
@@ -24,40 +24,6 @@ def run(*words: str | Path) -> str:
     done = subprocess.run(command, capture_output=True, text=True, timeout=280, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout + done.stderr
-
-
-def execute(url: str, sql: str, *args: object) -> list[tuple]:
-    with contextlib.closing(comitia.sqlite.connect(url, isolation_level=None)) as db:
-        return db.execute(sql, args).fetchall()
-
-
-@contextlib.contextmanager
-def writing(url: str) -> Iterator[None]:
-    """Commit transactions during the block, and then check that none is lost."""
-    acknowledged, errors, stop = [], [], threading.Event()
-
-    def write() -> None:
-        with contextlib.closing(comitia.sqlite.connect(url)) as db:
-            while not (stop.wait(0.05) and acknowledged):
-                try:
-                    with db:
-                        added = db.execute("INSERT INTO log VALUES (random()) RETURNING x")
-                        row = added.fetchone()
-                    acknowledged.append(row)
-                except comitia.sqlite.OperationalError as error:
-                    errors.append(error)
-                    if stop.is_set() and len(errors) > 100:
-                        return
-
-    execute(url, "CREATE TABLE IF NOT EXISTS log (x)")
-    (thread := threading.Thread(target=write)).start()
-    try:
-        yield
-    finally:
-        stop.set()
-        thread.join()
-    assert acknowledged, errors
-    assert set(acknowledged) <= set(execute(url, "SELECT x FROM log"))
 
 
 def local_url(members: SqlMembers, id: int) -> str:
@@ -82,7 +48,7 @@ def test_a_member_that_lost_its_disk_is_replaced_while_clients_write(
     with sql_members(tmp_path, 3, options="trailing_bytes=0") as members:
         execute(members.url(), "CREATE TABLE large (x)")
         for _ in range(megabytes * 2):  # through the log, so that it is compacted
-            execute(members.url(), "INSERT INTO large VALUES (?)", bytes(500_000))
+            execute(members.url(), "INSERT INTO large VALUES (?)", b"x" * 500_000)
         leader = members.leader()
         lost = leader % 3 + 1
         with writing(members.url("main", leader)):
@@ -132,12 +98,10 @@ def test_sqlite_is_upgraded_member_by_member_while_clients_write(
         "import apsw\napsw.sqlite_lib_version = lambda: '3.99.0'\n"
     )
     with sql_members(tmp_path, 3) as members, writing(members.url()):
-        execute(members.url(), "PRAGMA comitia_replication = changesets")
         monkeypatch.setenv("PYTHONPATH", str(tmp_path))
         for id in members.ids:
             members.processes[id].terminate()
             members.processes[id].wait()
             members.serve(id)
-        execute(members.url(), "PRAGMA comitia_replication = statements")
-        execute(members.url(), "INSERT INTO log VALUES (0)")
+            execute(members.url("main", id), "INSERT INTO log VALUES (0)")
         assert execute(members.url(), "PRAGMA comitia_sqlite_version") == [("3.99.0",)]
