@@ -27,7 +27,6 @@ from comitia.engine.machine import EngineMachine
 from comitia.engine.messages import encode
 from comitia.engine.pages.entries import EMPTY, decode_header
 from comitia.engine.sql.commands import ApplyPiece, DiscardPieces, Remove, Vote
-from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.sql.write_locks import Claim, WriteLocks
 from comitia.machines.state_machine import Command, Millis
@@ -234,10 +233,6 @@ class Sql(EngineMachine):
         if database not in self.databases:
             self.on_legacy()
         return self.submit(database, payload)
-
-    def contents(self, query: ContentQuery) -> Contents | None:
-        """Abstain during a conversion, which compares the rows and settles any difference."""
-        return None if self.pages.votes else super().contents(query)
 
     # -- restarts and snapshots --
 
