@@ -127,6 +127,15 @@ def test_a_start_without_one_of_the_files_leaves_the_main_file_alone(
     assert replica.path.read_bytes() == before
 
 
+def test_a_start_does_not_cut_off_a_damaged_record_that_was_durable(replica: Replica) -> None:
+    replica.commit(fill(1))
+    DAMAGE["frame"](replica.path)
+    size = replica.store.size()
+    with pytest.raises(DamagedPage, match="ends with command"):
+        PageStore(replica.store.files, lambda job: job(), synced=replica.applied)
+    assert replica.store.size() == size
+
+
 def test_a_copy_in_the_middle_of_an_entry_continues_with_the_next_piece(
     replica: Replica, tmp_path: Path
 ) -> None:

@@ -37,10 +37,13 @@ BATCH_PAGES: Final = 64
 class PageStore:
     """One thread applies commands; any thread may use `snapshot`, `sync` and `size`."""
 
-    def __init__(self, files: Files, in_background: Callable[[Callable[[], None]], object]) -> None:
+    def __init__(
+        self, files: Files, in_background: Callable[[Callable[[], None]], object], synced: int = 0
+    ) -> None:
         """Recover the state in `files`; nothing is created before the first command.
 
-        Raises DamagedPage and OSError.
+        `synced` is the number of a command that was durable.  Raises OSError, and DamagedPage
+        before it has changed any file.
         """
         self.files, self._in_background = files, in_background
         self.on_snapshot: Callable[[Snapshot, bool], None] = lambda snapshot, replaced: None
@@ -52,7 +55,7 @@ class PageStore:
         self._journals = _intact_journals(files)
         self._main = MainFile(files, create=False) if files.named(CHECKSUMS).exists() else None
         self._publish()
-        self._recover()
+        self._recover(synced)
 
     @property
     def state(self) -> State:
@@ -68,9 +71,11 @@ class PageStore:
 
     # -- recovery --
 
-    def _recover(self) -> None:
+    def _recover(self, synced: int) -> None:
         if self._main is not None and not self._journals:
             raise self._main.pages.damage("its journal is missing")
+        if self._main is not None and (last := self.state.position.number) < synced:
+            raise self._journals[-1].file.damage(f"it ends with command {last}, not {synced}")
         if self._stored_digest() != self.state.version.digest:
             raise self._journals[-1].file.damage("it does not match the checksums of the pages")
         # What follows the intact records must not reappear behind new ones, after another crash.

@@ -59,7 +59,7 @@ class SqlDatabase:
     def _open(self, host: DatabaseHost) -> None:
         if self._files.named(CHECKSUMS).exists() and not self.path.exists():
             raise FileDamaged(f"{self.path} is missing")
-        self._store = PageStore(self._files, host.in_background)
+        self._store = PageStore(self._files, host.in_background, host.expected.number)
         if self.version.size:
             return
         if self.path.exists():
