@@ -150,14 +150,17 @@ class EngineMachine(FileOwner):
         *,
         writer: bool = False,
         stale: bool = False,
+        urgent: bool = False,
     ) -> Stream:
         """Run `Executor.read` once the engine has executed all commands submitted so far.
 
         `on_end` gets None after the last item, or the text of an error.  If `writer` is true, the
         request runs on the writer thread, before any later command.  Otherwise a `stale` request
         does not wait for the commands, unless the file is being opened or checked against the log.
+        An `urgent` one does not wait for other reads either.
         """
-        kind = Kind.WRITER if writer else Kind.STALE_READ if stale else Kind.READ
+        read = Kind.URGENT if urgent else Kind.STALE_READ if stale else Kind.READ
+        kind = Kind.WRITER if writer else read
         return self._open(database).request(database, kind, request, on_items, on_end)
 
     def notify(self, database: str, message: Any) -> None:

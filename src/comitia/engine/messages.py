@@ -85,6 +85,8 @@ class Kind(IntEnum):
     """Calls `Executor.contents`, and pauses after each of its steps."""
     CHECK = 6
     """Calls `Database.check`, and pauses after each of its steps."""
+    URGENT = 7
+    """Does what `STALE_READ` does, on threads that no number of slow reads can occupy."""
 
 
 class Request(Message):

@@ -46,6 +46,7 @@ from comitia.machines.file_owner import FileDamaged, FileError
 from comitia.system import disk
 
 READER_THREADS = 32
+URGENT_THREADS = 64
 MAX_GROUP = 1000
 """Commands that arrive while the writer is busy share a batch, until it has this many."""
 _WRONG_DATA = (FileDamaged, apsw.CorruptError, apsw.NotADBError)
@@ -64,6 +65,7 @@ class Engine:
         self._writers: dict[str, DatabaseWriter] = {}
         self.requests: dict[int, RunningRequest] = {}
         self.on_reader = self.pool(READER_THREADS, self.directory)
+        self.on_urgent = self.pool(URGENT_THREADS, self.directory)
         self._usage: Usage | None = None
         self._failed = False
         self._lock_fd: int | None = None
@@ -249,6 +251,8 @@ class DatabaseWriter:
             if request.kind in (Kind.WRITER, Kind.COPY, *_STEPPED):
                 self._group = None  # later commands must not overtake it
                 run = self.on_writer
+            elif request.kind is Kind.URGENT and self.opened:
+                run = self._engine.on_urgent
             elif self._executed < self._received and not overtakes:
                 self._reads.append((self._received, request))
                 return

@@ -11,6 +11,7 @@ from comitia.node.application_interface import HostAPI
 TIMEOUT_S = 0.5
 """How long a query waits for answers; a member that hangs is left out."""
 _TOKEN = 8
+_NO_ANSWER = bytes(_TOKEN)
 
 AnswersCallback = Callable[[list[bytes]], None]
 
@@ -51,6 +52,11 @@ class PeerQueries:
         else:
             loop.call_soon(self._close, token)
 
+    def tell(self, member: NodeId, message: bytes) -> None:
+        """Pass `message` to the callback `answer` of one member, unless it is lost on the way."""
+        assert self._host is not None
+        self._host.send_application(member, self._query_tag + _NO_ANSWER + message)
+
     def _close(self, token: bytes) -> None:
         if token in self._open:
             _, answers, done = self._open.pop(token)
@@ -60,7 +66,9 @@ class PeerQueries:
         """Handle another member's question or answer."""
         assert self._host is not None
         kind, token, text = payload[:1], payload[1 : 1 + _TOKEN], payload[1 + _TOKEN :]
-        if kind == self._query_tag:
+        if kind == self._query_tag and token == _NO_ANSWER:
+            self.answer(text)
+        elif kind == self._query_tag:
             self._host.send_application(src, self._answer_tag + token + self.answer(text))
         elif token in self._open and src in self._open[token][0]:
             others, answers, _ = self._open[token]

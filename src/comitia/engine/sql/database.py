@@ -80,14 +80,14 @@ class SqlDatabase:
         legacy = self._legacy
         return max(self._store.state.position, legacy.file.position if legacy else Position())
 
-    def connect(self) -> PageConnection:
-        """Return a new connection, which the caller must close."""
+    def connect(self, trial: bool = False) -> PageConnection:
+        """Return a new connection, which the caller must close; for `trial`, see `legacy`."""
         with self._switching:
-            if not self.is_legacy:
+            if not (self.is_legacy or trial):
                 return PageConnection(self._vfs)
             from comitia.engine.sql.legacy.database import LegacyReader
 
-            return LegacyReader(self._vfs, self.legacy().file)
+            return LegacyReader(self._vfs, self.legacy().file, readonly=not trial)
 
     def plain_view(self) -> view.View:
         """Return the decided contents; before the conversion, this takes a copy."""

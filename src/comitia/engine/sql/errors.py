@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from comitia.engine.sql.messages import NEEDS_TRIAL
 from comitia.wire.hrana import Error, HranaError
 
 _NUMBERS: Final = {
@@ -34,11 +33,6 @@ def failure(code: str, message: str) -> HranaError:
 def foreign_key_violation() -> HranaError:
     """Return the error of a COMMIT that would leave a deferred foreign key violated."""
     return failure("SQLITE_CONSTRAINT_FOREIGNKEY", "FOREIGN KEY constraint failed")
-
-
-def needs_trial() -> HranaError:
-    """Return the error that makes the front end repeat a write in a trial run."""
-    return failure(NEEDS_TRIAL, "the write needs a trial run")
 
 
 def lock_lost() -> HranaError:

@@ -1,14 +1,13 @@
 """The functions and collations of a program, as SQLite sees them.
 
-SQLite gets only stubs, which hand each call to a *caller*.  In a read or a trial run, the caller
-asks the client, or a function that this member has loaded.  When members execute the log, it
-returns what the trial run has recorded.  So no member's own setting can change a write.
+SQLite gets only stubs, which hand each call to a *caller*.  That asks the client, or a function
+that this member has loaded.
 """
 
 from __future__ import annotations
 
 import pkgutil
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import cache, partial
 from itertools import count
 from typing import Any, TypeAlias
@@ -46,12 +45,6 @@ def register(db: apsw.Connection, function: Function, invoke: _Invoke | None) ->
         db.create_aggregate_function(name, instance, narg, flags=flags)
     else:
         db.create_window_function(name, instance, narg, flags=flags)
-
-
-def replaying(returns: Iterable[Return]) -> Caller:
-    """Return a caller that answers with `returns`, one after the other."""
-    remaining = iter(returns)
-    return lambda call: next(remaining, Return(error=f"{call.name} has no recorded result"))
 
 
 class LoadedFunctions:

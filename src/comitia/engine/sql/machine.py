@@ -8,6 +8,8 @@ It needs no file for that, so all members accept and refuse alike, and answer at
 | `renew DATABASE OWNER`, `unlock DATABASE OWNER` | renews the owner's lease, or ends its claim |
 | `expire DATABASE RENEWAL` | ends a lease |
 | `pages DATABASE OWNER HEADER DATA NOTE...` | applies a piece of the lock holder's entry |
+| `note DATABASE OWNER NOTE...` | passes the lock holder's notes to all members, without pages |
+| `early DATABASE OWNER FLAG` | announces whether the holder's clients get early answers |
 | `remove DATABASE OWNER` | removes the database, if the owner holds the lock |
 | `freeze DATABASE` | begins the conversion of a legacy database, which then accepts no statement |
 | `vote DATABASE ROWS SOUND` | records what a member has found in its file |
@@ -92,7 +94,7 @@ class Sql(EngineMachine):
         self.version: bytes | None = None
         """The SQLite that legacy statements must come from, which the first of them chooses."""
         self.on_entry: Callable[[str, Sequence[bytes]], None] = lambda database, notes: None
-        """Called with the notes of each accepted last piece."""
+        """Called with the notes of each accepted last piece, and of `note`."""
         self.on_legacy: Callable[[], object] = lambda: None
         """Called, from any thread, when a legacy database appears."""
 
@@ -118,6 +120,13 @@ class Sql(EngineMachine):
                 if self.is_legacy(database):
                     return CONVERTING
                 return self._apply_piece(database, owner, header, data, notes)
+            case [b"note" | b"early" as verb, name, owner, *arguments]:
+                if self.locks.holder(database := _text(name)) != owner:
+                    return EXPIRED
+                if verb == b"note":
+                    self.on_entry(database, arguments)
+                else:
+                    self.locks.announce_early_answers(database, arguments == [b"1"])
             case [b"remove", name, owner]:
                 if self.locks.holder(_text(name)) != owner:
                     return EXPIRED

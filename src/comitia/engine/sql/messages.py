@@ -1,7 +1,7 @@
-"""What the SQL front end and the executor tell each other, through the log or directly.
+"""What the SQL front end and the engine tell each other.
 
-`Statement`, `Profile` and the payloads are stored in the log.  Their fields, and the values of the
-settings, must never change; new ones go last, and need a feature level.
+`Write` and `Receipt` also travel between members.  Their fields, and the values of the settings,
+must never change; new ones go last.
 """
 
 from __future__ import annotations
@@ -24,8 +24,6 @@ RECURSIVE_TRIGGERS: Final = 4
 LEGACY_ALTER_TABLE: Final = 8
 IGNORE_CHECK_CONSTRAINTS: Final = 16
 REVERSE_UNORDERED_SELECTS: Final = 32
-CHANGESET: Final = 64
-"""The statement copies rows that another has changed, so triggers must not fire again."""
 PRAGMA_SETTINGS: Final = {
     "foreign_keys": FOREIGN_KEYS,
     "defer_foreign_keys": DEFER_FOREIGN_KEYS,
@@ -34,9 +32,6 @@ PRAGMA_SETTINGS: Final = {
     "ignore_check_constraints": IGNORE_CHECK_CONSTRAINTS,
     "reverse_unordered_selects": REVERSE_UNORDERED_SELECTS,
 }
-
-NEEDS_TRIAL: Final = "NEEDS_TRIAL"
-"""The error code of a write that might never end or fill the disk, and so needs a trial run."""
 
 Counters: TypeAlias = tuple[int, int, int]
 """A client's `last_insert_rowid()`, `changes()` and `total_changes()`."""
@@ -47,7 +42,7 @@ class _Record(msgspec.Struct, array_like=True):
 
 
 class Statement(_Record):
-    """A statement, with everything besides the database on which its effect depends."""
+    """A statement, with the state of its client that a pooled connection lacks."""
 
     sql: str
     args: Any = ()
@@ -56,16 +51,10 @@ class Statement(_Record):
     dml: bool = False
     """Whether it is an INSERT, UPDATE or DELETE."""
     settings: int = 0
-    seed: bytes = b""
-    """Determines the results of `random()` and `randomblob()`."""
     counters: Counters | None = None
     """None continues with those that the statement before it has left."""
     time_ms: int = 0
-    """The time of `'now'`; 0 stands for the time of the batch in the log."""
-    returns: list[Return] = []
-    """What the program's functions have returned in the trial run, in the order of the calls."""
-    expected: bytes | None = None
-    """A digest of the outcome of the trial run, which the client has seen."""
+    """The time of `'now'`."""
 
 
 class Profile(_Record):
@@ -78,63 +67,83 @@ class Profile(_Record):
     case_sensitive_like: bool = False
 
 
-# -- the payloads of commands in the log --
+# -- single writes --
 
 
-class Write(msgspec.Struct, array_like=True, tag=0):
-    """Execute encoded `Statement`s as one transaction."""
+class Write(_Record):
+    """A single write: a whole transaction that arrives in one request."""
 
-    statements: list[bytes]
-    version: str
-    """The SQLite of the member that has sent the write."""
+    statements: list[Statement]
     atomic: bool = False
     """Whether an error undoes everything, even what OR FAIL would keep."""
     profile: bytes = b""
-    tried: bool = False
-    """Whether the statements have had a trial run."""
-    portable: bool = False
-    """Whether other versions of SQLite may execute them."""
-
-
-class Vacuum(msgspec.Struct, array_like=True, tag=1):
-    """Execute VACUUM."""
-
-    profile: bytes = b""
-
-
-class Piece(msgspec.Struct, array_like=True, tag=2):
-    """Store a piece of a large `Write` or of a file.  The index 0 discards earlier pieces."""
-
-    index: int
-    data: bytes
-
-
-class WritePieces(msgspec.Struct, array_like=True, tag=3):
-    """Execute the `Write` that the stored pieces make up."""
-
-
-class ImportPieces(msgspec.Struct, array_like=True, tag=4):
-    """Replace the database by the file that the stored pieces make up."""
-
-
-class DiscardPieces(msgspec.Struct, array_like=True, tag=5):
-    """Discard the stored pieces."""
-
-
-Payload: TypeAlias = Write | Vacuum | Piece | WritePieces | ImportPieces | DiscardPieces
+    ticket: bytes = b""
+    """Identifies a write that another member has forwarded."""
 
 
 class Outcome(_Record):
-    """The result of a payload: that of each statement up to the one that has failed, if any."""
+    """The result of a `Write`: that of each statement up to the one that has failed, if any."""
 
     results: list[StmtResult] = []
     error: Error | None = None
+    own_commit: bool = False
+    """Whether the write has changed the file in a commit that it shares with no other."""
 
 
-# -- requests to one member's engine --
+class Receipt(_Record):
+    """The record of a forwarded write, which enters the log together with its changes."""
+
+    ticket: bytes
+    outcome: Outcome | None
+    """None if the write was not executed, because it needs a transaction of its own."""
+
+
+# -- the requests of the member that holds the claim --
+
+
+class TenureRequest(msgspec.Struct, array_like=True, tag=True):
+    """A request about the commits that a member makes under one claim; they count from 1."""
+
+    tenure: int
+
+
+class BeginTenure(TenureRequest):
+    """Accept commits on top of the decided file."""
+
+    legacy: bool = False
+    """Whether the log must carry statements, because the database is not converted yet."""
+
+
+class EndTenure(TenureRequest):
+    """Drop the commits that are not decided."""
+
+
+class WriteBatch(TenureRequest):
+    """Execute and commit single writes."""
+
+    writes: list[Write]
+    seals: bool = False
+    """Whether to do what `NextPiece` does afterwards."""
+
+
+class NextPiece(TenureRequest):
+    """Return the next piece of the entry that is being sent, or else begin the next entry."""
+
+
+class EntryPiece(_Record):
+    """A part of the entry for a group of commits."""
+
+    pages: tuple[bytes, bytes] | None
+    """The header and the data for the log; None if the group has changed nothing."""
+    completes: int = 0
+    """In the last piece, the number of the group's last commit."""
+    receipts: list[Receipt] = []
+
+
+# -- the requests of a stream --
 
 Phase: TypeAlias = Literal["autocommit", "read", "write"]
-"""A session is in no transaction, in one that reads from a snapshot, or in a trial run."""
+"""A session is in no transaction, in one that reads from a snapshot, or holds the write lock."""
 
 
 class _Operation(msgspec.Struct, array_like=True, tag=True):
@@ -159,24 +168,36 @@ class Prepare(_Operation):
     sql: str
 
 
-class Try(_Operation):
-    """Execute a write in the trial run, and return what the log must carry for it."""
+class Change(_Operation):
+    """Execute a statement that writes."""
 
     statement: Statement
-    changeset: bool = False
     temporary: bool = False
-    """Whether the client may have temporary tables, so that it needs a connection of its own."""
+    """Whether it creates a temporary object, so that the client needs a connection of its own."""
+    implicit: bool = False
+    """Whether it is the whole transaction, which SQLite begins and ends by itself."""
+
+
+class ImportChunk(_Operation):
+    """Append to the file that replaces the database at the `Commit`."""
+
+    data: bytes
+
+
+class Commit(_Operation):
+    """Commit, and add the changes to the open group."""
+
+    most_bytes: int | None
+    """A transaction that has written more stays with its session, until the next `Commit`."""
+    seals: bool = False
 
 
 class End(_Operation):
     """Close the result and roll back the transaction."""
 
-    save_temporary: bool = False
-    """Whether to copy the temporary tables first, for `RestoreTemporary`."""
 
-
-class RestoreTemporary(_Operation):
-    """Give the temporary tables the contents that they had in a transaction that has committed."""
+class CountCommits(_Operation):
+    """Return the number of commits that the session's snapshot has."""
 
 
 class ExportChunk(_Operation):
@@ -198,12 +219,12 @@ class CloseSession(_Operation):
 
 
 Operation: TypeAlias = (
-    Query | NextPage | Prepare | Try | End | RestoreTemporary | ExportChunk | DigestRows
-    | ListFunctions | CloseSession
+    Query | NextPage | Prepare | Change | ImportChunk | Commit | End | CountCommits | ExportChunk
+    | DigestRows | ListFunctions | CloseSession
 )  # fmt: skip
 
 
-class SessionRequest(_Record):
+class SessionRequest(msgspec.Struct, array_like=True, tag=True):
     """A request of one client's stream.  A session has at most one in the engine at a time."""
 
     session: int
@@ -214,25 +235,36 @@ class SessionRequest(_Record):
     phase: Phase = "autocommit"
     begins: bool = False
     """Whether the phase begins with this request.  If not, the session must be in it already."""
-    savepoints: list[str] = []
-    """SAVEPOINT, RELEASE and ROLLBACK TO statements to execute first."""
+    preamble: list[str] = []
+    """Statements about savepoints and deferred keys to execute first."""
     setup: str = ""
     """The member's setting `sql_functions`."""
+    tenure: int = 0
+    """If this is not 0, the session sees the undecided commits of that tenure."""
+    decided: int | None = None
+    """The tenure's last decided commit, if the member wants to know whether an answer depends on
+    later ones.
+    """
+    has_read: bool = False
+    """Whether a write phase that begins continues a read phase, which the session must be in."""
 
 
-class SessionReply(_Record):
-    """The answer to a `SessionRequest`."""
+class Reply(_Record):
+    """The answer to any request."""
 
     result: StmtResult | DescribeResult | Chunk | None = None
     error: Error | None = None
     phase: Phase = "autocommit"
-    recorded: list[bytes] = []
-    """The encoded `Statement`s with which all members repeat a `Try`."""
-    violations: bool = False
-    """Whether deferred foreign keys are violated, so that a COMMIT must fail."""
+    commit: int = 0
+    """The last commit of the tenure that the request has seen or made."""
+    independent: bool = False
+    """Whether the decided file gives the same answer."""
+    written_bytes: int = 0
+    """The size of the pages that a `Commit` has changed."""
+    piece: EntryPiece | None = None
+    outcomes: list[tuple[int, Outcome | None]] = []
+    """Those of a `WriteBatch`, each after the number of its commit; for None, see `Receipt`."""
     functions: list[Function] = []
-    growth: int = 0
-    """The bytes by which the trial run has enlarged the database."""
 
 
 class Notice(_Record):
@@ -243,12 +275,11 @@ class Notice(_Record):
     returned: Return | None = None
 
 
+Request: TypeAlias = SessionRequest | BeginTenure | EndTenure | WriteBatch | NextPiece
+
 encode: Final = msgspec.msgpack.Encoder().encode
-decode_statement: Final = msgspec.msgpack.Decoder(Statement).decode
 decode_profile: Final = msgspec.msgpack.Decoder(Profile).decode
-decode_outcome: Final = msgspec.msgpack.Decoder(Outcome).decode
-decode_request: Final = msgspec.msgpack.Decoder(SessionRequest).decode
-decode_reply: Final = msgspec.msgpack.Decoder(SessionReply).decode
+_request_decoder: msgspec.msgpack.Decoder[Request] = msgspec.msgpack.Decoder(Request)
+decode_request: Final = _request_decoder.decode
+decode_reply: Final = msgspec.msgpack.Decoder(Reply).decode
 decode_notice: Final = msgspec.msgpack.Decoder(Notice).decode
-_payload_decoder: msgspec.msgpack.Decoder[Payload] = msgspec.msgpack.Decoder(Payload)
-decode_payload: Final = _payload_decoder.decode

@@ -1,4 +1,4 @@
-"""The pool of connections that reads, trial runs and the log's commands share."""
+"""The pool of connections that the clients of one database share."""
 
 from __future__ import annotations
 
@@ -6,19 +6,23 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
-import apsw
-
+from comitia.engine.pages.vfs import PageConnection
 from comitia.engine.sql.connection import Connection
+from comitia.system import time
 
 IDLE_CONNECTIONS: Final = 8
+"""This many stay open however long they are idle."""
+MAX_IDLE_CONNECTIONS: Final = 32
+IDLE_S: Final = 5.0
+"""The others close after this time; each new connection must parse the whole schema."""
 
 
 class ConnectionPool:
     """The idle connections to one database.  Any thread may use the pool."""
 
-    def __init__(self, connect: Callable[[], apsw.Connection]) -> None:
+    def __init__(self, connect: Callable[[], PageConnection]) -> None:
         self._connect = connect
-        self._idle: list[Connection] = []
+        self._idle: list[tuple[Connection, float]] = []  # each with the time at which it expires
         self._mutex = threading.Lock()
         self.lent = 0
         """The number of connections that were taken and not given back."""
@@ -27,9 +31,14 @@ class ConnectionPool:
         """Return a connection with the encoded `Profile`; the last used has the warmest cache."""
         with self._mutex:
             for index in range(len(self._idle) - 1, -1, -1):
-                if self._idle[index].profile == profile:
+                connection = self._idle[index][0]
+                if connection.pages.obsolete:
+                    del self._idle[index]
+                    connection.pages.close()
+                elif connection.profile == profile:
+                    del self._idle[index]
                     self.lent += 1
-                    return self._idle.pop(index)
+                    return connection
         connection = Connection(self._connect())
         connection.configure(profile)
         with self._mutex:
@@ -37,19 +46,22 @@ class ConnectionPool:
         return connection
 
     def give_back(self, connection: Connection) -> None:
-        """Take back a connection that is in no transaction."""
+        """Take back a connection that was released."""
         connection.caller = connection.should_stop = None
-        surplus = [connection]
+        now_s, idle = time.monotonic(), self._idle
         with self._mutex:
             self.lent -= 1
             if connection.reusable:
-                self._idle.append(connection)
-                surplus = [self._idle.pop(0)] if len(self._idle) > IDLE_CONNECTIONS else []
-        for each in surplus:
-            each.db.close()
+                idle.append((connection, now_s + IDLE_S))
+            while len(idle) > IDLE_CONNECTIONS and (
+                len(idle) > MAX_IDLE_CONNECTIONS or idle[0][1] < now_s
+            ):
+                idle.pop(0)[0].pages.close()
+        if not connection.reusable:
+            connection.pages.close()
 
     def close(self) -> None:
         """Close the idle connections."""
         with self._mutex:
             while self._idle:
-                self._idle.pop().db.close()
+                self._idle.pop()[0].pages.close()

@@ -12,9 +12,8 @@ from itertools import islice
 from typing import Final
 
 from comitia.engine.sql.connection import STATEMENT_ERRORS, Connection, Rows, too_large
-from comitia.engine.sql.functions import replaying
 from comitia.engine.sql.messages import MAX_RESULT, PAGE, Statement, encode
-from comitia.wire.hrana import Return, StmtResult, Value
+from comitia.wire.hrana import Call, Return, StmtResult, Value
 
 MAX_NOTED_BYTES: Final = 4 << 20
 """A transaction whose reads need more memory than this is held to SQLite's rule."""
@@ -31,10 +30,18 @@ class NotedRead:
         self.complete = False
         """Whether the client knows that no further row exists."""
         self.failed = False
+        self.calls: list[tuple[bytes, Return]] = []
+        """The calls of the program's functions, each with its result."""
 
     def holds(self, connection: Connection) -> bool:
         """Execute the read again, and return whether the client would have seen the same."""
-        connection.caller = replaying(self.statement.returns)
+        calls = iter(self.calls)
+
+        def repeat(call: Call) -> Return:
+            noted, answer = next(calls, (b"", Return()))
+            return answer if noted == _identity(call) else Return(error="the call is a new one")
+
+        connection.caller = repeat
         digest, rows = blake2b(digest_size=16), None
         try:
             rows = connection.query(self.statement)
@@ -42,8 +49,6 @@ class NotedRead:
             for row in islice(rows, self.count + (self.complete or self.failed)):
                 digest.update(encode(row))
         except STATEMENT_ERRORS as error:
-            if connection.is_member_failure(error):
-                raise
             digest.update(connection.explain(error).message.encode())
         finally:
             connection.caller = None
@@ -55,10 +60,7 @@ class NotedRead:
 class ReadSet:
     """The reads of a transaction that has not written yet."""
 
-    def __init__(self, connection: Connection) -> None:
-        """Begin the transaction, and with it the snapshot."""
-        connection.db.execute("BEGIN")
-        self._data_version = connection.db.execute("PRAGMA data_version").get
+    def __init__(self) -> None:
         self._reads: list[NotedRead] = []
         self._size = 0
 
@@ -69,10 +71,15 @@ class ReadSet:
         self._reads.append(NotedRead(statement))
         return self._reads[-1]
 
-    def note_return(self, answer: Return) -> None:
-        """Add the result of a function that the last read has called."""
-        if self._grow(100 + len(encode(answer))) and self._reads:
-            self._reads[-1].statement.returns.append(answer)
+    def note_call(self, call: Call, answer: Return) -> None:
+        """Add a call that the last read has made."""
+        identity = _identity(call)
+        if self._grow(150 + len(encode(answer))) and self._reads:
+            self._reads[-1].calls.append((identity, answer))
+
+    def note_everything(self) -> None:
+        """Add a read whose result changes with every commit."""
+        self._grow(MAX_NOTED_BYTES + 1)
 
     def _grow(self, size: int) -> bool:
         self._size += size
@@ -82,9 +89,11 @@ class ReadSet:
 
     def holds(self, connection: Connection) -> bool:
         """Return whether all reads have the same results in the connection's new transaction."""
-        if connection.db.execute("PRAGMA data_version").get == self._data_version:
-            return True
         return self._size <= MAX_NOTED_BYTES and all(read.holds(connection) for read in self._reads)
+
+
+def _identity(call: Call) -> bytes:
+    return blake2b(encode((call.name, call.method, call.args)), digest_size=16).digest()
 
 
 def fetch(rows: Rows, noted: NotedRead | None, paged: bool, wanted: bool = True) -> StmtResult:

@@ -70,7 +70,7 @@ async def _execute_in_one_round(
     texts: list[Classification],
     result: BatchResult,
 ) -> bool:
-    """Execute an atomic batch of plain writes as one command; return False for any other."""
+    """Execute an atomic batch of plain writes as a single write; return False for any other."""
     writes = texts[1:-2]
     if texts[0].name == "readonly" or any(text.kind is not Kind.WRITE for text in writes):
         return False
@@ -84,7 +84,7 @@ async def _execute_in_one_round(
         return False  # step by step, the error reaches the step that it belongs to
     for statement in statements[1:]:
         statement.counters = None
-    if (outcome := await runner.write_untried(writes, statements, atomic=True)) is None:
+    if (outcome := await runner.write_in_batch(writes, statements, atomic=True)) is None:
         return False
     result.step_results[0] = StmtResult()
     done = outcome.results

@@ -50,12 +50,10 @@ class Classification:
     value: str | None = None
     """The argument of a PRAGMA."""
     dml: bool = False
-    unbounded: bool = False
-    """Whether it is a write that has a query or builds an index, and so needs a trial run."""
+    frees_space: bool = False
+    """Whether it is a DELETE or a DROP, which a nearly full disk still allows."""
     temporary: bool = False
     """Whether it creates something in the temporary schema."""
-    words: frozenset[str] = frozenset()
-    """The words of a write in lower case, among which are the functions that it calls."""
 
 
 _DML: Final = frozenset({"INSERT", "REPLACE", "UPDATE", "DELETE"})
@@ -63,7 +61,6 @@ _DEFINITIONS: Final = frozenset({"CREATE", "ALTER", "DROP", "ANALYZE", "REINDEX"
 _DML_AFTER_WITH: Final = re.compile(
     r"\)\s*(?:insert|update|delete|replace\s+into)\b", re.IGNORECASE
 )
-_WORD: Final = re.compile(r"\b[^\W\d]\w*")
 _NAME: Final = r"(?P<name>[^\0]+)"
 _TRANSACTION: Final = r"(?:\0transaction(?:\0(?!to\0)[^\0]+)?)?"
 _CONTROLS: Final = [  # they match a statement's tokens, joined by zero characters
@@ -125,23 +122,13 @@ _cached: Final = lru_cache(1024)(_classify)
 
 
 def _write(sql: str, keyword: str) -> Classification:
-    words = frozenset(_WORD.findall(sql_text.without_quoted(sql).lower()))
     temporary = False
     if keyword in ("CREATE", "ALTER"):
-        # The authorizer is not asked about a table's new name, nor about a foreign key's parent.
         if re.search(rf"\b{INTERNAL_PREFIX}", sql, re.IGNORECASE):
             reason = f"names that begin with {INTERNAL_PREFIX} belong to Comitia"
             raise failure("SQLITE_AUTH", f"not authorized: {reason}")
         head = [sql_text.unquote(each).lower() for each in islice(sql_text.tokens(sql), 9)]
         schemas = [name for name, dot in pairwise(head) if dot == "."]
         temporary = not {"temp", "temporary"}.isdisjoint(head[1:2]) or "temp" in schemas
-    queries = "select" in words or "join" in words or (keyword == "UPDATE" and "from" in words)
-    creates_index = keyword == "CREATE" and "index" in words
-    return Classification(
-        Kind.WRITE,
-        sql,
-        dml=keyword not in _DEFINITIONS,
-        unbounded=queries or keyword in ("WITH", "REINDEX") or creates_index,
-        temporary=temporary,
-        words=words,
-    )
+    dml, frees_space = keyword not in _DEFINITIONS, keyword in ("DELETE", "DROP")
+    return Classification(Kind.WRITE, sql, dml=dml, frees_space=frees_space, temporary=temporary)

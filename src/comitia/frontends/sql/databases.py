@@ -3,27 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Sequence
 from functools import cache
 from itertools import count
 from typing import Any, Final
 
 from comitia.engine.machine import MAX_DATABASES
-from comitia.engine.sql import machine as states
 from comitia.engine.sql import messages
 from comitia.engine.sql.errors import failure
-from comitia.engine.sql.machine import ANY_VERSION, Sql
-from comitia.frontends.sql.locks import LocalClaim, LockClient
+from comitia.engine.sql.machine import PAGES_LEVEL, Sql
+from comitia.engine.sql.messages import Reply
 from comitia.frontends.sql.outcomes import error_for
-from comitia.machines.state_machine import Command
+from comitia.frontends.sql.writing.claim import Claim
+from comitia.frontends.sql.writing.notes import decode_forward
+from comitia.frontends.sql.writing.tenure import Tenure
+from comitia.frontends.sql.writing.writer import Writer
 from comitia.service.engine_backend import EngineBackend
-from comitia.service.machine_backend import MachineBackend
-from comitia.wire.hrana import OUTCOME_UNKNOWN, UNAVAILABLE, Function, HranaError
+from comitia.service.machine_backend import VERSIONS_UNKNOWN, MachineBackend
+from comitia.wire.hrana import UNAVAILABLE, Function
 
-PIECE: Final = 512 << 10
-"""A larger write travels in pieces of this size, so that it does not hold up other services."""
-_UPGRADE_ADVICE: Final = (
-    "install the same apsw everywhere, or run PRAGMA comitia_replication = changesets"
-)
+_TOTALS: Final = ("requests", "errors", "failures", "transactions", "groups", "lock_timeouts")
 
 
 @cache
@@ -39,17 +38,18 @@ class Databases:
 
     def __init__(self, backend: MachineBackend, machine: Sql) -> None:
         self.backend, self.machine = backend, machine
-        self._engine = EngineBackend(backend, machine)
-        self.locks = LockClient(self._engine, machine.locks)
-        self.session_ids = count(1)
+        self.engine = EngineBackend(backend, machine)
+        self.writers: dict[str, Writer] = {}
+        self.session_ids, self.tenure_ids = count(1), count(1)
         self.loaded_functions: list[Function] | None = None
         """Those of `sql_functions`; None until a stream has asked the engine."""
-        self.totals = dict.fromkeys(("requests", "errors", "failures", "transactions"), 0)
+        self.totals = dict.fromkeys(_TOTALS, 0)
         self._named: set[str] = set()
+        machine.locks.on_change, machine.on_entry = self._lock_changed, self._receive_notes
 
-    def check_name(self, database: str) -> None:
+    def check_name(self, database: str, stale: bool) -> None:
         """Raise HranaError unless a client may open `database`, which need not exist yet."""
-        if self.backend.outdated:
+        if self.backend.outdated and not (stale and self.backend.refusal is VERSIONS_UNKNOWN):
             raise error_for(self.backend.refusal)
         if database in self.machine.databases or database in self._named:
             return
@@ -79,95 +79,61 @@ class Databases:
             else:
                 synced.set_exception(error_for(refusal))
 
-        self._engine.sync(done)
+        self.engine.sync(done)
         return synced
 
-    # -- versions of SQLite --
+    def ask(self, database: str, request: messages.TenureRequest) -> asyncio.Future[Reply]:
+        """Return the engine's reply to `request`, which has an error if the engine has stopped."""
+        reply: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
+        items: list[Any] = []
+
+        def end(error: str | None) -> None:
+            if reply.done():
+                return
+            if error is None:
+                reply.set_result(messages.decode_reply(items[0]))
+            else:
+                reply.set_result(Reply(error=failure(UNAVAILABLE, error).error))
+
+        ordered = isinstance(request, messages.BeginTenure | messages.EndTenure)
+        encoded = messages.encode(request)
+        self.machine.request(database, encoded, items.extend, end, writer=ordered, urgent=True)
+        return reply
+
+    # -- writers --
+
+    def writer(self, database: str) -> Writer:
+        """Return this member's queue for the write lock of `database`."""
+        if database not in self.writers:
+            self.writers[database] = Writer(self, database)
+        return self.writers[database]
+
+    def begin_tenure(self, claim: Claim, on_change: Callable[[], None]) -> Tenure:
+        """Begin to write under a `claim` that was granted."""
+        from comitia.frontends.sql.writing.legacy import LegacyTenure
+
+        kind = LegacyTenure if self.uses_statements(claim.database) else Tenure
+        return kind(self, claim, on_change)
+
+    def uses_statements(self, database: str) -> bool:
+        """Return whether the log cannot carry the pages of `database` yet."""
+        return self.has_old_members or self.machine.is_legacy(database)
 
     @property
-    def uses_changesets(self) -> bool:
-        """Whether the log carries changed rows in place of statements."""
-        return self.machine.version == ANY_VERSION
+    def has_old_members(self) -> bool:
+        """Whether some member may still expect statements in the log, and not pages."""
+        return self.backend.usable < PAGES_LEVEL
 
-    async def check_version(self) -> None:
-        """Raise HranaError if this member must not put statements into the log."""
-        own, chosen = sqlite_version(), self.machine.version
-        if chosen is None:
-            await self._compare_versions()
-        elif chosen not in (ANY_VERSION, own.encode()):
-            text = f"this member has SQLite {own}, and the cluster uses {chosen.decode()}"
-            raise failure("SQLITE_ERROR", f"{text}: {_UPGRADE_ADVICE}")
+    def _lock_changed(self, database: str) -> None:
+        if database in self.writers:
+            self.writers[database].changed()
 
-    async def _compare_versions(self) -> None:
-        """Ask the other members for their SQLite; one that has another would have to stop."""
-        answered: asyncio.Future[list[bytes]] = asyncio.get_running_loop().create_future()
-        self.backend.service.sql_queries.ask(b"sqlite", answered.set_result)
-        found = {sqlite_version(), *(each.decode() for each in await asyncio.shield(answered))}
-        if len(found := found - {""}) > 1:
-            text = f"the members have different versions of SQLite, {' and '.join(sorted(found))}"
-            raise failure("SQLITE_ERROR", f"{text}: {_UPGRADE_ADVICE}")
+    def _receive_notes(self, database: str, notes: Sequence[bytes]) -> None:
+        if database in self.writers:
+            self.writers[database].receive_notes(notes)
 
-    async def set_replication(self, changesets: bool) -> None:
-        """Switch the cluster to changesets, or to statements for this member's SQLite."""
-        if not changesets:
-            await self._compare_versions()
-        version = ANY_VERSION if changesets else sqlite_version().encode()
-        if (reply := await self._engine.execute([b"replicate", version])) != states.OK:
-            raise error_for(reply)
-
-    # -- writes --
-
-    async def write(
-        self, database: str, payload: bytes, portable: bool = False
-    ) -> messages.Outcome | None:
-        """Execute a single write; return None if a transaction holds the lock."""
-        reply = await self._engine.execute(
-            [b"write", database.encode(), _version(portable), payload]
-        )
-        return None if reply == states.LOCKED else _outcome(reply)
-
-    async def send_piece(self, claim: LocalClaim, piece: messages.Piece) -> None:
-        """Store a piece on all members, which has no effect without the commit."""
-        reply = await self._engine.execute(
-            _under_lock(b"piece", claim, messages.encode(piece), True)
-        )
-        try:
-            _outcome(reply)
-        except HranaError as error:
-            if error.error.code != OUTCOME_UNKNOWN:
-                raise
-            raise failure(UNAVAILABLE, "the cluster did not answer in time; try again") from None
-
-    async def commit(self, claim: LocalClaim, payload: bytes, portable: bool) -> messages.Outcome:
-        """Execute `payload` if `claim` still holds the lock, and release the claim."""
-        claim.on_lost = None
-        try:
-            if len(payload) > PIECE:
-                for index, at in enumerate(range(0, len(payload), PIECE)):
-                    await self.send_piece(claim, messages.Piece(index, payload[at : at + PIECE]))
-                payload = messages.encode(messages.WritePieces())
-            return _outcome(
-                await self._engine.execute(_under_lock(b"commit", claim, payload, portable))
-            )
-        finally:
-            self.locks.release(claim)
-
-    def discard_pieces(self, claim: LocalClaim) -> None:
-        """Free the space of pieces that will never be used, and release the claim."""
-        command = _under_lock(b"commit", claim, messages.encode(messages.DiscardPieces()), True)
-        self._engine.write(command, lambda outcome: None, frees_space=True)
-        self.locks.release(claim)
-
-
-def _version(portable: bool) -> bytes:
-    return ANY_VERSION if portable else sqlite_version().encode()
-
-
-def _under_lock(verb: bytes, claim: LocalClaim, payload: bytes, portable: bool) -> Command:
-    return [verb, claim.database.encode(), _version(portable), payload, claim.owner]
-
-
-def _outcome(reply: Any) -> messages.Outcome:
-    if type(reply) is not bytes:
-        raise error_for(reply)
-    return messages.decode_outcome(reply)
+    def receive_writes(self, encoded: bytes) -> None:
+        """Handle the `Forward` of another member."""
+        message = decode_forward(encoded)
+        if message.database in self.writers:
+            self.writers[message.database].receive_writes(message)

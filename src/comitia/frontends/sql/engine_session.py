@@ -10,10 +10,10 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from comitia.engine.sql import messages
-from comitia.engine.sql.errors import failure
-from comitia.engine.sql.messages import Notice, Operation, Phase, SessionReply, SessionRequest
+from comitia.engine.sql.errors import failure, lock_lost
+from comitia.engine.sql.messages import Notice, Operation, Phase, Reply, SessionRequest
 from comitia.frontends.sql.databases import Databases
-from comitia.frontends.sql.locks import LocalClaim
+from comitia.frontends.sql.writing.tenure import Tenure
 from comitia.wire.hrana import UNAVAILABLE, Call, HranaError, Options, Return
 
 Callback: TypeAlias = Callable[[Call], Awaitable[Return]]
@@ -28,64 +28,101 @@ class EngineSession:
 
     def __init__(self, databases: Databases, options: Options, callback: Callback | None) -> None:
         self.databases, self.options, self._callback = databases, options, callback
+        self.writer = databases.writer(options.database)
         self.profile = b""
         """The encoded `Profile` of the stream."""
         self.received = 0
         """The bytes of all replies so far."""
         self.commits = 0
         """How many writes and transactions of the stream the log has executed."""
+        self.own_commits = 0
+        """Those of them that have changed the file, in a commit that no other stream shares."""
         self._id, self._serial = next(databases.session_ids), 0
-        self._queue: deque[tuple[SessionRequest, asyncio.Future[SessionReply] | None]] = deque()
+        self._queue: deque[tuple[SessionRequest, asyncio.Future[Reply] | None]] = deque()
+        self._loop = asyncio.get_running_loop()
+        self._has_read = False
         self._reply, self._closed = b"", False
         self._calling: asyncio.Future[Return] | None = None
-        self._waiter: asyncio.Future[LocalClaim] | None = None
+        self._waiter: asyncio.Future[Any] | None = None
+        self._tenure: Tenure | None = None  # that of the awaited request
+
+    async def begin_reading(
+        self, operation: Operation, phase: Phase
+    ) -> tuple[Reply, Tenure | None]:
+        """Execute `operation` on a new snapshot; also return the tenure on which that rests."""
+        while True:
+            tenure = None if self.options.stale else await self.writer.read_barrier()
+            reply = await self.execute(operation, phase, phase == "read", [], tenure)
+            if tenure is None or reply.error != lock_lost().error:
+                return reply, tenure
+
+    async def execute(
+        self,
+        operation: Operation,
+        phase: Phase,
+        begins: bool,
+        preamble: list[str],
+        tenure: Tenure | None,
+    ) -> Reply:
+        """Do what `ask` does, and hold the reply back until the client may know it."""
+        reply = await self.ask(operation, phase, begins, preamble, tenure)
+        if tenure is None:
+            return reply
+        if reply.error is not None and reply.error == lock_lost().error:
+            tenure.end(reply.error)  # the engine no longer has its commits
+        try:
+            await tenure.clearance(reply.commit, reply.independent)
+        except HranaError as lost:
+            self.tell(messages.End())
+            return Reply(error=lost.error)
+        return reply
 
     def ask(
         self,
         operation: Operation,
         phase: Phase = "autocommit",
         begins: bool = False,
-        savepoints: list[str] | None = None,
-    ) -> asyncio.Future[SessionReply]:
+        preamble: list[str] | None = None,
+        tenure: Tenure | None = None,
+    ) -> asyncio.Future[Reply]:
         """Return the engine's reply to `operation`.  It fails only if the engine was replaced."""
-        reply: asyncio.Future[SessionReply] = asyncio.get_running_loop().create_future()
-        self._enqueue(operation, phase, begins, savepoints or [], reply)
+        reply: asyncio.Future[Reply] = self._loop.create_future()
+        request, self._tenure = self._request(operation, phase), tenure
+        request.begins, request.preamble = begins, preamble or []
+        if tenure is not None:
+            request.tenure = tenure.id
+            request.decided = tenure.decided if tenure.answers_early else None
+        self._enqueue(request, reply)
         return reply
 
     def tell(self, operation: Operation, phase: Phase = "autocommit") -> None:
         """Send an `operation` whose reply nobody needs."""
-        self._enqueue(operation, phase, False, [], None)
+        self._enqueue(self._request(operation, phase), None)
 
-    def _enqueue(
-        self,
-        operation: Operation,
-        phase: Phase,
-        begins: bool,
-        savepoints: list[str],
-        reply: asyncio.Future[SessionReply] | None,
-    ) -> None:
+    def _request(self, operation: Operation, phase: Phase) -> SessionRequest:
+        self._serial += 1
+        limit, setup = self.options.time_limit, self.databases.backend.settings.sql_functions
+        request = SessionRequest(self._id, self._serial, operation, limit, self.profile, phase)
+        request.setup, request.has_read = setup, self._has_read
+        self._has_read = phase == "read" and type(operation) is not messages.End
+        return request
+
+    def _enqueue(self, request: SessionRequest, reply: asyncio.Future[Reply] | None) -> None:
         if self._closed:  # a late request would open a session that nobody closes
             if reply is not None:
                 reply.set_exception(failure(UNAVAILABLE, "the stream was closed"))
             return
-        self._serial += 1
-        limit, setup = self.options.time_limit, self.databases.backend.settings.sql_functions
-        request = SessionRequest(
-            self._id, self._serial, operation, limit, self.profile, phase, begins, savepoints, setup
-        )
         self._queue.append((request, reply))
         if len(self._queue) == 1:
             self._send(request)
 
     def _send(self, request: SessionRequest) -> None:
         database, encoded = self.options.database, messages.encode(request)
-        writer, has_snapshot = (
-            request.phase == "write",
-            request.phase == "read" and not request.begins,
-        )
-        stale = self.options.stale or has_snapshot
+        has_snapshot = request.phase == "read" and not request.begins
+        stale = self.options.stale or has_snapshot or type(request.operation) is messages.NextPage
+        urgent = request.phase == "write"
         self.databases.machine.request(
-            database, encoded, self._receive, self._end, writer=writer, stale=stale
+            database, encoded, self._receive, self._end, stale=stale, urgent=urgent
         )
 
     def _receive(self, items: list[Any]) -> None:
@@ -93,7 +130,7 @@ class EngineSession:
             if type(item) is bytes:
                 self._reply = item
             else:
-                self._call(msgspec.convert(item, Call))
+                self._call(*msgspec.convert(item, tuple[Call, int]))
 
     def _end(self, error: str | None) -> None:
         _, reply = self._queue.popleft()
@@ -111,8 +148,13 @@ class EngineSession:
         else:
             reply.set_exception(failure(UNAVAILABLE, error))
 
-    def _call(self, call: Call) -> None:
-        serial = self._queue[0][0].serial
+    def _call(self, call: Call, commit: int) -> None:
+        serial, tenure = self._queue[0][0].serial, self._tenure
+
+        async def call_client(callback: Callback) -> Return:
+            if tenure is not None:  # the arguments may come from undecided commits
+                await tenure.clearance(commit)
+            return await callback(call)
 
         def returned(calling: asyncio.Future[Return]) -> None:
             if calling.cancelled() or calling is not self._calling:
@@ -127,16 +169,16 @@ class EngineSession:
         if self._callback is None:
             self._notify(serial, Return(error=f"this client cannot run the function {call.name}"))
         else:
-            self._calling = asyncio.ensure_future(self._callback(call))
+            self._calling = asyncio.ensure_future(call_client(self._callback))
             self._calling.add_done_callback(returned)
 
     def _notify(self, serial: int, answer: Return | None) -> None:
         notice = messages.encode(Notice(self._id, serial, answer))
         self.databases.machine.notify(self.options.database, notice)
 
-    async def wait_for_lock(self, waiter: asyncio.Future[LocalClaim]) -> LocalClaim:
-        """Await `waiter` in such a way that `interrupt` ends the wait."""
-        self._waiter = waiter
+    async def take_turn(self, write: messages.Write | None = None) -> Any:
+        """Return the result of `Writer.enqueue`, in such a way that `interrupt` ends the wait."""
+        waiter = self._waiter = self.writer.enqueue(write, self.options.timeout)
         try:
             return await waiter
         finally:
@@ -146,7 +188,7 @@ class EngineSession:
         """Make the awaited request fail soon.  A wait for the lock ends with `error`."""
         if self._waiter is not None:
             error = error or failure("SQLITE_INTERRUPT", "interrupted")
-            self.databases.locks.abandon(self._waiter, error)
+            self.writer.abandon(self._waiter, error.error)
         for request, reply in self._queue:
             if reply is not None:
                 self._notify(request.serial, None)

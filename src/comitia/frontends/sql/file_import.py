@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Final
+
+from msgspec.structs import replace
 
 from comitia.engine.sql import messages
 from comitia.engine.sql.errors import failure, lock_lost
-from comitia.frontends.sql.classification import classify
-from comitia.frontends.sql.databases import PIECE
 from comitia.frontends.sql.free_space import require_everywhere
-from comitia.frontends.sql.locks import LocalClaim
+from comitia.frontends.sql.settings import MAX_SECONDS
 from comitia.frontends.sql.statements import StatementRunner
-from comitia.wire.hrana import INTERNAL_PREFIX, HranaError, Import
+from comitia.frontends.sql.transaction import Transaction
+from comitia.wire.hrana import HranaError, Import, StmtResult
 
 _MAGIC: Final = b"SQLite format 3\0"
-_ANY_TABLE: Final = (
-    f"SELECT name FROM main.sqlite_schema WHERE name NOT GLOB '{INTERNAL_PREFIX}*' LIMIT 1"
-)
+_ANY_TABLE: Final = "SELECT name FROM main.sqlite_schema LIMIT 1"
 
 
 class FileImport:
@@ -25,14 +23,11 @@ class FileImport:
 
     def __init__(self, runner: StatementRunner) -> None:
         self._runner, self._databases = runner, runner.session.databases
-        self._claim: LocalClaim | None = None
-        self._offset = self._index = 0
-        self._timer: asyncio.TimerHandle | None = None
+        self._transaction: Transaction | None = None
+        self._offset = 0
 
     async def receive(self, request: Import) -> None:
         """Handle the next part of the file.  An error ends the import."""
-        if self._timer is not None:
-            self._timer.cancel()
         try:
             if request.offset == 0:
                 await self._begin(request)
@@ -40,8 +35,6 @@ class FileImport:
         except HranaError:
             self.abandon()
             raise
-        limit = self._runner.session.options.time_limit
-        self._timer = asyncio.get_running_loop().call_later(limit, self.abandon)
 
     async def _begin(self, request: Import) -> None:
         self.abandon()
@@ -51,45 +44,39 @@ class FileImport:
             raise failure("SQLITE_ERROR", "cannot import from within a transaction")
         if not request.data.startswith(_MAGIC):
             raise failure("SQLITE_NOTADB", "file is not a database")
-        # The pieces, a scratch file and SQLite's write-ahead log each hold the file once.
+        # A scratch file, the journal and the database each hold the file once.
         await require_everywhere(self._databases.backend, "the import", 3 * _size(request.data))
-        await self._databases.check_version()
-        waiter = self._databases.locks.acquire(options.database, options.timeout)
-        self._claim = await runner.session.wait_for_lock(waiter)
-        found = (await runner.execute(classify(_ANY_TABLE))).rows
-        if found and not request.replace:
-            text = f"the database {options.database} is not empty: it has {found[0][0]}"
+        limits = replace(options, idle_timeout=options.time_limit, time_limit=MAX_SECONDS)
+        transaction = self._transaction = Transaction(runner.session, options=limits)
+        await transaction.lock()
+        found = _checked(await transaction.read(messages.Query(messages.Statement(_ANY_TABLE))))
+        if isinstance(found, StmtResult) and found.rows and not request.replace:
+            text = f"the database {options.database} is not empty: it has {found.rows[0][0]}"
             raise failure("SQLITE_ERROR", text)
 
     async def _send(self, request: Import) -> None:
-        if (claim := self._claim) is None:
+        if (transaction := self._transaction) is None or transaction.aborted:
             raise lock_lost()
         if request.offset != self._offset:
             raise failure("SQLITE_MISUSE", f"the import continues at the offset {self._offset}")
-        for at in range(0, len(request.data), PIECE):
-            piece = messages.Piece(self._index, request.data[at : at + PIECE])
-            self._index += 1
-            await self._databases.send_piece(claim, piece)
+        _checked(await transaction.write(messages.ImportChunk(request.data)))
         self._offset += len(request.data)
         if request.last:
             await require_everywhere(self._databases.backend, "the import", 2 * self._offset)
-            if self._claim is not claim:  # the stream was closed meanwhile
-                raise lock_lost()
-            self._claim = None
-            payload = messages.encode(messages.ImportPieces())
-            outcome = await self._databases.commit(claim, payload, self._databases.uses_changesets)
-            if outcome.error is not None:
-                raise HranaError(outcome.error)
+            await transaction.commit(large=True)
+            self.abandon()
 
     def abandon(self) -> None:
         """End an unfinished import, and free the lock."""
-        if self._timer is not None:
-            self._timer.cancel()
-        if self._claim is not None and self._index:
-            self._databases.discard_pieces(self._claim)
-        elif self._claim is not None:
-            self._databases.locks.release(self._claim)
-        self._claim, self._timer, self._offset, self._index = None, None, 0, 0
+        if self._transaction is not None:
+            self._transaction.rollback()
+        self._transaction, self._offset = None, 0
+
+
+def _checked(reply: messages.Reply) -> object:
+    if reply.error is not None:
+        raise HranaError(reply.error)
+    return reply.result
 
 
 def _size(header: bytes) -> int:

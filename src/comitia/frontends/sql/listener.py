@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from comitia.engine.sql.machine import ANY_VERSION, Sql
+from comitia.engine.sql.machine import Sql
 from comitia.service.auth import AccessLevel
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
@@ -129,7 +129,7 @@ class SqlListener(Listener["SqlConnection"]):
         options = msgspec.structs.replace(options, timeout=min(options.timeout, MAX_SECONDS))
         if len(self._streams) >= MAX_STREAMS:
             raise failure(UNAVAILABLE, f"this member has {MAX_STREAMS:,} open streams already")
-        self.databases.check_name(options.database)
+        self.databases.check_name(options.database, options.stale)
         session = EngineSession(self.databases, options, callback)
         stream = Stream(session, self.describe_cluster, self._streams.pop)
         self._streams[stream] = None
@@ -149,7 +149,10 @@ class SqlListener(Listener["SqlConnection"]):
     def _answer_member(self, question: bytes) -> bytes:
         from comitia.frontends.sql import free_space
         from comitia.frontends.sql.databases import sqlite_version
+        from comitia.frontends.sql.writing.notes import FORWARD
 
+        if question.startswith(FORWARD):
+            self.databases.receive_writes(question.removeprefix(FORWARD))
         if question == free_space.QUESTION:
             return msgspec.msgpack.encode(free_space.own_free_space(self.backend))
         return sqlite_version().encode() if question == b"sqlite" else b""
@@ -158,9 +161,9 @@ class SqlListener(Listener["SqlConnection"]):
 
     def summary(self) -> Summary:
         summary, machine = super().summary(), self.machine
-        counted = {"requests": 0, "errors": 0, "transactions": 0, "lock_timeouts": 0}
+        counted = {"requests": 0, "errors": 0, "transactions": 0, "groups": 0, "lock_timeouts": 0}
         if self._used:
-            counted = self.databases.totals | {"lock_timeouts": self.databases.locks.timeouts}
+            counted = self.databases.totals
         summary.totals |= counted
         summary.local["streams"] = len(self._streams)
         self.backend.report(summary, bool(self.port))
@@ -174,8 +177,6 @@ class SqlListener(Listener["SqlConnection"]):
             summary.alarms["CONVERSION"] = self._converter.obstacle
         if machine.disk_low:
             summary.alarms["NOSPACE"] = "writes are refused: make room on the disk of this member"
-        if machine.version == ANY_VERSION:
-            summary.stored["changesets"] = 1
         return summary
 
     def excerpt(self, prefix: bytes) -> Excerpt:
@@ -199,4 +200,5 @@ class SqlListener(Listener["SqlConnection"]):
         for stream in list(self._streams):
             stream.close()
         if self._used:
-            self.databases.locks.close()
+            for writer in self.databases.writers.values():
+                writer.close()

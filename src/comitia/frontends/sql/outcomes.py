@@ -7,6 +7,7 @@ from typing import Any
 from comitia.engine.machine import MAX_DATABASES
 from comitia.engine.sql import machine
 from comitia.engine.sql.errors import failure, lock_lost
+from comitia.machines.exactly_once import NOT_KEPT
 from comitia.service.outcome import NotExecuted, Reason, Unknown
 from comitia.wire.hrana import OUTCOME_UNKNOWN, UNAVAILABLE, HranaError
 
@@ -21,12 +22,17 @@ def error_for(outcome: Any) -> HranaError:
         if outcome.reason is Reason.OUTDATED:
             return failure("SQLITE_CANTOPEN", outcome.text)
         return failure(UNAVAILABLE, outcome.text)
-    if outcome == machine.EXPIRED:
+    if outcome in (machine.EXPIRED, machine.STALE):
         return lock_lost()
-    if outcome == machine.WRONG_VERSION:
-        return failure(
-            "SQLITE_BUSY", "database is locked: PRAGMA comitia_replication has changed; try again"
-        )
+    if outcome in (machine.CONVERTING, machine.WRONG_VERSION):
+        return failure(UNAVAILABLE, "the members are upgrading this database; try again")
     if outcome == machine.TOO_MANY_DATABASES:
         return failure("SQLITE_CANTOPEN", f"a cluster has at most {MAX_DATABASES} databases")
     raise AssertionError(f"the state machine has answered {outcome!r}")
+
+
+def error_without_effect(outcome: Any) -> HranaError:
+    """Do what `error_for` does, for a command that changes no row even if it was executed."""
+    if isinstance(outcome, Unknown) or outcome == NOT_KEPT:
+        return failure(UNAVAILABLE, "the cluster did not answer in time; try again")
+    return error_for(outcome)

@@ -11,7 +11,6 @@ from comitia.engine.sql.errors import failure
 from comitia.engine.sql.messages import PRAGMA_SETTINGS, Counters, Profile, Statement
 from comitia.frontends.sql.classification import Classification
 from comitia.frontends.sql.engine_session import VALUE_TYPES, EngineSession
-from comitia.system import random
 from comitia.wire.hrana import Col, Function, Stmt, StmtResult, Value
 
 MAX_FUNCTIONS: Final = 1000
@@ -58,7 +57,6 @@ class StreamSettings:
         self._session = session
         self.flags = 0
         """The value of `Statement.settings`."""
-        self.function_names: frozenset[str] = frozenset()
         self._counters: Counters = (0, 0, 0)
         self._profile = Profile()
         self._own_functions: list[Function] = []
@@ -69,17 +67,12 @@ class StreamSettings:
         """Whether the stream must not write."""
         return self._session.options.readonly or bool(self._remembered.get("query_only"))
 
-    @property
-    def case_sensitive_like(self) -> bool:
-        """Whether LIKE tells upper case from lower."""
-        return self._profile.case_sensitive_like
-
     def statement(self, text: Classification, args: Any, many: bool = False) -> Statement:
-        """Return a statement with the stream's context, and without a time."""
+        """Return a statement with the stream's context."""
         for row in args if many else (args,):
             _check_values(row)
-        seed = random.token_bytes(16)
-        return Statement(text.sql, args, many, text.dml, self.flags, seed, self._counters)
+        now_ms = self._session.databases.now_ms()
+        return Statement(text.sql, args, many, text.dml, self.flags, self._counters, now_ms)
 
     def set_counters(self, counters: Counters) -> None:
         """Replace the counters by values from the client.  Raises HranaError."""
@@ -107,7 +100,6 @@ class StreamSettings:
             self._own_functions = functions
         loaded = self._session.databases.loaded_functions or []
         self._profile.functions = self._own_functions + loaded
-        self.function_names = frozenset(each.name.lower() for each in self._profile.functions)
         self._publish_profile()
 
     def _publish_profile(self) -> None:

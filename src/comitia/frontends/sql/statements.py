@@ -3,8 +3,8 @@
 | statement | way |
 |---|---|
 | a read outside a transaction | a read barrier, then this member's engine |
-| a write outside a transaction | one command in the log, without the lock |
-| one that has a query, does much, or needs what only this member has | a transaction of its own |
+| INSERT, UPDATE or DELETE outside a transaction | a single write, in a batch with others |
+| any other write, or one that is unfit for a batch | a transaction of its own |
 | anything in a transaction | see `transaction.py` |
 """
 
@@ -14,19 +14,22 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from comitia.engine.sql import messages
 from comitia.engine.sql.errors import failure, time_is_up
-from comitia.engine.sql.messages import NEEDS_TRIAL, Operation, Outcome, SessionReply, Statement
+from comitia.engine.sql.messages import Operation, Outcome, Reply, Statement
 from comitia.frontends.sql.classification import Classification, Kind
-from comitia.frontends.sql.databases import PIECE, sqlite_version
+from comitia.frontends.sql.databases import sqlite_version
 from comitia.frontends.sql.engine_session import EngineSession
-from comitia.frontends.sql.free_space import require_everywhere
-from comitia.frontends.sql.settings import StreamSettings, single_value
+from comitia.frontends.sql.free_space import own_free_space, require
+from comitia.frontends.sql.settings import MAX_SECONDS, StreamSettings, single_value
 from comitia.frontends.sql.transaction import Transaction
-from comitia.wire.hrana import UNAVAILABLE, Error, HranaError, StmtResult
+from comitia.wire.hrana import UNAVAILABLE, HranaError, StmtResult
 
 _STORED_PRAGMAS: Final = ("application_id", "user_version")
-_UNKNOWN_NAME: Final = ("no such function", "unknown function", "no such collation", "wrong number")
+MAX_SINGLE_BYTES = 64 << 10
+"""A write with more text and arguments joins no batch."""
 
 
 class StatementRunner:
@@ -38,6 +41,7 @@ class StatementRunner:
         self.closed = False
         self._transaction: Transaction | None = None
         self._temporary = False  # the stream may have temporary tables
+        self._lost_temporary = False  # they have the changes of a commit that has failed
         self._paging = False  # the engine has more rows
         self._page_timer: asyncio.TimerHandle | None = None
         self._page_error: HranaError | None = None
@@ -46,6 +50,8 @@ class StatementRunner:
     def transaction(self) -> Transaction | None:
         """The open transaction."""
         if self._transaction is not None and self._transaction.over:
+            if self._temporary and self._transaction.lost_commit:
+                self._lost_temporary = True
             self._transaction = None
             self.settings.flags &= ~messages.DEFER_FOREIGN_KEYS
         return self._transaction
@@ -67,7 +73,7 @@ class StatementRunner:
         if text.kind is Kind.PRAGMA:
             return await self._pragma(text, paged)
         if text.kind is Kind.VACUUM:
-            await self._vacuum()
+            await self._vacuum(text)
         elif text.kind is Kind.BEGIN:
             await self.begin(text.name)
         elif text.kind is not Kind.EMPTY:
@@ -76,24 +82,23 @@ class StatementRunner:
 
     # -- reads --
 
-    async def ask(self, operation: Operation) -> SessionReply:
+    async def ask(self, operation: Operation) -> Reply:
         """Execute an `operation` that only reads, in the open transaction if there is one."""
         if (transaction := self._usable_transaction()) is not None:
             reply = await transaction.read(operation)
-        else:
-            if not (self.session.options.stale or isinstance(operation, messages.NextPage)):
-                await self._databases.sync()
+        elif isinstance(operation, messages.NextPage):
             reply = await self.session.ask(operation)
+        else:
+            reply, _ = await self.session.begin_reading(operation, "autocommit")
         if reply.error is not None:
             raise HranaError(reply.error)
         return reply
 
     async def _query(self, text: Classification, args: Any, paged: bool, rows: bool) -> StmtResult:
         statement = self.settings.statement(text, args)
-        statement.time_ms = self._databases.now_ms()
         result = _result(await self.ask(messages.Query(statement, paged, rows)))
         self._paging = result.more
-        if result.more and self.transaction is None:  # the result keeps SQLite's WAL from shrinking
+        if result.more and self.transaction is None:  # the result keeps old pages alive
             limit = self.session.options.time_limit
             self._page_timer = asyncio.get_running_loop().call_later(limit, self._expire_result)
         return result
@@ -133,110 +138,93 @@ class StatementRunner:
         self.check_writable()
         self._temporary = self._temporary or text.temporary
         if (transaction := self.transaction) is not None:
-            reply = await transaction.write(messages.Try(statement, temporary=self._temporary))
-            outcome = Outcome([] if reply.error else [_result(reply)], reply.error)
+            change = messages.Change(statement, text.temporary)
+            outcome = _outcome(await transaction.write(change, text.frees_space))
         else:
-            untried = await self.write_untried([text], [statement], atomic=statement.many)
-            outcome = untried or await self._try(statement)
+            batched = await self.write_in_batch([text], [statement], atomic=statement.many)
+            outcome = batched or await self._write_alone(text, statement)
             self.settings.flags &= ~messages.DEFER_FOREIGN_KEYS
         if outcome.error is not None:
             raise HranaError(outcome.error)
         self.settings.count(text, outcome.results[0])
         return outcome.results[0]
 
-    async def write_untried(
-        self, texts: Sequence[Classification], statements: Sequence[Statement], atomic: bool
+    async def write_in_batch(
+        self, texts: Sequence[Classification], statements: list[Statement], atomic: bool
     ) -> Outcome | None:
-        """Execute writes in one round of the log; return None if they need a trial run."""
+        """Execute statements as a single write; return None if they need a transaction."""
+        session, databases = self.session, self._databases
         if (
             self._temporary
-            or self._databases.uses_changesets
-            or self.settings.flags & messages.RECURSIVE_TRIGGERS
-            or any(map(self._needs_trial, texts))
+            or self.settings.flags & messages.DEFER_FOREIGN_KEYS
+            or databases.machine.disk_low
+            or databases.uses_statements(session.options.database)
+            or not all(text.dml for text in texts)
+            or len(messages.encode(statements)) > MAX_SINGLE_BYTES
         ):
             return None
-        write = messages.Write(list(map(messages.encode, statements)), sqlite_version(), atomic)
-        if self.settings.case_sensitive_like or len(payload := messages.encode(write)) > PIECE:
-            return None
-        outcome = await self._write_when_unlocked(payload)
-        return None if outcome.error and self._trial_may_help(outcome.error) else outcome
+        write = messages.Write(statements, atomic, session.profile)
+        outcome: Outcome | None = await session.take_turn(write)
+        if outcome is not None:
+            session.commits += 1
+            session.own_commits += outcome.own_commit
+        return outcome
 
-    def _needs_trial(self, text: Classification) -> bool:
-        # The schema may name a function or collation of the program that replaces one of SQLite.
-        calls_program = bool(self.settings.function_names)
-        return text.unbounded or text.temporary or calls_program
-
-    def _trial_may_help(self, error: Error) -> bool:
-        """Return whether a trigger, view, index or the amount of work calls for a trial run."""
-        unknown = any(each in error.message for each in _UNKNOWN_NAME) and error.errno & 0xFF == 1
-        return error.code == NEEDS_TRIAL or (unknown and bool(self.settings.function_names))
-
-    async def _write_when_unlocked(self, payload: bytes, portable: bool = False) -> Outcome:
-        databases, options, loop = self._databases, self.session.options, asyncio.get_running_loop()
-        await databases.check_version()
-        deadline_s = loop.time() + options.timeout
-        locked = not databases.machine.locks.admits_single_writes(options.database)
-        while True:
-            if locked:
-                waiter = databases.locks.await_turn(options.database, deadline_s - loop.time())
-                await self.session.wait_for_lock(waiter)
-            if (outcome := await databases.write(options.database, payload, portable)) is not None:
-                self.session.commits += 1
-                return outcome
-            locked = True
-
-    async def _try(self, statement: Statement) -> Outcome:
+    async def _write_alone(self, text: Classification, statement: Statement) -> Outcome:
         """Execute a write in a transaction of its own."""
         if self.closed:
             raise failure(UNAVAILABLE, "the stream was closed")
-        transaction = self._transaction = Transaction(self.session)
+        options = replace(self.session.options, time_limit=MAX_SECONDS)  # the statement has its own
+        transaction = self._transaction = Transaction(self.session, options=options)
+        change = messages.Change(statement, text.temporary, implicit=not statement.many)
         try:
-            reply = await transaction.write(messages.Try(statement, temporary=self._temporary))
-            if reply.error is None or (reply.recorded and not statement.many):  # OR FAIL
+            reply = await transaction.write(change, text.frees_space)
+            if reply.error is None or (reply.phase == "write" and change.implicit):  # OR FAIL
                 await transaction.commit()
         finally:
             transaction.rollback()
-        return Outcome([] if reply.error else [_result(reply)], reply.error)
+        return _outcome(reply)
 
-    async def _vacuum(self) -> None:
+    async def _vacuum(self, text: Classification) -> None:
         self.check_writable()
         if self.transaction is not None:
             raise failure("SQLITE_ERROR", "cannot VACUUM from within a transaction")
         size = self._databases.machine.file_bytes
-        await require_everywhere(self._databases.backend, "VACUUM", 2 * size, temporary=size)
-        payload = messages.encode(messages.Vacuum(self.session.profile))
-        outcome = await self._write_when_unlocked(payload, self._databases.uses_changesets)
+        require(own_free_space(self._databases.backend), "VACUUM", 2 * size, temporary=size)
+        outcome = await self._write_alone(
+            text, replace(self.settings.statement(text, ()), sql="VACUUM")
+        )
         if outcome.error is not None:
             raise HranaError(outcome.error)
 
     async def _pragma(self, text: Classification, paged: bool) -> StmtResult:
-        name, value = text.name, text.value
-        if name == "case_sensitive_like" and self.transaction and self.transaction.has_written:
-            raise failure("SQLITE_ERROR", f"cannot change {name} in a transaction that has written")
-        if (result := self.settings.pragma(name, value, self.transaction is not None)) is not None:
+        name, value, transaction = text.name, text.value, self.transaction
+        if (result := self.settings.pragma(name, value, transaction is not None)) is not None:
+            if name == "defer_foreign_keys" and transaction is not None:
+                defers = self.settings.flags & messages.DEFER_FOREIGN_KEYS
+                transaction.defer_foreign_keys(bool(defers))
             return result
         if name in _STORED_PRAGMAS and value is not None:
             return await self.write(text, self.settings.statement(text, ()))
+        if name == "data_version":  # as in SQLite, only the commits of others change it
+            ((commits,),) = _result(await self.ask(messages.CountCommits())).rows
+            return single_value(name, commits - self.session.own_commits + 1)
         if name == "comitia_digest":
             return _result(await self.ask(messages.DigestRows()))
         if name == "comitia_sqlite_version":
-            await self._databases.sync()
-            return single_value(name, (self._databases.machine.version or b"").decode() or None)
-        if name != "comitia_replication":
-            return await self._query(text, (), paged, True)
-        if value is None:
-            await self._databases.sync()
-        elif value in ("changesets", "statements"):
-            self.check_writable()
-            await self._databases.set_replication(value == "changesets")
-        else:
-            raise failure("SQLITE_ERROR", "comitia_replication is statements or changesets")
-        return single_value(name, "changesets" if self._databases.uses_changesets else "statements")
+            return single_value(name, sqlite_version())
+        if name == "comitia_replication":  # it has no effect any more
+            if value not in (None, "changesets", "statements", "pages"):
+                raise failure("SQLITE_ERROR", "comitia_replication is always pages")
+            return single_value(name, value or "pages")
+        return await self._query(text, (), paged, True)
 
     # -- transactions --
 
     def _usable_transaction(self) -> Transaction | None:
         transaction = self.transaction
+        if self._lost_temporary:
+            raise failure(UNAVAILABLE, "a commit has failed, and the temporary tables are lost")
         if transaction is not None and transaction.aborted is not None:
             raise HranaError(transaction.aborted.error)
         return transaction
@@ -286,6 +274,10 @@ class StatementRunner:
         self.session.close()
 
 
-def _result(reply: SessionReply) -> StmtResult:
+def _result(reply: Reply) -> StmtResult:
     assert isinstance(reply.result, StmtResult), reply
     return reply.result
+
+
+def _outcome(reply: Reply) -> Outcome:
+    return Outcome([] if reply.error else [_result(reply)], reply.error)

@@ -70,6 +70,8 @@ class Stream:
                 await self._prepare()
             if not isinstance(request, hrana.Fetch):
                 self._runner.close_result()
+            if self._import is not None and not isinstance(request, hrana.Import):
+                self._import.abandon()  # it uses the stream's session
             if isinstance(request, hrana.Execute):
                 text, stmt = self._classify(request.stmt), request.stmt
                 if request.begin is not None:

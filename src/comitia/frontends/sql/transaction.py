@@ -1,44 +1,43 @@
 """An interactive transaction.
 
-BEGIN sends nothing.  Reads come from one snapshot of this member's file.  The first write claims
-the write lock, and from then on the statements have their trial run in the engine.  COMMIT puts
-what the trial run has recorded into the log, as one command that also passes the lock on.
-Savepoints never reach the log: a rollback to one merely shortens the record.
+BEGIN sends nothing.  Reads come from one snapshot of this member's file.  The first write takes
+the write lock.  COMMIT passes that lock on as soon as the engine has the changes, and returns when
+the log has them too.
 """
 
 from __future__ import annotations
 
 import asyncio
-from typing import Final, NamedTuple
+from typing import Final
 
 from comitia.engine.sql import messages
-from comitia.engine.sql.errors import failure, foreign_key_violation, lock_lost, time_is_up
-from comitia.engine.sql.messages import Operation, Phase, SessionReply
-from comitia.frontends.sql.databases import sqlite_version
+from comitia.engine.sql.errors import failure, lock_lost, time_is_up
+from comitia.engine.sql.messages import Operation, Phase, Reply
 from comitia.frontends.sql.engine_session import EngineSession
 from comitia.frontends.sql.free_space import require_everywhere
-from comitia.frontends.sql.locks import LocalClaim
-from comitia.wire.hrana import UNAVAILABLE, HranaError
+from comitia.frontends.sql.outcomes import error_for
+from comitia.frontends.sql.writing import legacy
+from comitia.frontends.sql.writing.tenure import Tenure
+from comitia.frontends.sql.writing.writer import LocalLock
+from comitia.service.engine_backend import DISK_LOW
+from comitia.wire.hrana import UNAVAILABLE, Error, HranaError, Options
 
-MAX_TRANSACTION: Final = 256 << 20
-"""The most bytes of the statements and arguments of one transaction."""
-UNCHECKED_GROWTH: Final = 16 << 20
-"""A transaction that enlarges the database by more commits only if all members have room."""
+LARGE_BYTES = 16 << 20
+"""A transaction that changes more commits only if all members have room, and keeps the lock until
+it is decided, so that no other answer waits for it.
+"""
 MAX_SAVEPOINTS: Final = 1000
 _SQLITE_CONSTRAINT: Final = 19
-
-
-class _Savepoint(NamedTuple):
-    name: str
-    recorded: int
-    size: int
-    violations: bool
 
 
 class Transaction:
     """The transaction of one stream, which calls one method at a time."""
 
-    def __init__(self, session: EngineSession, readonly: bool = False) -> None:
+    def __init__(
+        self, session: EngineSession, readonly: bool = False, options: Options | None = None
+    ) -> None:
+        """`options` replace the time limits of the stream."""
+        self._options = options or session.options
         self._session, self._databases = session, session.databases
         self.readonly = readonly
         self.over = False
@@ -48,87 +47,88 @@ class Transaction:
         this error; they must not take effect one by one.
         """
         self.began_with_savepoint = False
-        self._claim: LocalClaim | None = None
+        self.lost_commit = False
+        """Whether SQLite may have committed it, with its temporary tables, but the log has not."""
+        self._lock: LocalLock | None = None
+        self._tenure: Tenure | None = None  # whose undecided commits it sees
         self._phase: Phase = "autocommit"  # that of the session in the engine
-        self._recorded: list[bytes] = []
-        self._size = self._growth = 0
-        self._portable, self._temporary, self._violations = True, False, False
-        self._savepoints: list[_Savepoint] = []
-        self._unsent: list[str] = []  # statements about savepoints, for the engine's next request
+        self._has_written = self._needs_space = self._committing = False
+        self._savepoints: list[str] = []
+        self._unsent: list[str] = []  # the preamble of the engine's next request
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
         self._deadline_s = 0.0
         self._idle_since_s: float | None = None
 
-    @property
-    def has_written(self) -> bool:
-        """Whether a commit would change the database."""
-        return bool(self._recorded)
-
     # -- statements --
 
     async def lock(self) -> None:
-        """Claim the write lock.  If that fails, the transaction can still read."""
-        if self._claim is not None:
-            return
-        session, databases = self._session, self._databases
-        await databases.check_version()
+        """Execute BEGIN IMMEDIATE."""
+        tenure = (await self._acquire()).tenure
+        await tenure.clearance(tenure.published, independent=True)
         self._check()
-        waiter = databases.locks.acquire(session.options.database, session.options.timeout)
-        claim = await session.wait_for_lock(waiter)
-        if self.over or self.aborted or claim.lost:
-            databases.locks.release(claim)
-            raise self.aborted or lock_lost()
-        self._claim, claim.on_lost = claim, lambda: self._abort(lock_lost())
-        self._unsent = [f"SAVEPOINT s{index}" for index in range(len(self._savepoints))]
         self._idle_since_s = self._loop.time()
-        self._start_timer()
 
-    async def read(self, operation: Operation) -> SessionReply:
+    async def _acquire(self) -> LocalLock:
+        """Take the write lock.  If that fails, the transaction can still read."""
+        session = self._session
+        if self._phase == "autocommit" or session.options.stale:
+            await self._databases.sync()  # a claim that this member has kept may have expired
+        if self._databases.uses_statements(session.options.database):
+            await legacy.wait_until_writable(self._databases, session.options)
+        self._check()
+        lock: LocalLock = await session.take_turn()
+        if self.over or self.aborted or lock.tenure.error:
+            session.writer.release(lock)
+            raise self.aborted or lock_lost()
+        self._lock, self._tenure, lock.on_lost = lock, lock.tenure, lambda: self._abort(lock_lost())
+        self._unsent = [f"SAVEPOINT s{index}" for index in range(len(self._savepoints))]
+        self._idle_since_s = None
+        self._start_timer()
+        return lock
+
+    async def read(self, operation: Operation) -> Reply:
         """Execute an `operation` that only reads."""
-        if self._claim is None and self._phase == "autocommit":
-            if not self._session.options.stale:
-                await self._databases.sync()
-            self._check()
-            self._start_timer()
+        if self._lock is not None or self._phase == "read":
+            return await self._ask(operation)
+        reply, self._tenure = await self._session.begin_reading(operation, "read")
+        self._check()
+        self._phase = "read"
+        self._start_timer()
+        return self._follow(reply)
+
+    async def write(self, operation: Operation, frees_space: bool = False) -> Reply:
+        """Execute an `operation` that writes."""
+        if self._lock is None:
+            await self._acquire()
+            if isinstance(operation, messages.Change):  # 'now' is not the time before the wait
+                operation.statement.time_ms = self._databases.now_ms()
+        self._has_written, self._needs_space = True, self._needs_space or not frees_space
         return await self._ask(operation)
 
-    async def write(self, write: messages.Try) -> SessionReply:
-        """Execute a write in the trial run."""
-        await self.lock()
-        write.changeset = write.temporary or self._databases.uses_changesets
-        write.statement.time_ms = self._databases.now_ms()
-        self._temporary = self._temporary or write.temporary
-        reply = await self._ask(write)
-        if reply.recorded:
-            self._recorded += reply.recorded
-            self._growth = reply.growth
-            self._size += sum(map(len, reply.recorded))
-            self._portable = self._portable and self._databases.uses_changesets and write.changeset
-        if self._size > MAX_TRANSACTION:
-            text = f"a transaction may write {MAX_TRANSACTION >> 20} MB; it was rolled back"
-            self._abort(failure("SQLITE_TOOBIG", text))
-            self._check()
-        return reply
-
-    async def _ask(self, operation: Operation) -> SessionReply:
-        phase: Phase = "read" if self._claim is None else "write"
+    async def _ask(self, operation: Operation) -> Reply:
+        phase: Phase = "read" if self._lock is None else "write"
         begins, self._phase = phase != self._phase, phase
         unsent, self._unsent, self._idle_since_s = self._unsent, [], None
         try:
-            reply = await self._session.ask(operation, phase, begins, unsent)
+            reply = await self._session.execute(operation, phase, begins, unsent, self._tenure)
         finally:
             self._idle_since_s = self._loop.time()
         self._check()
-        self._violations = reply.violations
-        if reply.phase != phase and reply.error is not None:
-            if (
-                reply.error.errno & 0xFF == _SQLITE_CONSTRAINT
-            ):  # OR ROLLBACK, as the client has asked
+        return self._follow(reply)
+
+    def _follow(self, reply: Reply) -> Reply:
+        """End the transaction if `reply` says that the engine has done so."""
+        if reply.phase != self._phase and reply.error is not None:
+            if reply.error.errno & 0xFF == _SQLITE_CONSTRAINT:  # the client has said OR ROLLBACK
                 self.rollback()
             else:
                 self._abort(HranaError(reply.error))
         return reply
+
+    def defer_foreign_keys(self, defers: bool) -> None:
+        """Pass that PRAGMA on; it forgives violations even if only COMMIT follows."""
+        self._send_later(f"PRAGMA defer_foreign_keys = {int(defers)}")
 
     def _check(self) -> None:
         if self.aborted is not None:
@@ -142,8 +142,8 @@ class Transaction:
         """Execute SAVEPOINT."""
         if len(self._savepoints) >= MAX_SAVEPOINTS:
             raise failure("SQLITE_TOOBIG", f"at most {MAX_SAVEPOINTS} savepoints may be open")
-        self._send_later("SAVEPOINT", len(self._savepoints))
-        self._savepoints.append(_Savepoint(name, len(self._recorded), self._size, self._violations))
+        self._send_later(f"SAVEPOINT s{len(self._savepoints)}")
+        self._savepoints.append(name)
 
     async def release(self, name: str) -> None:
         """Execute RELEASE, which commits if that savepoint has begun the transaction."""
@@ -152,72 +152,86 @@ class Transaction:
             await self.commit()
         else:
             self._check()
-            self._send_later("RELEASE", index)
+            self._send_later(f"RELEASE s{index}")
             del self._savepoints[index:]
 
     def rollback_to(self, name: str) -> None:
         """Execute ROLLBACK TO."""
         index = self._find(name)
-        self._send_later("ROLLBACK TO", index)
-        _, recorded, self._size, self._violations = self._savepoints[index]
-        del self._savepoints[index + 1 :], self._recorded[recorded:]
+        self._send_later(f"ROLLBACK TO s{index}")
+        del self._savepoints[index + 1 :]
 
     def _find(self, name: str) -> int:
         for index in reversed(range(len(self._savepoints))):
-            if self._savepoints[index].name == name:
+            if self._savepoints[index] == name:
                 return index
         raise failure("SQLITE_ERROR", f"no such savepoint: {name}")
 
-    def _send_later(self, verb: str, index: int) -> None:
-        if self._claim is not None:
-            self._unsent.append(f"{verb} s{index}")
+    def _send_later(self, sql: str) -> None:
+        if self._lock is not None:
+            self._unsent.append(sql)
             self._idle_since_s = self._loop.time()
 
     # -- the end --
 
-    async def commit(self) -> None:
+    async def commit(self, large: bool = False) -> None:
         """Commit.  As in SQLite, a violated foreign key leaves the transaction open."""
-        if self._violations and self.aborted is None:
-            raise foreign_key_violation()
+        refusal = None
         try:
             self._check()
-            if self._growth > UNCHECKED_GROWTH:
-                self._idle_since_s = None
-                needed = 2 * (self._growth + self._size)
-                await require_everywhere(self._databases.backend, "the transaction", needed)
-                self._check()
-            if self._temporary:  # the rollback of the trial run would undo their changes too
-                reply = await self._session.ask(messages.End(True), "write", False, self._unsent)
-                self._check()
-                if reply.error is not None:
-                    raise HranaError(reply.error)
-            if self._recorded:
-                await self._replicate()
+            if self._needs_space and self._databases.machine.disk_low:
+                raise error_for(DISK_LOW)
+            if self._lock is not None and self._has_written:
+                self._committing = True  # neither a time limit nor the stream's end stops it now
+                refusal = await self._replicate(self._lock, large)
         finally:
-            self.rollback()
-        if self._temporary:
-            self._session.tell(messages.RestoreTemporary())
+            self._committing = False
+            if refusal is None or self.over:
+                self.rollback()
+        if refusal is not None:
+            self._idle_since_s = self._loop.time()
+            self._start_timer()
+            raise HranaError(refusal)
 
-    async def _replicate(self) -> None:
-        claim, self._claim = self._claim, None  # so that closing the stream leaves it alone
-        assert claim is not None
-        profile, portable = self._session.profile, self._portable
-        write = messages.Write(self._recorded, sqlite_version(), True, profile, True, portable)
-        payload = messages.encode(write)
-        self._release()
+    async def _replicate(self, lock: LocalLock, large: bool) -> Error | None:
+        """Return SQLite's refusal, or None once the commit is decided.  Raises HranaError."""
+        tenure, session, self.lost_commit = lock.tenure, self._session, True
+        reply = await self._publish(tenure, LARGE_BYTES)
+        if reply.error is not None:
+            self.lost_commit = False
+            await tenure.clearance(reply.commit)
+            return reply.error
+        if reply.phase == "write":
+            large, needed = True, (1 + self._needs_space) * reply.written_bytes
+            await tenure.clearance(reply.commit)
+            await require_everywhere(self._databases.backend, "the transaction", needed)
+            reply = await self._publish(tenure, None)
+            if reply.error is not None:
+                raise HranaError(reply.error)
+        self._phase = "autocommit"
+        if tenure.runs_ahead and not large:
+            session.writer.release(lock)
+        await tenure.decision(reply.commit)
+        self.lost_commit = False
         self._databases.totals["transactions"] += 1
-        outcome = await self._databases.commit(claim, payload, portable)
-        self._session.commits += 1
-        if outcome.error is not None:
-            raise HranaError(outcome.error)
+        session.commits += 1
+        session.own_commits += reply.written_bytes > 0
+        return None
+
+    async def _publish(self, tenure: Tenure, most_bytes: int | None) -> Reply:
+        unsent, self._unsent, ask = self._unsent, [], self._session.ask
+        return await tenure.publish(
+            lambda seals: ask(messages.Commit(most_bytes, seals), "write", False, unsent, tenure)
+        )
 
     def rollback(self) -> None:
         """End the transaction without any effect."""
         self.over = True
-        self._release()
+        if not self._committing:
+            self._release()
 
     def _abort(self, reason: HranaError) -> None:
-        if not self.over and self.aborted is None:
+        if not (self.over or self._committing) and self.aborted is None:
             self.aborted = reason
             self._session.interrupt(reason)
             self._release()
@@ -227,27 +241,27 @@ class Transaction:
             self._timer.cancel()
         if self._phase != "autocommit":
             self._session.tell(messages.End(), self._phase)
-        if self._claim is not None:
-            self._databases.locks.release(self._claim)
-        self._phase, self._claim, self._timer = "autocommit", None, None
-        self._recorded, self._unsent = [], []
+        if self._lock is not None:
+            self._session.writer.release(self._lock)
+        self._phase, self._lock, self._timer = "autocommit", None, None
+        self._unsent = []
 
     # -- time limits --
 
     def _start_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._deadline_s = self._deadline_s or self._loop.time() + self._session.options.time_limit
+        self._deadline_s = self._deadline_s or self._loop.time() + self._options.time_limit
         self._timer = self._loop.call_at(self._next_check_s(), self._check_time)
 
     def _next_check_s(self) -> float:
-        if self._claim is None:
+        if self._lock is None:
             return self._deadline_s
         since_s = self._loop.time() if self._idle_since_s is None else self._idle_since_s
-        return min(self._deadline_s, since_s + self._session.options.idle_timeout)
+        return min(self._deadline_s, since_s + self._options.idle_timeout)
 
     def _check_time(self) -> None:
-        options, now_s = self._session.options, self._loop.time()
+        options, now_s = self._options, self._loop.time()
         if now_s >= self._deadline_s:
             self._abort(time_is_up("transaction", options.time_limit))
         elif now_s >= self._next_check_s():

@@ -1,9 +1,8 @@
 """The write lock of each SQL database, as the log keeps it: a queue whose first claim holds it.
 
-A transaction claims the lock exclusively.  A member whose single writes were refused claims it
-*shared*: while such a claim is first, every single write passes, so transactions cannot starve
-them.  The owner of a claim is a random name that its member never uses again, so it also serves as
-the fencing token of the commit.
+A member claims the lock for all its writers.  The owner of a claim is a random name that its member
+never uses again, so it also serves as the fencing token of its commits.  Only members that still
+replicate statements make *shared* claims, which let all single writes pass.
 
 The first claim is a lease, which its member renews.  It expires only if that member is dead, paused
 or cut off; a member that runs ends the transactions of its idle clients by itself.
@@ -35,6 +34,12 @@ class _Lock(msgspec.Struct, array_like=True):
     renewal: int = 0
 
 
+class _Saved(msgspec.Struct, array_like=True):
+    renewals: int
+    locks: dict[str, _Lock]
+    answering_early: set[str] = set()
+
+
 class WriteLocks:
     """The write locks of all databases.  A lock without claims takes no memory."""
 
@@ -42,8 +47,11 @@ class WriteLocks:
         self._locks: dict[str, _Lock] = {}
         self._renewals = 0  # counts for all locks, so that no lease's number ever comes back
         self._renewed: dict[str, None] = {}
-        self.on_handover: Callable[[str], None] = lambda database: None
-        """Called with the name of a database whose lock has a new holder, or none any more."""
+        self._answering_early: set[str] = set()
+        self.loads = 0
+        """How often a snapshot has replaced the state, so that this member has missed commands."""
+        self.on_change: Callable[[str], None] = lambda database: None
+        """Called with the name of a database whose lock has changed, except by a renewal."""
 
     def __len__(self) -> int:
         """The number of claims, granted or waiting."""
@@ -70,6 +78,17 @@ class WriteLocks:
         lock.claims.setdefault(owner, claim)
         if len(lock.claims) == 1:
             self._hand_over(database)
+        else:
+            self.on_change(database)
+
+    def answers_early(self, database: str) -> bool:
+        """Return whether the holder's clients may be ahead of the log, so that reads must wait."""
+        return database in self._answering_early
+
+    def announce_early_answers(self, database: str, early: bool) -> None:
+        """Set what `answers_early` returns, until the lock passes on."""
+        (self._answering_early.add if early else self._answering_early.discard)(database)
+        self.on_change(database)
 
     def release(self, database: str, *owners: bytes) -> None:
         """Remove the claims of `owners`, whether they hold the lock, wait, or are gone already."""
@@ -108,7 +127,7 @@ class WriteLocks:
         else:
             del self._locks[database]
             self._renewed.pop(database, None)
-        self.on_handover(database)
+        self.announce_early_answers(database, False)
 
     def _start_lease(self, database: str) -> None:
         self._renewals += 1
@@ -126,11 +145,13 @@ class WriteLocks:
 
     def save(self) -> bytes:
         """Return the state as bytes, which are equal for equal states."""
-        return msgspec.msgpack.encode((self._renewals, self._locks))
+        early = [sorted(self._answering_early)] if self._answering_early else []
+        return msgspec.msgpack.encode((self._renewals, self._locks, *early))
 
     def load(self, state: bytes) -> None:
         """Replace the state by one from `save`.  Raises msgspec.DecodeError."""
-        self._renewals, self._locks = msgspec.msgpack.decode(
-            state, type=tuple[int, dict[str, _Lock]]
-        )
+        saved = msgspec.msgpack.decode(state, type=_Saved)
+        self.loads += 1
+        self._renewals, self._locks = saved.renewals, saved.locks
+        self._answering_early = saved.answering_early
         self._renewed = dict.fromkeys(self._locks)

@@ -88,13 +88,13 @@ class LegacyDatabase:
 class LegacyReader(PageConnection):
     """Gives reads of such a database the interface that they have after its conversion."""
 
-    def __init__(self, vfs: PageVfs, file: Database) -> None:
-        self._legacy = file
+    def __init__(self, vfs: PageVfs, file: Database, readonly: bool = True) -> None:
+        self._legacy, self._readonly = file, readonly
         super().__init__(vfs)
         self._generation = vfs.overlay.decided.generation
 
     def _connect(self, vfs: PageVfs) -> apsw.Connection:
-        return self._legacy.connect(readonly=True)
+        return self._legacy.connect(self._readonly)
 
     def _pin(self, view: View, writable: bool) -> None:
         super()._pin(view, writable=False)
