@@ -87,3 +87,31 @@ def test_statements_become_pages_in_a_rolling_upgrade_and_in_a_restore_under_ano
     with sql_members(tmp_path / "new", cluster=output.split("new cluster ")[1].split()[0]) as new:
         execute(new.url("other"), insert)
         assert execute(new.url("other"), search) == [(2,)]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("patience")
+def test_an_upgraded_member_writes_while_the_others_replicate_statements(tmp_path: Path) -> None:
+    members = SqlMembers(tmp_path, 3)
+    members.programs = dict.fromkeys((1, 2), program_of("8236f36", tmp_path))
+    # With these options, the driver neither moves to the leader nor tries another member.
+    urls = [members.url("main", id, options=f"{PATIENT}&reads=stale") for id in members.ids]
+    urls[2] = urls[2].replace("connect_timeout=60", "connect_timeout=0.01")
+    try:
+        members.serve(*members.ids)
+        wait(lambda: creates_table(urls[2]), "the feature level")
+        with contextlib.closing(comitia.sqlite.connect(urls[2], isolation_level=None)) as db:
+            db.create_function("twice", 1, lambda value: 2 * value)
+            db.executescript("""
+                CREATE UNIQUE INDEX i ON t (x); BEGIN; SELECT * FROM t;
+                INSERT INTO t VALUES (twice(2)); SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; COMMIT
+            """)
+            with pytest.raises(comitia.sqlite.IntegrityError):
+                db.execute("INSERT OR FAIL INTO t VALUES (5), (4)")
+            execute(urls[0], "INSERT INTO t VALUES (6)")
+            db.execute("INSERT INTO t VALUES (?)", (bytes(700_000),))
+            rows = db.execute("SELECT x FROM t ORDER BY rowid").fetchall()
+        assert rows[1:] == [(4,), (5,), (6,), (bytes(700_000),)]
+        wait(lambda: execute(urls[1], "SELECT x FROM t ORDER BY rowid") == rows, "equal rows")
+    finally:
+        members.stop()

@@ -72,7 +72,7 @@ class SqlCluster:
         self.running: dict[int, ServerMember] = {}
         self.database = "main"
 
-    async def start(self, *ids: int) -> None:
+    async def start(self, *ids: int, served: bool = True) -> None:
         for id in ids:
             config = Config(
                 node=id,
@@ -89,7 +89,8 @@ class SqlCluster:
             self.running[id].host.restarts = False
             self.listener(id).machine.in_process = self.in_process
         await asyncio.gather(*(self.running[id].open() for id in ids))
-        await eventually(lambda: not any(self.listener(id).backend.outdated for id in ids))
+        if served:
+            await eventually(lambda: not any(self.listener(id).backend.outdated for id in ids))
 
     async def stop(self, id: int) -> None:
         await self.running.pop(id).close()

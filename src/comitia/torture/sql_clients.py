@@ -187,7 +187,7 @@ class DigestClient(WorkloadClient[SqlTables]):
         member = AsyncSqlClient(lambda: [address], self.rng)
         try:
             await member.execute("BEGIN")
-            ((position,),) = await member.execute("SELECT number FROM _comitia")
+            ((position,),) = await member.execute("PRAGMA data_version")
             ((digest,),) = await member.execute("PRAGMA comitia_digest")
         finally:
             member.disconnect()

@@ -1,17 +1,15 @@
-"""Members that stop, lag, lose their files or have another version of SQLite."""
+"""Members that stop, lag, or run out of space."""
 
 from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from typing import Any
 
 import pytest
 from node_cluster import eventually
 from sql_cluster import SqlCluster, sql_cluster
 
-from comitia.engine.sql import log_writer
-from comitia.frontends.sql import databases
+from comitia.frontends.sql.writing import writer
 from comitia.system import disk
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
@@ -22,11 +20,9 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
-async def failure_of(cluster: SqlCluster, id: int) -> str:
-    """Wait until a member has stopped by itself, and return its reason."""
-    failure = cluster.running[id].host.failure
-    await eventually(failure.done)
-    return str(failure.exception() or failure.result())
+def say_no_goodbye(cluster: SqlCluster, id: int) -> None:
+    """Make a member keep its claim when it stops."""
+    cluster.listener(id).databases.writer("main")._claim.release = lambda: None
 
 
 async def compact_logs(cluster: SqlCluster) -> None:
@@ -47,8 +43,8 @@ async def test_the_lock_of_a_dead_member_expires_with_all_its_claims(tmp_path: P
         waiting = [
             asyncio.create_task(cluster.client(3).fails("BEGIN IMMEDIATE")) for _ in range(30)
         ]
-        await eventually(lambda: len(cluster.listener(1).machine.locks) == 31)
-        cluster.listener(3).databases.locks.release = lambda claim: None  # it says no goodbye
+        await eventually(lambda: len(cluster.listener(3).databases.writer("main").queue) == 30)
+        say_no_goodbye(cluster, 3)
         await cluster.stop(3)
         await asyncio.gather(*waiting)
         await other.execute("INSERT INTO t VALUES (2)")
@@ -84,12 +80,13 @@ async def test_a_member_that_lags_receives_all_databases_and_the_lock(tmp_path: 
             await cluster.assert_equal_rows()
 
 
-async def test_a_nearly_full_disk_refuses_writes_and_serves_reads(
+async def test_a_nearly_full_disk_allows_only_reads_and_deletions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with sql_cluster(tmp_path, 1) as cluster:
         db, free_bytes = cluster.client(), disk.free_bytes
-        await db.script("CREATE TABLE t (x); BEGIN; INSERT INTO t VALUES (1)")
+        await db.script("CREATE TABLE t AS SELECT 0 AS x; CREATE TABLE u (x)")
+        await db.script("BEGIN; INSERT INTO t VALUES (1)")
         with monkeypatch.context() as patch:
             patch.setattr(
                 disk, "free_bytes", lambda at: 0 if "sql" in at.parts[-1:] else free_bytes(at)
@@ -98,6 +95,7 @@ async def test_a_nearly_full_disk_refuses_writes_and_serves_reads(
             await eventually(lambda: "NOSPACE" in cluster.listener().summary().alarms)
             assert (await db.fails("COMMIT")).code == "SQLITE_FULL"
             assert (await db.fails("INSERT INTO t VALUES (2)")).code == "SQLITE_FULL"
+            await db.script("DELETE FROM t WHERE x = 0; BEGIN; DROP TABLE u; COMMIT")
             assert await db.rows("SELECT * FROM t") == []
         await db.execute("SELECT 1")
         await eventually(lambda: not cluster.listener().summary().alarms)
@@ -105,23 +103,6 @@ async def test_a_nearly_full_disk_refuses_writes_and_serves_reads(
         with monkeypatch.context() as patch:
             patch.setattr(disk, "free_bytes", lambda at: 1000)
             assert "VACUUM needs" in (await db.fails("VACUUM")).message
-
-
-async def test_a_write_that_finds_only_this_disk_full_stops_the_member(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    start = log_writer.LogWriter.__init__
-
-    def start_on_small_disk(writer: log_writer.LogWriter, *args: Any) -> None:
-        start(writer, *args)
-        writer._budgeted.db.pragma("max_page_count", 10)
-
-    monkeypatch.setattr(log_writer.LogWriter, "__init__", start_on_small_disk)
-    async with sql_cluster(tmp_path, 1) as cluster:
-        await (db := cluster.client()).execute("CREATE TABLE t (x)")
-        writing = asyncio.create_task(db.fails("INSERT INTO t VALUES (zeroblob(100000))"))
-        assert "disk is full" in await failure_of(cluster, 1)
-        writing.cancel()
 
 
 async def test_a_member_without_room_for_the_databases_catches_up_once_it_has_some(
@@ -152,52 +133,29 @@ async def test_a_member_without_room_for_the_databases_catches_up_once_it_has_so
         await cluster.assert_equal_rows()
 
 
-@pytest.mark.parametrize("statement", ["SELECT * FROM t", "DELETE FROM t WHERE x"])
-async def test_a_damaged_file_stops_only_its_member(tmp_path: Path, statement: str) -> None:
-    async with sql_cluster(tmp_path) as cluster:
-        await cluster.client(3).script("CREATE TABLE t (x); INSERT INTO t VALUES (0)")
-        page = await cluster.client(3).value("SELECT rootpage FROM sqlite_schema WHERE name = 't'")
-        await cluster.stop(3)
-        with (tmp_path / "n3/sql/main.sqlite").open("r+b") as file:
-            file.seek(4096 * (page - 1))
-            file.write(b"\xff" * 4096)
-        await cluster.start(3)
-        asking = asyncio.create_task(cluster.client(3).fails(statement))
-        assert "main.sqlite" in await failure_of(cluster, 3)
-        await cluster.stop(3)
-        asking.cancel()
-        assert await cluster.client(1).rows("SELECT x FROM t") == [(0,)]
-
-
-async def test_members_with_different_versions_of_sqlite_need_changesets(
+async def test_the_kept_claim_of_a_dead_leader_does_not_last_for_its_lease(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(writer, "KEEP_S", 1000)
+    monkeypatch.setattr("comitia.machines.sql.write_locks.LEASE_MS", 10**7)
     async with sql_cluster(tmp_path) as cluster:
-        own, db = databases.sqlite_version(), cluster.client()
-        cluster.listener(2).backend.service.sql_queries.answer = lambda question: b"3.0.1"
-        monkeypatch.setattr("comitia.service.peer_queries.TIMEOUT_S", 50)
-        await eventually(lambda: len(cluster.running[1].host.reachable) == 2)
-        assert f"3.0.1 and {own}" in (await db.fails("CREATE TABLE t (x)")).message
-        await db.execute("PRAGMA comitia_replication = changesets")
-        monkeypatch.setattr(log_writer, "VERSION", "3.0.1")  # that of every engine from now on
-        await db.script("CREATE TABLE t (x); INSERT INTO t VALUES (1)")
-        assert await cluster.client(2).value("SELECT x FROM t") == 1
-        assert "3.0.1" in (await db.fails("PRAGMA comitia_replication = statements")).message
+        await cluster.client().execute("SELECT 1")
+        leader = cluster.listener().cluster.view.leader
+        await cluster.client(leader).execute("CREATE TABLE t (x)")
+        say_no_goodbye(cluster, leader)
+        await cluster.stop(leader)
+        db = cluster.client(leader % 3 + 1, timeout=0)
+        await asyncio.wait_for(db.execute("INSERT INTO t VALUES (1)"), 60)
+        assert await db.rows("SELECT * FROM t") == [(1,)]
 
 
-async def test_a_member_stops_rather_than_execute_statements_with_another_sqlite(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with sql_cluster(tmp_path, 1) as cluster:
-        own, db = databases.sqlite_version(), cluster.client()
-        await db.execute("CREATE TABLE t (x)")
-        with monkeypatch.context() as patch:
-            patch.setattr(databases, "sqlite_version", lambda: "3.0.1")
-            message = (await db.fails("INSERT INTO t VALUES (1)")).message
-            assert f"SQLite 3.0.1, and the cluster uses {own}" in message
-        monkeypatch.setattr(log_writer, "VERSION", "3.0.1")
-        writing = asyncio.create_task(db.fails("INSERT INTO t VALUES (1)"))
-        reason = await failure_of(cluster, 1)
-        assert "3.0.1" in reason
-        assert own in reason
-        writing.cancel()
+async def test_a_member_that_restarts_without_a_majority_serves_stale_reads(tmp_path: Path) -> None:
+    async with sql_cluster(tmp_path) as cluster:
+        await cluster.client().script("CREATE TABLE t AS SELECT 7 AS x; SELECT 1")
+        for id in (3, 2, 1):
+            await cluster.stop(id)
+        await cluster.start(1, served=False)
+        assert await cluster.client(stale=True).value("SELECT x FROM t") == 7
+        await cluster.start(2)
+        await eventually(lambda: not cluster.listener().backend.outdated)
+        assert await cluster.client().value("UPDATE t SET x = x + 1 RETURNING x") == 8

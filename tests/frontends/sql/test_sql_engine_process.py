@@ -83,6 +83,16 @@ async def test_an_endless_query_delays_nobody_and_can_be_interrupted(cluster: Sq
     assert await stuck.value("SELECT x FROM t") == 1
 
 
+async def test_reads_go_on_during_a_long_write(cluster: SqlCluster) -> None:
+    db = cluster.client()
+    await db.script("CREATE TABLE t AS SELECT 1 AS x; BEGIN; DELETE FROM t")
+    running = asyncio.create_task(db.fails(f"INSERT INTO t {ENDLESS}"))
+    for id in cluster.running:
+        assert await cluster.client(id).value("SELECT x FROM t") == 1
+    db.stream.interrupt()
+    assert (await running).code == "SQLITE_INTERRUPT"
+
+
 async def test_a_read_that_a_stopping_member_ends_may_be_repeated(cluster: SqlCluster) -> None:
     db = cluster.client()
     running = asyncio.create_task(db.fails(ENDLESS))

@@ -1,4 +1,4 @@
-"""Writes and files that would hang or stop every member, and again at every replay."""
+"""Writes and files that fail for their client alone, and stop no member."""
 
 from __future__ import annotations
 
@@ -6,15 +6,13 @@ import asyncio
 import contextlib
 import sqlite3
 from collections.abc import Callable
-from types import SimpleNamespace
 
 import apsw
 import pytest
 from sql_cluster import Client, SqlCluster, shared_cluster
 
-from comitia.engine.sql import budget, log_writer, session
-from comitia.engine.sql.connection import Connection
 from comitia.frontends.sql import free_space, transaction
+from comitia.system import disk
 from comitia.wire import hrana
 from comitia.wire.hrana import HranaError
 
@@ -28,10 +26,6 @@ def numbers(table: str, count: int) -> str:
         WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {count})
         INSERT INTO {table} SELECT i FROM n;
     """
-
-
-def trials(cluster: SqlCluster) -> int:
-    return cluster.listener().databases.totals["transactions"]
 
 
 async def test_a_join_in_a_trigger_ends_with_the_time_limit_and_spares_its_batch(
@@ -54,23 +48,6 @@ async def test_a_join_in_a_trigger_ends_with_the_time_limit_and_spares_its_batch
     await cluster.assert_equal_rows()
 
 
-async def test_members_with_different_caches_agree_on_writes_near_the_budget(
-    cluster: SqlCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(log_writer, "SAFE_STEPS", 0)
-    monkeypatch.setattr(log_writer, "MAX_STEPS", 40_000)
-    db, update = cluster.client(), "UPDATE t SET x = -x WHERE rowid <= ? AND x % 100 = 0"
-    await db.script(numbers("t", 20_000))
-    before, counts = trials(cluster), range(1000, 20_000, 1000)
-    for count in counts:
-        if count % 3000 == 0:  # its statements start with another count of steps than the others'
-            await cluster.stop(3)
-            await cluster.start(3)
-        assert (await db.execute(update, count)).affected_row_count == count // 100
-    assert 0 < trials(cluster) - before < len(counts)
-    await cluster.assert_equal_rows()
-
-
 @pytest.mark.parametrize(
     "table",
     [
@@ -86,10 +63,13 @@ async def test_a_write_that_would_fill_the_disk_fails_at_one_member(
 ) -> None:
     db = cluster.client()
     await db.script(f"CREATE {table}; {numbers('n', 200)} INSERT INTO t (id) SELECT x FROM n")
-    monkeypatch.setattr(budget, "MAX_BYTES", 1 << 20)
     with monkeypatch.context() as patch:
-        patch.setattr(session, "disk", SimpleNamespace(free_bytes=lambda directory: 6 << 20))
+        free_bytes = disk.free_bytes
+        patch.setattr(
+            disk, "free_bytes", lambda at: 6 << 20 if at.name == "sql" else free_bytes(at)
+        )
         assert (await db.fails("UPDATE t SET x = zeroblob(500000)")).code == "SQLITE_FULL"
+    await db.execute("SELECT 1")
     assert (await db.execute("UPDATE t SET x = zeroblob(12000)")).affected_row_count == 200
     await cluster.assert_equal_rows()
 
@@ -100,7 +80,7 @@ async def test_an_exhausted_autoincrement_is_no_full_disk(cluster: SqlCluster) -
         CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, x UNIQUE);
         INSERT OR IGNORE INTO t VALUES (1, 1), (9223372036854775807, 1)
     """)
-    assert "AUTOINCREMENT" in (await db.fails("INSERT INTO t (x) VALUES (2)")).message
+    assert (await db.fails("INSERT INTO t (x) VALUES (2)")).code == "SQLITE_FULL"
     await db.execute("UPDATE t SET x = 3")
     await cluster.assert_equal_rows()
 
@@ -116,7 +96,6 @@ async def test_a_full_text_index_without_free_segments_is_no_full_disk(cluster: 
         data = plain.serialize("main")
     db = cluster.client()
     await import_file(db, data)
-    assert "segment" in (await db.fails("INSERT INTO f VALUES ('word')")).message
     assert (await db.fails("INSERT INTO f SELECT 'word'")).code == "SQLITE_FULL"
     await cluster.assert_equal_rows()
 
@@ -129,7 +108,7 @@ async def test_a_full_text_index_without_free_segments_is_no_full_disk(cluster: 
         ("(z) WHERE NOT false", 'ADD "false" DEFAULT 1'),
     ],
 )
-async def test_a_new_column_may_change_the_meaning_of_an_index(
+async def test_an_index_whose_meaning_a_new_column_has_changed_can_be_rebuilt(
     cluster: SqlCluster, index: str, change: str
 ) -> None:
     db = cluster.client()
@@ -137,7 +116,9 @@ async def test_a_new_column_may_change_the_meaning_of_an_index(
         CREATE TABLE t (x, z); INSERT INTO t VALUES (1, 1);
         CREATE INDEX i ON t {index}; ALTER TABLE t {change}
     """)
-    assert await db.value("PRAGMA integrity_check") == "ok"
+    assert await db.value("PRAGMA integrity_check(1)") != "ok"  # as in plain SQLite
+    await db.execute("REINDEX")
+    assert await cluster.client(2).value("PRAGMA integrity_check") == "ok"
     await db.execute("DELETE FROM t WHERE rowid = 1")
 
 
@@ -150,14 +131,6 @@ async def test_an_index_on_like_fails_statements_but_no_member(cluster: SqlClust
     assert (await db.fails("DELETE FROM t WHERE rowid = 1")).code == "SQLITE_CORRUPT_INDEX"
     await db.script("REINDEX; DELETE FROM t WHERE rowid = 1")
     await cluster.assert_equal_rows()
-
-
-def test_a_programs_own_upper_does_not_hide_virtual_tables() -> None:
-    connection = Connection(apsw.Connection(":memory:"))
-    connection.db.execute("CREATE VIRTUAL TABLE f USING fts5 (x)")
-    connection.db.create_scalar_function("upper", lambda text: None, 1)
-    connection.begin()
-    assert connection.has_virtual_tables
 
 
 async def import_file(db: Client, data: bytes) -> None:
@@ -204,7 +177,7 @@ async def test_large_work_is_refused_if_another_member_lacks_the_space(
     db, own = cluster.client(), free_space.own_free_space
     await db.execute("CREATE TABLE t (x)")
     monkeypatch.setattr("comitia.service.peer_queries.TIMEOUT_S", 50)
-    monkeypatch.setattr(transaction, "UNCHECKED_GROWTH", 50_000)
+    monkeypatch.setattr(transaction, "LARGE_BYTES", 5000)
     monkeypatch.setattr(
         free_space,
         "own_free_space",

@@ -138,22 +138,51 @@ async def test_a_write_runs_to_its_end_although_nobody_wants_its_rows(cluster: S
     assert (await db.execute("DELETE FROM child RETURNING parent")).cols[0].name == "parent"
 
 
-@pytest.mark.parametrize(
-    "write",
-    [
-        "INSERT INTO t VALUES (9223372036854775807)",
-        "INSERT OR FAIL INTO t VALUES (9223372036854775807), (1)",
-        "UPDATE t SET id = 9223372036854775807",
-        "UPDATE sqlite_sequence SET seq = 9223372036854775807",
-    ],
-)
-async def test_the_largest_rowid_is_refused(cluster: SqlCluster, write: str) -> None:
+async def test_a_write_may_depend_on_chance_and_on_the_file(cluster: SqlCluster) -> None:
     db = cluster.client()
-    await db.script(
-        "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (1)"
+    await db.script("""
+        CREATE TABLE t (id INTEGER PRIMARY KEY, x); INSERT INTO t VALUES (9223372036854775807, 0);
+        INSERT INTO t (x) SELECT * FROM pragma_page_count
+    """)  # after the largest rowid, SQLite chooses them at random
+    assert await cluster.client(2).rows("SELECT x FROM t") == [(2,), (0,)]
+    await cluster.assert_equal_rows()
+
+
+async def test_changes_in_a_trigger_begins_with_the_clients_count(cluster: SqlCluster) -> None:
+    db, other = cluster.client(), cluster.client()
+    await db.script("""
+        CREATE TABLE t (x); CREATE TABLE u (x); CREATE TABLE seen (n, total);
+        CREATE TRIGGER g AFTER INSERT ON t BEGIN
+            INSERT INTO seen VALUES (changes(), total_changes()); DELETE FROM u WHERE x = new.x;
+            INSERT INTO seen VALUES (changes(), total_changes());
+        END;
+        INSERT INTO u VALUES (1), (1), (2)
+    """)
+    await other.execute("DELETE FROM u WHERE 0")
+    await db.script("INSERT INTO t VALUES (7); BEGIN; INSERT INTO t VALUES (1); COMMIT")
+    assert await db.rows("SELECT * FROM seen") == [(3, 3), (0, 4), (1, 6), (2, 9)]
+
+
+async def test_data_version_changes_with_the_commits_of_others(cluster: SqlCluster) -> None:
+    db, seen = cluster.client(), set()
+    await db.execute("CREATE TABLE t (x)")
+    for id in cluster.running:
+        seen.add(version := await db.value("PRAGMA data_version"))
+        await db.script("INSERT INTO t VALUES (1); BEGIN; DELETE FROM t; COMMIT; BEGIN; SELECT 1")
+        await cluster.client(id).execute("INSERT INTO t VALUES (2)")
+        assert await db.value("PRAGMA data_version") == version
+        await db.execute("COMMIT")
+    assert len(seen) == 3
+
+
+async def test_the_pragmas_of_statement_replication_are_accepted(cluster: SqlCluster) -> None:
+    db = cluster.client()
+    for value in ("changesets", "statements"):
+        assert await db.value(f"PRAGMA comitia_replication = {value}") == value
+    assert await db.value("PRAGMA comitia_replication") == "pages"
+    assert await db.value("PRAGMA comitia_sqlite_version") == await db.value(
+        "SELECT sqlite_version()"
     )
-    assert "rowid" in (await db.fails(write)).message
-    assert await db.value("INSERT INTO t DEFAULT VALUES RETURNING id") == 2
 
 
 async def test_vacuum_and_analyze_go_through_the_log(cluster: SqlCluster) -> None:
@@ -173,22 +202,16 @@ async def test_vacuum_and_analyze_go_through_the_log(cluster: SqlCluster) -> Non
 
 
 async def test_vacuum_gives_the_space_of_deleted_rows_back(cluster: SqlCluster) -> None:
-    db, path = cluster.client(), cluster.data / f"n1/sql/{cluster.database}.sqlite"
+    db, other = cluster.client(), cluster.client(2)
     await db.script("CREATE TABLE t (x); INSERT INTO t VALUES (zeroblob(1000000)); VACUUM")
-    assert path.stat().st_size > 1_000_000
+    assert await other.value("PRAGMA page_count") > 240
     await db.script("DELETE FROM t; VACUUM")
-    assert path.stat().st_size < 100_000
+    assert await other.value("PRAGMA page_count") == 2
 
 
-async def test_no_statement_reaches_other_files_or_what_differs_between_members(
-    cluster: SqlCluster, tmp_path: Path
-) -> None:
+async def test_no_statement_reaches_other_files(cluster: SqlCluster, tmp_path: Path) -> None:
     db = cluster.client()
-    await db.script("""
-        CREATE TABLE t (x); CREATE VIEW pages AS SELECT * FROM pragma_page_count;
-        CREATE TABLE u (x); CREATE TRIGGER g AFTER INSERT ON u BEGIN DELETE FROM sqlite_stat1; END;
-        ANALYZE
-    """)
+    await db.execute("CREATE TABLE t (x)")
     for sql in (
         f"ATTACH '{tmp_path}/other' AS other",
         f"VACUUM INTO '{tmp_path}/other'",
@@ -196,36 +219,21 @@ async def test_no_statement_reaches_other_files_or_what_differs_between_members(
         "PRAGMA max_page_count = 1",
         "SELECT load_extension('x')",
         "SELECT 1 UNION ALL SELECT * FROM pragma_optimize(65538)",
-        "UPDATE _comitia SET number = 0",
-        "DROP TABLE _comitia",
         "ALTER TABLE t RENAME TO _comitia_pieces",
-        "CREATE TABLE c (x REFERENCES _comitia (number))",
-        "INSERT INTO t SELECT number FROM _comitia",
-        "INSERT INTO t SELECT * FROM pages",
-        "INSERT INTO t SELECT count(*) FROM dbstat",
-        "INSERT INTO t SELECT * FROM pragma_page_count",
-        "INSERT INTO u VALUES (1)",
     ):
         assert (await db.fails(sql)).code == "SQLITE_AUTH", sql
-    assert await db.value("SELECT * FROM pages") > 0
     assert not list(tmp_path.iterdir())
 
 
-async def test_full_text_indexes_are_equal_however_commands_are_grouped(
-    cluster: SqlCluster,
-) -> None:
+async def test_writes_to_a_full_text_index_share_a_batch(cluster: SqlCluster) -> None:
+    db = cluster.client()
+    await db.execute("CREATE VIRTUAL TABLE f USING fts5 (x)")
     inserts = [f"INSERT INTO f VALUES ('word{number} common')" for number in range(12)]
-    together, apart = cluster.client(), cluster.client(database="apart")
-    for db in (together, apart):
-        await db.execute("CREATE VIRTUAL TABLE f USING fts5 (x)")
     await in_one_batch(*((cluster.client(), sql) for sql in inserts))
-    for sql in inserts:
-        await apart.execute(sql)
-    digest = await apart.value("PRAGMA comitia_digest")
-    assert await together.value("PRAGMA comitia_digest") == digest
     assert await cluster.client(3).value("SELECT count(*) FROM f('common')") == 12
-    await apart.execute("DELETE FROM f WHERE rowid = 1")
-    assert await apart.value("PRAGMA comitia_digest") != digest
+    digest = await db.value("PRAGMA comitia_digest")
+    await db.execute("DELETE FROM f WHERE rowid = 1")
+    assert await db.value("PRAGMA comitia_digest") != digest
 
 
 @pytest.mark.parametrize(

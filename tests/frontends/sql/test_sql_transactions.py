@@ -1,4 +1,4 @@
-"""Interactive transactions: the write lock, repeated reads, savepoints and changesets."""
+"""Interactive transactions: the write lock, repeated reads, savepoints and temporary tables."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ async def test_a_transaction_is_refused_only_if_its_reads_have_changed(
     cluster: SqlCluster, db: Client
 ) -> None:
     other = cluster.client(2)
-    await db.script("BEGIN; SELECT n, random(), julianday() FROM t WHERE id = 1")
+    await db.script("BEGIN; SELECT n, julianday() FROM t WHERE id = 1")
     await db.fails("SELECT * FROM missing")
     await other.execute("UPDATE t SET n = 7 WHERE id = 2")
     await db.script("UPDATE t SET n = 1 WHERE id = 1; COMMIT; BEGIN; SELECT * FROM t WHERE id > 2")
@@ -110,7 +110,7 @@ async def test_a_commit_with_an_old_token_has_no_effect(
 ) -> None:
     await db.script("BEGIN; UPDATE t SET n = 1")
     locks = cluster.listener().machine.locks
-    monkeypatch.setattr(locks, "on_handover", lambda database: None)  # as if it were paused
+    monkeypatch.setattr(locks, "on_change", lambda database: None)  # as if it were paused
     expiry = [b"unlock", cluster.database.encode(), locks.holder(cluster.database)]
     cluster.listener(2).backend.write([expiry], 0, lambda replies: None)
     await cluster.client(2).execute("UPDATE t SET n = 2 WHERE id = 2")
@@ -161,12 +161,12 @@ async def test_a_failed_statement_leaves_what_sqlite_leaves(
 
 
 async def test_a_large_transaction_travels_in_pieces(cluster: SqlCluster, db: Client) -> None:
-    rows = [[bytes(1000)] for _ in range(1200)]
+    rows = [[b"x" * 1000] for _ in range(1200)]
     result = await db.handle(hrana.ExecuteMany("INSERT INTO t (n) VALUES (?)", rows))
     assert result.affected_row_count == 1200
     other = cluster.client(2)
     assert await other.value("SELECT count(*) FROM t") == 1202
-    assert await other.rows("SELECT name FROM sqlite_schema") == [("_comitia",), ("t",)]
+    assert await other.rows("SELECT name FROM sqlite_schema") == [("t",)]
 
 
 async def test_a_write_may_read_temporary_tables(cluster: SqlCluster, db: Client) -> None:
@@ -182,58 +182,20 @@ async def test_a_write_may_read_temporary_tables(cluster: SqlCluster, db: Client
     assert "no such table" in (await cluster.client().fails("SELECT * FROM own")).message
 
 
-WORKLOAD = """
-    PRAGMA foreign_keys = ON;
-    CREATE TABLE bare (x, twice AS (2 * x));
-    CREATE TABLE p (name TEXT PRIMARY KEY, n UNIQUE);
-    CREATE TABLE c (p REFERENCES p ON DELETE CASCADE ON UPDATE CASCADE);
-    CREATE TABLE w (a COLLATE NOCASE, b, PRIMARY KEY (b, a)) WITHOUT ROWID;
-    CREATE TABLE audit (id INTEGER PRIMARY KEY AUTOINCREMENT, what);
-    CREATE VIRTUAL TABLE f USING fts5 (x);
-    CREATE TRIGGER g AFTER INSERT ON p BEGIN
-        INSERT INTO audit (what) VALUES (new.n); INSERT INTO f VALUES (new.name);
-        DELETE FROM audit WHERE what = 4;
-    END;
-    INSERT INTO bare VALUES (pow(2, 0.5)), (1), (1);
-    BEGIN;
-    INSERT INTO p VALUES ('a', 1), ('b', 2), (NULL, 3); INSERT INTO c VALUES ('a'), ('b');
-    SAVEPOINT s; DELETE FROM bare; ROLLBACK TO s;
-    UPDATE p SET name = 'z' WHERE n = 1; REPLACE INTO p VALUES ('y', 2);
-    ALTER TABLE bare ADD COLUMN y; UPDATE bare SET y = 5, rowid = rowid + 10;
-    COMMIT;
-    INSERT INTO p VALUES ('x', 4); INSERT INTO w VALUES ('a', 1); UPDATE w SET a = 'A';
-    PRAGMA user_version = 2
-"""
-
-
-async def test_changesets_have_the_effect_of_their_statements(cluster: SqlCluster) -> None:
-    stated, changed = cluster.client(database="stated"), cluster.client()
-    await stated.script(WORKLOAD)
-    assert await changed.value("PRAGMA comitia_replication = changesets") == "changesets"
-    try:
-        await changed.script(WORKLOAD)
-    finally:
-        await changed.execute("PRAGMA comitia_replication = statements")
-    await cluster.assert_equal_rows()
-    for table in ("bare", "p", "c", "audit", "sqlite_sequence", "f", "f('a OR y')"):
-        query = f"SELECT rowid, * FROM {table}"
-        assert await cluster.client(2).rows(query) == await stated.rows(query), table
-    assert await changed.rows("SELECT * FROM w") == [("A", 1)]
-    assert await changed.value("PRAGMA user_version") == 2
-    await changed.execute("INSERT INTO f (f) VALUES ('integrity-check')")
-    assert await changed.value("PRAGMA integrity_check") == "ok"
-
-
-async def test_a_changeset_carries_the_results_of_mathematical_functions(
-    cluster: SqlCluster, db: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    machine, payloads = cluster.listener(2).machine, []
-    submit = machine.submit
-    monkeypatch.setattr(machine, "submit", lambda *args: payloads.append(args[1]) or submit(*args))
+async def test_a_migration_may_rebuild_a_parent_table_with_deferred_keys(db: Client) -> None:
     await db.script("""
-        PRAGMA comitia_replication = changesets; UPDATE t SET n = pow(2, 3);
-        PRAGMA comitia_replication = statements
+        CREATE TABLE c (t REFERENCES t); INSERT INTO c VALUES (1); PRAGMA foreign_keys = ON;
+        BEGIN; PRAGMA defer_foreign_keys = ON;
+        CREATE TABLE new (id INTEGER PRIMARY KEY, n); INSERT INTO new SELECT id, 5 FROM t;
+        DROP TABLE t; ALTER TABLE new RENAME TO t;
+        PRAGMA defer_foreign_keys = OFF; COMMIT
     """)
-    assert await numbers(cluster.client(2)) == [8, 8]
-    assert payloads
-    assert not any(b"pow" in payload for payload in payloads)
+    assert await numbers(db) == [5, 5]
+    assert (await db.fails("DELETE FROM t")).code == "SQLITE_CONSTRAINT_FOREIGNKEY"
+
+
+@pytest.mark.parametrize("begin", ["BEGIN", "SELECT 1"])
+async def test_a_write_whose_rows_cannot_be_returned_has_no_effect(db: Client, begin: str) -> None:
+    await db.execute(begin)
+    assert "UTF-8" in (await db.fails("DELETE FROM t RETURNING CAST(x'ff' AS TEXT)")).message
+    assert await numbers(db) == [0, 0]

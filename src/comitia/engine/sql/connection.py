@@ -13,8 +13,8 @@ from typing import Final
 
 import apsw
 
+from comitia.engine.pages.connection import PageConnection
 from comitia.engine.pages.errors import Overtaken, PageError, SnapshotTooOld
-from comitia.engine.pages.vfs import PageConnection
 from comitia.engine.sql import functions, messages
 from comitia.engine.sql.authorizer import Authorizer, Mode
 from comitia.engine.sql.clock import statement_time

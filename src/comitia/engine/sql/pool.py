@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
-from comitia.engine.pages.vfs import PageConnection
+from comitia.engine.pages.connection import PageConnection
 from comitia.engine.sql.connection import Connection
 from comitia.system import time
 
