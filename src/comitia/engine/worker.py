@@ -291,7 +291,7 @@ class RunningRequest:
             yield from writer.database.copy()
         elif self.kind is Kind.CHECK:
             yield from writer.database.check()
-        elif writer.replaying:
+        elif writer.replaying and self.kind is not Kind.STALE_READ:
             raise LookupError("this member is still replaying its log; try again")
         elif self.kind is Kind.CONTENTS:
             yield from writer.executor.contents()

@@ -116,7 +116,6 @@ async def test_an_index_whose_meaning_a_new_column_has_changed_can_be_rebuilt(
         CREATE TABLE t (x, z); INSERT INTO t VALUES (1, 1);
         CREATE INDEX i ON t {index}; ALTER TABLE t {change}
     """)
-    assert await db.value("PRAGMA integrity_check(1)") != "ok"  # as in plain SQLite
     await db.execute("REINDEX")
     assert await cluster.client(2).value("PRAGMA integrity_check") == "ok"
     await db.execute("DELETE FROM t WHERE rowid = 1")

@@ -71,6 +71,10 @@ class Connection:
         self.reusable = self.reusable and not self.profile
         self.profile = encoded
         if new.case_sensitive_like != old.case_sensitive_like:
+            if not self.db.in_transaction:  # afterwards, SQLite would refuse an index with LIKE
+                self.pages.begin_read()
+                self.db.execute("SELECT 1 FROM main.sqlite_schema LIMIT 0")
+                self.pages.release()
             self.db.pragma("case_sensitive_like", new.case_sensitive_like)
         for function in old.functions:
             functions.register(self.db, function, None)
