@@ -66,15 +66,17 @@ def test_members_that_differ_by_a_query_nobody_looked_at_become_equal(members, m
             access_to(each).member.machine.mutation_check._next_check_s = float("inf")
         assert members[0].of("a") == 0
     assert members[0].kinds.local() == 2
-    for each in members:
-        access_to(each).member._schema.divergence._due_s = 0.0
-    while "differs from that of" not in caplog.text or NAMED not in caplog.text:
+    members[2].kinds()  # it has started, and will vote
+    access_to(members[1]).member.machine.mutation_check.found = True
+    while "data repaired" not in caplog.text or NAMED not in caplog.text:
         members[1].see("b")  # work goes on
         time.sleep(0.01)
     assert [each.see("c") for each in members] == [2, 2, 2]
     assert [each.kinds() for each in members] == [2, 2, 2]
     counts = {each.of("b") for each in members}
     assert len(counts) == 1 and counts.pop() > 1
+    (repaired,) = access_to(members[0]).member._service.content_report().repaired
+    assert repaired.where == ("attribute count",)
 
 
 @pytest.mark.skipif(not CAN_FORK, reason="this system does not copy processes safely")

@@ -386,11 +386,11 @@ def test_mypy_knows_the_types_and_refuses_wrong_calls(tmp_path):
 def test_an_error_in_the_care_of_a_member_is_not_taken_for_a_clean_end(
     tmp_path, monkeypatch, caplog
 ):
-    def look(comparing, host):
+    def look(queries):
         raise OSError("out of order")
 
     with comitia.open(Stock, tmp_path) as stock:
         member = access_to(stock).member
-        monkeypatch.setattr(type(member._schema.divergence), "tick", look)
+        monkeypatch.setattr(type(member.machine.mutation_check), "found", property(look), False)
         member._thread.join()
     assert "out of order" in caplog.text and "the member stops" in caplog.text

@@ -40,6 +40,7 @@ def looks(
         id=1,
         view=View("leader", 2, more.get("leader", 1), 60, 50, (1, 2, 3), (4,)),
         storage=storage,
+        repair=SimpleNamespace(damaged={}),
         sync_ms=sync_ms,
         links=SimpleNamespace(reports=reports, connected=more.get("connected", [2, 3, 4])),
         compaction=SimpleNamespace(running=more.get("snapshot", False)),

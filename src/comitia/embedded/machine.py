@@ -20,7 +20,6 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
 from inspect import signature
@@ -38,6 +37,7 @@ from comitia.embedded.divergence import COMPARE, OBJECT, Checkpoint, apply_part
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.fork_snapshot import run_in_fork
 from comitia.embedded.mutation_check import MutationCheck
+from comitia.embedded.object_contents import object_contents
 from comitia.embedded.serialization import (
     UNREADABLE,
     Field,
@@ -48,6 +48,7 @@ from comitia.embedded.serialization import (
 )
 from comitia.errors import Error
 from comitia.kernel import DecodeError, Record
+from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.locks import LockMachine
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, OnReplies
@@ -93,6 +94,8 @@ _decode_head = msgspec.msgpack.Decoder(_Head).decode
 class ObjectMachine:
     """The replicated state machine that holds the user's Python object and distributed locks."""
 
+    service_name, content_format = "object", "1"
+
     def __init__(self, instance: Any) -> None:
         self.kind = type(instance)
         self.serializer = Serializer(self.kind)
@@ -115,9 +118,7 @@ class ObjectMachine:
         self.out_of_memory = False
         """Whether a command ran out of memory.  A replay might not, so a snapshot is needed."""
         self.checkpoint: Checkpoint | None = None
-        """The state at the last COMPARE entry: see `divergence.py`."""
-        self.compares = False
-        """Whether this member serializes its object at COMPARE entries; false during recovery."""
+        """The commands since the last COMPARE entry: see `divergence.py`."""
         self.mutation_check: MutationCheck | None = None
         """Detects queries that change the object."""
         self._functions = {b"." + name.encode(): method for name, method in self.methods.items()}
@@ -170,7 +171,7 @@ class ObjectMachine:
             self.checkpoint = None
             self._raise_level(int(command[1]), int(command[2]), command[3])
         elif command[0] == COMPARE:
-            self._take_checkpoint()
+            self.checkpoint = Checkpoint(self._number)
         elif command[0] == OBJECT:
             apply_part(self, command, self._replay)
         if not command[0].startswith(b"."):
@@ -195,21 +196,6 @@ class ObjectMachine:
         if self.checkpoint is not None:
             self.checkpoint = self.checkpoint.record(method, command, self.time_ms, self._number)
         return self._call(method, lambda: given, self.time_ms)
-
-    def _take_checkpoint(self) -> None:
-        """Apply the COMPARE command: serialize the object, so that members can compare digests.
-
-        A large object is serialized in a forked child.  `divergence.py` does the comparison.
-        """
-        pieces: Iterator[bytes] = iter(())
-        if self.compares:
-            pack = partial(self.serializer.pack, self.object, by_value=True)
-            with suppress(OSError, SerializationError):  # the next snapshot reports the problem
-                try:
-                    pieces = iter([pack(MAX_INLINE_ENTRIES if self.can_fork else math.inf)])
-                except TooManyEntries:
-                    pieces = run_in_fork(pack)
-        self.checkpoint = Checkpoint(self._number, pieces)
 
     def _replay(
         self, method: CommandMethod[..., Any], command: Command, time_ms: int, number: int
@@ -458,6 +444,14 @@ class ObjectMachine:
         """
         words = self.coordination.expire(name, renewal)
         return words and [b"DO", *words]
+
+    def contents(self, query: ContentQuery) -> Contents | None:
+        """Return the object and the locks for a comparison: see `ContentSource`."""
+        if not self.level:
+            return None  # each member still has the object that its own constructor has made
+        entries = MAX_INLINE_ENTRIES if self.can_fork else math.inf
+        of_object = object_contents(self.serializer, self.object, query, entries)
+        return chain(of_object, self.coordination.contents(query))
 
     def digest(self) -> bytes:
         """Return a 32-byte digest of the whole state."""

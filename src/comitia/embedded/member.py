@@ -73,6 +73,7 @@ STEP_S = 2.0
 """How long a shutdown then waits for the node to truncate its log at that snapshot."""
 WARN_AFTER_S = 3.0
 """A shutdown logs a warning if its snapshot takes this long."""
+DAMAGED = "the object of this member differs from that of the others, and awaits repair"
 
 log = Logger("comitia.embedded")
 
@@ -143,6 +144,8 @@ class EmbeddedMember:
         machine.alone = not config.members
         machine.mutation_check = MutationCheck(machine)
         self._service = ObjectService(machine)
+        self._service.settings = config
+        self._service.gate.on_change.append(self._on_gate)
         self._leases = LeaseExpiry(self._service, machine)
         self._lease_recovery = LeaseRecovery(self._service, self._leases.present)
         self._config, self._operated = config, operated
@@ -338,8 +341,8 @@ class EmbeddedMember:
         """Run the member's periodic maintenance, until this task is cancelled.
 
         There are three jobs.  Take a snapshot if a command has run out of memory.  Enable a new
-        version of the replicated class once all members run it.  Check that all members hold the
-        same object.
+        version of the replicated class once all members run it.  Compare the members' objects
+        if a query has changed this one.
         """
         while True:
             await asyncio.sleep(MAINTENANCE_S)
@@ -348,7 +351,20 @@ class EmbeddedMember:
                 host.compaction.begin()
             if host.view.leader == host.id and self.machine.level < self._service.usable:
                 self._service.write([NOOP], 1, lambda replies: None)
-            self._schema.divergence.tick(host)
+            queries, contents = self.machine.mutation_check, self._service.contents
+            if queries is not None and queries.found and contents is not None:
+                queries.found = False
+                contents.compare_soon()
+
+    @property
+    def _damaged(self) -> bool:
+        """Whether the object is known to be wrong.  Calls then wait for its repair."""
+        return self._host is not None and bool(self._host.repair.damaged)
+
+    def _on_gate(self) -> None:
+        if not self._damaged and self.machine.mutation_check is not None:
+            self.machine.mutation_check.find_culprits()
+            self._loop.call_soon(self._submit_queued)
 
     async def _drain(self) -> None:
         """Before shutdown: stop submitting calls, and wait up to DRAIN_S for the submitted ones.
@@ -390,7 +406,6 @@ class EmbeddedMember:
         This runs once the object is restored, and unblocks the thread that waits in `__init__`.
         """
         StallDetector(self.machine)
-        self.machine.compares = True
         try:
             sock = server.open_listener(Path(self._config.data))
         except OSError as error:  # a file system without sockets
@@ -423,7 +438,7 @@ class EmbeddedMember:
         if self._commands and self._rounds.due(len(self._commands)):
             self._rounds.taken(self._submit_calls(self._commands))
             more = self._commands and self._serving and not self._service.intake.full
-            if more and self._rounds.due(len(self._commands)):
+            if more and not self._damaged and self._rounds.due(len(self._commands)):
                 self._loop.call_soon(self._submit_queued)  # later callers may not have woken it
 
     def _submit_calls(self, calls: deque[PendingCall]) -> int:
@@ -434,6 +449,7 @@ class EmbeddedMember:
         service, machine, schema = self._service, self.machine, self._schema
         level, now_s, now_ms, count = service.usable, self._loop.time(), 0, 0
         waiting: list[PendingCall] = []
+        damaged = self._damaged
         if self._serving and service.host.timed:
             now_ms = service.host.now_ms()
         while calls and not service.intake.full:
@@ -451,6 +467,8 @@ class EmbeddedMember:
             method = command[0].startswith(b".")
             if method and (why := machine.refusal(command[0], level)) is not None:
                 self._complete(call, NotExecuted(why))
+            elif damaged:
+                waiting.append(call)
             elif call.kind == "local":
                 self._complete(call, caller_outcome(machine.read([command])))
             elif not self._serving:
@@ -488,7 +506,12 @@ class EmbeddedMember:
     def _done(self, call: PendingCall, replies: Sequence[Reply] | outcome.FailedOutcomes) -> None:
         if call.kind == "command":
             self._rounds.answered(len(self._commands))
-        self._complete(call, caller_outcome(replies))
+        if not self._service.gate.closed:
+            self._complete(call, caller_outcome(replies))
+        elif call.kind == "command":
+            self._complete(call, OutcomeUnknown(DAMAGED))
+        else:
+            self._queries.append(call)
 
     def _expire_calls(self) -> None:
         """Fail the calls whose deadlines have passed, and set a timer for the next deadline."""
@@ -506,6 +529,8 @@ class EmbeddedMember:
         host = self._host
         if host is None or host.waiting is not None:
             return (host and host.waiting) or "the member has not started yet"
+        if self._damaged:
+            return DAMAGED
         if full := host.storage.stuck or host.storage.low:
             return full
         if host.view.voters == (host.id,):

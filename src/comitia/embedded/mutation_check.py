@@ -54,8 +54,8 @@ class MutationCheck:
         self._next_check_s = 0.0  # no checks before this time
         self._large = False
         self._fork_task: asyncio.Task[None] | None = None
-        self.used = self.found = False
-        """Whether any query ran, and whether one changed the object, since the last comparison."""
+        self.found = False
+        """Whether a query has changed the object since the last comparison."""
         self.recent: dict[tuple[bytes, ...], None] = {}
         """The latest queries, with their arguments."""
 
@@ -64,7 +64,7 @@ class MutationCheck:
 
         For a sample of the calls, also check that the query has not modified the object.
         """
-        word, recent, self.used = command[0], self.recent, True
+        word, recent = command[0], self.recent
         if sum(map(len, command)) < REMEMBERED_BYTES:
             recent[tuple(command)] = None
             if len(recent) > REMEMBERED:
@@ -85,7 +85,7 @@ class MutationCheck:
     def find_culprits(self) -> None:
         """Run the recent queries again to find any that change the object.
 
-        This is called after this member's object turned out to differ from the other replicas.
+        This is called after this member's object was repaired.
         """
         for command in list(self.recent):
             if command[0] not in self._mutating:

@@ -18,7 +18,7 @@ from functools import partial
 import msgspec
 
 from comitia.embedded.call import PendingCall
-from comitia.embedded.divergence import COMPARE, DivergenceCheck
+from comitia.embedded.divergence import COMPARE
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.serialization import Field, SchemaUsage
@@ -59,7 +59,6 @@ class SchemaCheck:
         """Fields that some members lack."""
         self._connections_made = 0
         self._waiting: dict[SchemaNames, list[PendingCall]] = {}
-        self.divergence = DivergenceCheck(machine, service)
         service.peer_queries.answer = self._answer
 
     def covers(self, usage: SchemaUsage) -> bool:
@@ -101,7 +100,7 @@ class SchemaCheck:
     def _answer(self, question: bytes) -> bytes:
         words, usage = _decode_question(question), SchemaUsage()
         if words[0] == COMPARE:
-            return self.divergence.answer(self._host, words)
+            return b""  # a leader of an earlier release then compares nothing
         refusal = self._machine.unreadable_reason(words, usage)
         return _encode((self._host.id, refusal, usage.unknown_fields))
 

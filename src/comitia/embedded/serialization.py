@@ -88,15 +88,16 @@ class Serializer:
         entries: float = math.inf,
         without: Collection[Field] = (),
         by_value: bool = False,
+        classes: set[Any] | None = None,
     ) -> bytes:
         """Serialize `value`.  Raises SerializationError if that is impossible.
 
         `entries` limits the total number of items in `value`; above it, TooManyEntries is raised.
         The fields in `without` are omitted, and must have their default values.  With `by_value`,
         the encoding is canonical: equal values give equal bytes, even if one of them was restored
-        from a snapshot.
+        from a snapshot.  The classes of the instances in it are then added to `classes`.
         """
-        ways = entries, without, by_value
+        ways = entries, without, by_value, classes
         as_is = type(value) in _PLAIN
         try:
             return _encode(value if as_is else _Encoder(self, *ways).plain(value))
@@ -173,6 +174,7 @@ class _Encoder:
         entries: float,
         without: Collection[Field],
         by_value: bool,
+        classes: set[Any] | None,
         careful: bool = False,
     ) -> None:
         """Prepare to encode one value; most arguments are the options of `Serializer.pack`.
@@ -181,7 +183,7 @@ class _Encoder:
         encoder looks for such values and gives them a special encoding, which is slower.
         """
         self._serializer, self._left, self._without = serializer, entries, without
-        self._by_value = by_value
+        self._by_value, self._classes = by_value, classes
         self._refs: dict[int, int] = {}  # by id
         self._held: list[Any] = []  # keeps the objects alive, so that no id is used twice
         self._shapes: dict[tuple[type, tuple[str, ...]], int] = {}
@@ -213,6 +215,8 @@ class _Encoder:
             if set(map(type, value)) <= self._as_is >= set(map(type, value.values())):
                 return [_MAP, value]
             return [_DICT, self._each(list(value)), self._each(list(value.values()))]
+        if self._classes is not None:
+            self._classes.add(kind)
         if _is_simple(kind):
             if self._by_value and fields(kind):
                 return self._object(kind, _complete(value))

@@ -7,9 +7,12 @@ version of Python or the C extension.  `comitia.service.contents` hashes and com
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from hashlib import blake2b
 from typing import NamedTuple, Protocol, runtime_checkable
 from zlib import crc32
+
+from comitia.machines.snapshot_chunks import as_chunk
 
 Contents = Iterator[tuple[str, bytes] | None]
 """Yields the name of a part, such as a table, with some of that part's data or a hash of them.
@@ -18,6 +21,13 @@ A name may repeat; the order matters only among the items of one name.  One step
 millisecond at most.  None means that the next item is not ready yet.  There should be no more than
 a few thousand names.  If the iterator raises OSError or FileError, the member casts no vote.
 """
+PAUSE = "", b""
+"""An item that counts for nothing, and lets the caller interrupt a long computation."""
+SCHEMA = "schema of "
+"""Begins the name of a part that describes the member's code instead of its data.  Members that
+both have such a part, and differ in it, do not compare.
+"""
+_STEP_BYTES = 128 << 10
 
 
 class ContentQuery(NamedTuple):
@@ -49,12 +59,40 @@ class ContentSource(Protocol):
         """
 
 
-def bucket_of(key: bytes) -> str:
-    """Return the name of the part for `key`, in a state machine without parts of its own."""
-    return _BUCKETS[crc32(key) & 255]
+def keyed_contents(
+    noun: str, records: Iterable[tuple[bytes, bytes] | None], query: ContentQuery
+) -> Contents:
+    """Yield the contents of `records`, which are pairs of a key and some data, in any order.
+
+    The keys fall into 256 parts, each of which sums the hashes of its records.  `noun` says what
+    a key is, such as "znode".  A record of None only offers a pause.
+    """
+    buckets = [f"{noun} bucket {number}" for number in range(256)]
+    if query.part and query.part not in buckets:
+        return
+    sums: dict[str, int] = {}
+    work = 0
+    for record in records:
+        if record is None or work > _STEP_BYTES:
+            work = 0
+            yield PAUSE
+        if record is not None:
+            key, data = record
+            work += 256 + len(data)
+            name = buckets[crc32(key) & 255]
+            if query.part:
+                if name != query.part:
+                    continue
+                name = f"{noun} {printable(key)}"
+            hashed = blake2b(b"%d:%b%b" % (len(key), key, data), digest_size=16).digest()
+            sums[name] = sums.get(name, 0) + int.from_bytes(hashed)
+    for name, total in sums.items():
+        yield name, b"%x" % total
 
 
-_BUCKETS = [f"bucket {number}" for number in range(256)]
+def single_part(name: str, value: object, query: ContentQuery) -> Contents:
+    """Return the contents of a small part that has no finer names; `value` is encoded now."""
+    return iter(() if query.part else [(name, as_chunk(value))])
 
 
 def printable(key: bytes) -> str:

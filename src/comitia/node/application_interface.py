@@ -162,6 +162,10 @@ class Application:
         """
         return None
 
+    def may_send_snapshot(self, peer: NodeId) -> bool:
+        """Return whether `peer` may get this node's snapshot now; if not, the host asks again."""
+        return True
+
     def write_refused(self, reason: str | None) -> None:
         """Called when the disk stops or resumes accepting writes.
 

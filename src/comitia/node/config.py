@@ -59,6 +59,10 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """How long a command may wait for the cluster, in milliseconds, before its client gets an
     error.
     """
+    compare_ms: int = 60_000
+    """How often the members compare their contents while this node leads, in milliseconds; large
+    data are compared less often, and 0 leaves it to `comitia verify`.
+    """
     redis: str = "127.0.0.1:7001"
     """The address on which this node serves Redis clients, or `off` to serve none."""
     store: Literal["", "memory", "disk"] = ""
@@ -290,6 +294,8 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
             raise ConfigError(f"node: {self.node} is not the number of a node: 1, 2, 3, ...")
         if not 0 < len(self.cluster) <= 64:
             raise ConfigError("cluster: want a name of 1 to 64 characters")
+        if self.compare_ms and self.compare_ms < 100:
+            raise ConfigError("compare_ms: want 100 or more, or 0")
         if self.timeout_ms < SHORTEST_TIMEOUT_MS:
             raise ConfigError(f"timeout_ms: want {SHORTEST_TIMEOUT_MS} or more")
         if not 0 < self.etcd_max_request_bytes <= LONGEST_ETCD_REQUEST:

@@ -69,6 +69,8 @@ class Delivery(NodeState):
 
         If that file is a checkpoint, take a complete snapshot for the protocol's next attempt.
         """
+        if self.repair.doubt or not self.application.may_send_snapshot(to):
+            return  # the protocol asks again
         try:
             try:
                 self.transfers.send(to, self.protocol.codec.encode(message), slot)
@@ -83,6 +85,8 @@ class Delivery(NodeState):
         self.application.apply(slot, value)
         self.applied = slot
         self.compaction.applied_bytes += len(value)
+        if self.repair.replay is not None:
+            self.repair.replay.append((slot, value))
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
         """Let the application execute `value` speculatively, before consensus has decided it.
@@ -102,8 +106,12 @@ class Delivery(NodeState):
         """
         if self.application.ahead:
             log.info("starting again", reason="what was executed early was not decided")
-            self.backlog.clear()  # it is on disk, and will be delivered again
-            self.restart_needed.set()
+            self.restart()
+
+    def restart(self) -> None:
+        """Ask the owner of the host to start the node again, and deliver nothing more."""
+        self.backlog.clear()  # it is on disk, and will be delivered again
+        self.restart_needed.set()
 
     def install(self, slot: Slot) -> None:
         """Replace the application's state by the snapshot of `slot`, which a peer has sent.
@@ -113,11 +121,13 @@ class Delivery(NodeState):
         log.info("installing snapshot", slot=slot)
         self.compaction.abandon()
         size = snapshots.snapshot_path(self._snapshots, slot).stat().st_size
-        if self.restarts and size > RESTORED_BYTES:
-            self.backlog.clear()  # it is on disk, and will be delivered again
-            self.restart_needed.set()
+        repairs = self.repair.record.replacement == slot
+        if self.restarts and (repairs or size > RESTORED_BYTES):
+            self.restart()
         else:
             self._restore(slot)
+            if repairs:
+                self.repair.finish_in_place()
 
     def _restore(self, slot: Slot) -> None:
         path = snapshots.snapshot_path(self._snapshots, slot)

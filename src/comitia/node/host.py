@@ -38,6 +38,7 @@ from comitia.node.clocks import Clocks
 from comitia.node.delivery import Delivery
 from comitia.node.effect_queue import EffectQueue
 from comitia.node.leader_handover import LeaderHandover
+from comitia.node.state_repair import StateRepair
 from comitia.node.step_trace import StepRecorder
 from comitia.node.storage import datadir, snapshots
 from comitia.node.storage.compaction import Compaction
@@ -107,6 +108,7 @@ class Host(Delivery):
             self._needless,
             self._describes,
         )
+        self.repair = StateRepair(self, directory)
         self.compaction = Compaction(self, self._snapshots)
         self.file_snapshots = FileSnapshots(self, self._snapshots)
         self._paused_at_bytes = 0  # the size of the log when the application last paused delivery
@@ -160,6 +162,7 @@ class Host(Delivery):
             self._pause_delivery,
             self.file_snapshots.request_checkpoint,
             self._at_work_in_loop,
+            self.repair.report,
         )
         self.application.files.open(self._snapshots.parent, controls)
         # In a thread: meanwhile, clients and operators can learn why they wait.
@@ -207,6 +210,7 @@ class Host(Delivery):
         if values is not None:
             self._codec.restore(self.node, values)
         self._snapshot_slot = self.compaction.durable = self.snapshot_slot
+        self.repair.load(self._snapshot_slot)
         snapshots.tidy(self._snapshots, self._snapshot_slot)
         if self._snapshot_slot:
             self._restore(self._snapshot_slot)
@@ -307,9 +311,11 @@ class Host(Delivery):
         await self.links.close()
         self.backlog.clear()  # a restart delivers these effects again
         self.application.files.close()
+        self.repair.closed = True
         gate_threads = () if self.links.gate is None else (self.links.gate.io_thread,)
         self.storage.close(
             self._restoring,
+            self.repair.io_thread,
             self.compaction.io_thread,
             self.transfers.files,
             self.transfers.checking,
@@ -385,6 +391,9 @@ class Host(Delivery):
             self.wake()
         elif kind in (frames.OFFER, frames.CHUNK, frames.PROGRESS):
             self.transfers.on_frame(src, kind, payload)
+            self.wake()
+        elif kind in frames.REPAIR:
+            self.repair.on_frame(src, kind, payload)
             self.wake()
         else:
             raise FrameError(f"a frame of kind {kind}")

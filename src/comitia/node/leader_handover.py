@@ -7,7 +7,8 @@ disk.  If all disks are full, or equally slow, the leader stays.
 To prevent flapping, a slow leader hands over only if the slowness lasts and the other disk is
 several times as fast.  Slowness during a snapshot does not count.
 
-A stopping leader hands over as well: otherwise all clients would wait for an election.
+A stopping leader hands over as well: otherwise all clients would wait for an election.  So does
+one with damaged data, at once: it can neither expire leases nor send snapshots.
 """
 
 from __future__ import annotations
@@ -118,6 +119,8 @@ class LeaderHandover:
             self._full = self._slow = 0
             return None
         disks = self._better_disks()
+        if host.repair.damaged and disks:
+            return min(disks, key=lambda id: (disks[id], id)), "its data are damaged"
         self._full = self._full + 1 if storage.low is not None else 0
         if storage.low is not None and self._full >= FULL_CHECKS and disks:
             return min(disks, key=lambda id: (disks[id], id)), storage.low
@@ -145,6 +148,7 @@ class LeaderHandover:
             if id in host.view.voters
             and id in host.links.connected
             and report.disk is None
+            and not report.damaged
             and self.kept_up(report)
         }
 

@@ -18,6 +18,7 @@ from comitia.kernel import (
 from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
 from comitia.node.member_settings import NOT_INSTALLED
+from comitia.node.state_repair import StateRepair
 from comitia.node.storage.durable_state import Storage
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring
@@ -51,6 +52,7 @@ class NodeState:
     links: PeerLinks
     application: Application
     clocks: Clocks
+    repair: StateRepair
     applied: Slot
     """The last slot included in the application's state."""
     failure: asyncio.Future[None]
@@ -139,6 +141,7 @@ class NodeState:
             self._ahead_of,
             self._held_up,
             self.application.memory,
+            damaged=tuple(self.repair.damaged),
         )
 
     def at_work(self) -> None:

@@ -27,6 +27,7 @@ COMPARED: Final[Mapping[str, Uniformity]] = {
     ),
     "reads": Free("With any mix, only the clients of a member with `stale` get stale reads."),
     "timeout_ms": _OWN_CLIENTS,
+    "compare_ms": Free("The value of the leader applies."),
     "store": Logged(
         "A new cluster adopts it, and a member with another value does not start. "
         "`comitia restore --store` changes it."

@@ -84,6 +84,7 @@ class Turn(Out):
     def install(self, slot: Slot) -> None:
         assert self.offered is not None and self.offered[1] == slot, (self.offered, slot)
         self._host.transfers.accept(*self.offered)
+        self._host.repair.note_install(*self.offered)
         self._held.append((self._host.install, (slot,)))
 
     def set_timer(self, timer: str, after: tuple[int, int]) -> None:

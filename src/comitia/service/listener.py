@@ -68,6 +68,7 @@ class Listener(Reporter, Generic[C]):
         self._cluster: ClusterInfo | None = None
         self._closed = False
         self._last_id = 0
+        self._unavailable: str | None = None
         intake.on_room(lambda: self.budget.scheduler.wake())
 
     def connection(self) -> C:
@@ -202,9 +203,25 @@ class Listener(Reporter, Generic[C]):
         while time.monotonic() < deadline_s and not all(map(done, self.connections.values())):
             await asyncio.sleep(0.01)
 
+    def set_unavailable(self, reason: str | None) -> None:
+        """Disconnect all clients at once, and reject new ones, until the `reason` is None."""
+        self._unavailable = reason
+        if reason is not None:
+            for connection in list(self.connections.values()):
+                connection.abort()
+
+    def unavailable_reply(self, reason: str) -> bytes:
+        """Return the error for a client of an unavailable service, if its protocol has one."""
+        return b""
+
     def welcome(self, connection: C, transport: asyncio.Transport) -> None:
         """Register a new connection, or reject it if there are too many."""
         if self._closed:  # the loop accepted it just before the listener closed
+            connection.close()
+            return
+        if self._unavailable is not None:
+            self.failures += 1
+            transport.write(self.unavailable_reply(self._unavailable))
             connection.close()
             return
         if not self._makes_room():

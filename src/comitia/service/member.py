@@ -24,6 +24,7 @@ from comitia.node.storage.node_id_change import renumbered
 from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import keyring
+from comitia.service.replicated import ReplicatedService
 
 if TYPE_CHECKING:
     from comitia.node.admin.event_log import EventLog
@@ -103,6 +104,8 @@ class ClusterMember:
         rings = {id(ring): ring for ring in (self.host.links.keyring, self.host.certificates)}
         self._renewals = [asyncio.create_task(r.keep_renewed()) for r in rings.values() if r]
         await self.host.start(peers)
+        if isinstance(service := self.host.application, ReplicatedService):
+            service.check_contents(self.host)
         if (settings := self.host.links.settings) is not None:  # a single voter meets no peer
             settings.record(self.host.links.book.io_thread)
 
@@ -119,6 +122,9 @@ class ClusterMember:
                 task.cancel()
             if self._http is not None:
                 await self._http.close()
+            service = self.host.application
+            if isinstance(service, ReplicatedService) and service.contents is not None:
+                await service.contents.close()
             await self.host.close()
 
 

@@ -22,7 +22,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from pathlib import Path
-from typing import Literal, Protocol
+from typing import TYPE_CHECKING, Literal, Protocol
 
 from comitia._deprecated.members import adapt, old_attributes, old_members
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
@@ -31,17 +31,24 @@ from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, OnReplies, RenewalClassifier, StateMachine
 from comitia.node.application_interface import HostAPI
 from comitia.node.config import TIMEOUT_MS
+from comitia.node.content_report import ContentReport
 from comitia.node.flow_control import INITIAL_IN_FLIGHT_BYTES
+from comitia.service.availability import ServiceGate
 from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.pending import MAX_BATCH, RESEND_MS, PendingBatch
 from comitia.service.command_stats import TimedBatch
+from comitia.service.contents import messages as content_messages
+from comitia.service.contents.check import ContentCheck
 from comitia.service.key_expiry import KeyExpiry
 from comitia.service.machine_files import MachineFiles
 from comitia.service.outcome import NotExecuted, Reason, ReplyCallback, Unknown
 from comitia.service.peer_queries import PeerQueries
 from comitia.service.proposals import ProposalQueue
 from comitia.system import seams
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
 
 MAX_EMPTY_BATCHES = 8
 """The most empty batches in flight; they only advance cluster time, to expire keys."""
@@ -103,6 +110,9 @@ class ReplicatedService(BaseService):
         self.intake.limit = INITIAL_IN_FLIGHT_BYTES
         self.sessions = SessionTable(machine)
         self.files = MachineFiles(machine)
+        self.gate = ServiceGate(machine)
+        self.contents: ContentCheck | None = None
+        """Compares the contents with those of the other members, after `check_contents`."""
         self.machine, self._stale = machine, reads == "stale"
         self._writes: deque[PendingBatch] = deque()  # not yet in a batch
         self._proposals = ProposalQueue(self.sessions, coalescing or Coalescing(), self.intake)
@@ -144,12 +154,38 @@ class ReplicatedService(BaseService):
     def detach(self) -> None:
         self._key_expiry.stop()
 
+    # -- contents: see `comitia.service.contents` --
+
+    def check_contents(self, host: Host) -> None:
+        """Begin to compare and repair; the caller must close `contents` before `host`."""
+        if host.protocol.lies is None:  # a Byzantine donor could send anything
+            interval_ms = self.settings.compare_ms
+            self.contents = ContentCheck(host, self.machine, self.gate, self._propose, interval_ms)
+
+    def _propose(self, value: bytes) -> None:
+        if self.member:
+            self._proposals.held.append(value)
+            self.host.wake()
+
+    def content_report(self) -> ContentReport | None:
+        return None if self.contents is None else self.contents.report()
+
+    async def compare_contents(self) -> ContentReport | None:
+        if self.contents is not None:
+            await self.contents.comparison.compare()
+        return self.content_report()
+
+    def may_send_snapshot(self, peer: NodeId) -> bool:
+        return self.contents is None or self.contents.may_send_snapshot(peer)
+
     # -- the front end's side: see `Backend` --
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Queue `commands` to be replicated in the log and then executed; the replies go to
         `done`.
         """
+        if self.gate.closed and self.gate.refuses(commands, done):
+            return
         writes = self._writes
         if not writes or not writes[-1].has_room(size):
             writes.append(PendingBatch(self._begin()))
@@ -165,6 +201,8 @@ class ReplicatedService(BaseService):
 
         The commands are executed only after the earlier ones were, and are answered after them.
         """
+        if self.gate.closed:
+            return False  # a refusal would overtake the earlier writes
         batches = self._proposals.batches
         oldest = batches[0].pending if batches else self._writes[0] if self._writes else None
         recent_ms = self.host.now_ms() - PIPELINING_SHARE * self.intake.deadline_ms
@@ -181,6 +219,8 @@ class ReplicatedService(BaseService):
         member's replica once it has applied the log up to their read index, or without that wait if
         stale reads are configured.
         """
+        if self.gate.closed and self.gate.refuses(commands, done):
+            return
         if not self._reads.awaited:
             self._reads.since_ms = self._begin()
         self._reads.add(commands, size, done)
@@ -446,6 +486,8 @@ class ReplicatedService(BaseService):
             self.lease_queries.on_message(src, payload)
         elif self.sql_queries.handles(payload):
             self.sql_queries.on_message(src, payload)
+        elif self.contents is not None and payload.startswith(content_messages.TAG):
+            self.contents.on_message(src, payload)
         else:
             self._proposals.on_message(src, payload)
 
@@ -475,6 +517,8 @@ class ReplicatedService(BaseService):
         batch, status, replies = self.sessions.judge(value)
         self._proposals.decided(len(value))
         if batch is None:
+            if self.contents is not None:
+                self.contents.apply(slot, value)
             return
         if status is BatchStatus.NEXT:
             waiting = self._timed = self._take_waiting(batch)

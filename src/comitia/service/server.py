@@ -11,10 +11,12 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from comitia.machines.state_machine import LeaseOwner
 from comitia.service.auth import Authenticator
+from comitia.service.availability import ServiceGate
 from comitia.service.backend import BaseService
 from comitia.service.client_budget import ClientBudget
 from comitia.service.cluster_info import ClusterInfo
@@ -59,10 +61,15 @@ class Server:
         """Limits the data of each service, if the protocol has a log."""
         if isinstance(application, ReplicatedService):
             self.quotas = QuotaManager(application)
+            application.gate.on_change.append(partial(self._follow, application.gate))
             if isinstance(application.machine, LeaseOwner):
                 self.leases = LeaseExpiry(application, application.machine)
         self._lease_recovery: LeaseRecovery | None = None
         self._waited = False
+
+    def _follow(self, gate: ServiceGate) -> None:
+        for name, listener in self.listeners.items():
+            listener.set_unavailable(gate.closed.get(name))
 
     def encrypt(self, tls: ssl.SSLContext, optional: bool = False) -> None:
         """Use TLS on all listeners; if it is `optional`, clients may also connect without."""

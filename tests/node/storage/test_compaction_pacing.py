@@ -97,6 +97,7 @@ def test_the_snapshot_of_a_large_state_comes_early_if_it_is_cheap(
     host = SimpleNamespace(
         node=load("raft").make(1, (1,)),
         storage=SimpleNamespace(written_bytes=grown_mib << 20),
+        repair=SimpleNamespace(damaged={}),
         applied=2,
         snapshot_slot=1,
     )

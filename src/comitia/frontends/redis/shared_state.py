@@ -187,6 +187,9 @@ class ServerState(Listener[ClientState]):
         self.loading = loading
         self.backend = RefusingBackend(NOT_LOADED) if loading else self._restored
 
+    def unavailable_reply(self, reason: str) -> bytes:
+        return b"-LOADING %b\r\n" % reason.encode()
+
     def welcome(self, connection: ClientState, transport: asyncio.Transport) -> None:
         """Register a new client, and log it in if no password is needed."""
         super().welcome(connection, transport)

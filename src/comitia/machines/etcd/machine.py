@@ -19,13 +19,14 @@ import msgspec
 
 from comitia.extension import USED, native
 from comitia.kernel import DecodeError
+from comitia.machines.contents import ContentQuery, Contents, keyed_contents, single_part
 from comitia.machines.etcd import errors, long_reads, range_query, requests, transactions
 from comitia.machines.etcd.auto_compaction import Retention
 from comitia.machines.etcd.bulk_import import NOT_EMPTY, PendingImport
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.leases import Lease, LeaseTable
 from comitia.machines.etcd.mvcc_store import PAGE, Event, MvccStore
-from comitia.machines.etcd.record_encoding import Record, repeated_field
+from comitia.machines.etcd.record_encoding import Record, key_of, repeated_field
 from comitia.machines.etcd.users import OPERATOR, READ, WRITE, AuthStore, PermittedRanges
 from comitia.machines.reply import Reply
 from comitia.machines.sliced_work import run_to_completion, sorted_in_runs
@@ -425,6 +426,20 @@ class Etcd:
         store.revision = store.floor = store.compacted = max(store.revision, revision)
         if self._on_changes is not None:
             self._on_changes(None)
+
+    content_format = "1"
+
+    def contents(self, query: ContentQuery) -> Contents:
+        """Return the replicated state for a comparison: see `ContentSource`."""
+        # The view hides what a compaction has discarded, however much of it is freed by now.
+        view = self.store.copy()
+        records = chain(view.keys(view.floor), view.history(), view.keys(view.revision))
+        return chain(
+            single_part("revisions", (view.revision, view.compacted, view.floor), query),
+            single_part("leases", self.leases.held, query),
+            single_part("users and alarms", (self.users, sorted(self.alarms)), query),
+            keyed_contents("key", ((key_of(r), r) if r else None for r in records), query),
+        )
 
     def digest(self) -> bytes:
         """Return a 32-byte hash of the state, ignoring compacted records that are not yet freed."""

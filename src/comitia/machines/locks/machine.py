@@ -28,11 +28,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
+from itertools import chain
+from typing import Any
 
 import msgspec
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import DecodeError
+from comitia.machines.contents import ContentQuery, Contents, keyed_contents, single_part
 from comitia.machines.locks.state import (
     ClaimKind,
     LockClaim,
@@ -313,6 +316,24 @@ class LockMachine:
         """
         if self.used:
             self._state.resume()
+
+    content_format = "1"
+
+    def contents(self, query: ContentQuery) -> Contents:
+        """Return the replicated state for a comparison: see `ContentSource`."""
+        state = self._state
+        tables: dict[str, Sequence[tuple[Any, ...]]] = {
+            "lock session": _session_rows(state),
+            "lock": _place_rows(state),
+            "counter": [*state.counters.items()],
+        }
+        return chain(
+            single_part("fencing tokens", (state.last, state.floor), query),
+            *(
+                keyed_contents(noun, ((row[0], as_chunk(row)) for row in rows), query)
+                for noun, rows in tables.items()
+            ),
+        )
 
     def digest(self) -> bytes:
         """Return a 32-byte digest that is the same for identical states."""

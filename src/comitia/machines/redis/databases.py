@@ -12,6 +12,7 @@ import msgspec
 
 from comitia.kernel import DecodeError
 from comitia.machines.cluster_state import ClusterState
+from comitia.machines.contents import ContentQuery, Contents, single_part
 from comitia.machines.locks import LockMachine
 from comitia.machines.redis import lazy_free, snapshot_chunks
 from comitia.machines.redis.acl import AclUser, Users
@@ -309,6 +310,21 @@ class Databases:
             db.time_ms = db.now_ms = header.time_ms
             db.restored()
         return self
+
+    def contents(self, query: ContentQuery) -> Contents | None:
+        """Return the replicated state for a comparison: see `ContentSource`."""
+        keys = [db.contents(query) for db in self]
+        if None in keys:
+            return None
+        cluster, drawn = self.cluster, self._replicated_rng.drawn
+        return chain(
+            single_part("clock and level", (cluster.time_ms, cluster.level, drawn), query),
+            single_part("users and settings", self._settings(), query),
+            single_part("watched keys", self.watches.rows(), query),
+            self.scripts.contents(query),
+            self.coordination.contents(query) if self.coordination.used else (),
+            *filter(None, keys),
+        )
 
     def digest(self) -> bytes:
         """Return a 32-byte hash of the replicated state."""

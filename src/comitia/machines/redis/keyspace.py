@@ -21,6 +21,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, TypeVar, cast
 
+from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
 from comitia.machines.redis.snapshot_chunks import KeyChunk
 from comitia.machines.redis.types.value_base import Container, Value
@@ -299,6 +300,10 @@ class Keyspace(ABC):
 
         Only one snapshot may be in progress at a time.
         """
+
+    def contents(self, query: ContentQuery) -> Contents | None:
+        """Return the keys as they are now, for a comparison: see `ContentSource`."""
+        return None
 
     @abstractmethod
     def restore(self, part: KeyChunk) -> None:

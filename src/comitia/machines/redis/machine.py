@@ -9,6 +9,7 @@ from operator import itemgetter
 from comitia._deprecated.members import old_members
 from comitia.extension import Packed
 from comitia.machines.cluster_state import LEVEL, ClusterState
+from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.locks import LockMachine
 from comitia.machines.redis import store_choice
 from comitia.machines.redis.acl import Users
@@ -444,6 +445,12 @@ class Redis:
         self._databases.store = store
         if store == "disk":
             self._databases.raise_to(store_choice.NEEDS)
+
+    content_format = "1"
+
+    def contents(self, query: ContentQuery) -> Contents | None:
+        """Return the replicated state for a comparison: see `ContentSource`."""
+        return self._databases.contents(query)
 
     def digest(self) -> bytes:
         """Return a 32-byte hash of the replicated state."""

@@ -14,9 +14,12 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING
 from zlib import crc32
 
+from comitia.machines.contents import ContentQuery, Contents
+from comitia.machines.copy_on_write import CopyOnWrite
 from comitia.machines.redis import lazy_free, snapshot_chunks
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
 from comitia.machines.redis.deadline_queue import DeadlineQueue
+from comitia.machines.redis.key_contents import key_contents, shard_contents
 from comitia.machines.redis.keyspace import GROUPS, C, Keyspace, memory_of
 from comitia.machines.redis.snapshot_chunks import Deadlines, KeyChunk, Values
 from comitia.machines.redis.types.value_base import Container, Value
@@ -37,10 +40,11 @@ _NOTHING: Values = {}
 class MemoryKeyspace(Keyspace):
     """A `Keyspace` whose keys are all in dictionaries.  That class documents the methods."""
 
-    _CONTENTS = ("_shards", "_deadlines", "_by_deadline", "_frozen")
+    _CONTENTS = ("_shards", "_deadlines", "_by_deadline", "_readers", "_frozen")
 
     def __init__(self, databases: Databases, number: int) -> None:
-        self._frozen: dict[int, Values] = {}
+        self._readers: CopyOnWrite[int, Values] = CopyOnWrite()
+        self._frozen = self._readers.frozen
         super().__init__(databases, number)
 
     def _empty(self) -> None:
@@ -272,21 +276,30 @@ class MemoryKeyspace(Keyspace):
 
     # -- snapshots and digests --
 
-    def snapshot(self) -> Iterator[bytes]:
-        frozen = self._frozen = dict(enumerate(self._shards))
-        return self._chunks(frozen, self._deadlines.copy())
+    def _view(self, indexes: Iterable[int]) -> Iterator[tuple[int, Values, Deadlines]]:
+        """Return some shards as they are now, each with its index and its deadlines."""
+        shards = self._readers.read({index: self._shards[index] for index in indexes})
+        deadlines = self._deadlines.copy()
+        return ((index, values, deadlines.get(index, _NONE)) for index, values in shards)
 
-    def _chunks(
-        self, frozen: dict[int, Values], deadlines: dict[int, Deadlines]
-    ) -> Iterator[bytes]:
-        try:
-            for index in range(SHARDS):
-                yield from snapshot_chunks.encode_shard(
-                    frozen[index], deadlines.get(index, _NONE), self.number
-                )
-                del frozen[index]
-        finally:
-            frozen.clear()  # an abandoned snapshot keeps no memory alive
+    def snapshot(self) -> Iterator[bytes]:
+        return (
+            chunk
+            for _, values, deadlines in self._view(range(SHARDS))
+            for chunk in snapshot_chunks.encode_shard(values, deadlines, self.number)
+        )
+
+    def contents(self, query: ContentQuery) -> Contents:
+        name = f"db{self.number} shard {{}}".format
+        wanted = [i for i, shard in enumerate(self._shards) if shard]
+        return chain.from_iterable(
+            key_contents(self.number, values, deadlines)
+            if query.part
+            else shard_contents(name(index), values, deadlines)
+            for index, values, deadlines in self._view(
+                [i for i in wanted if name(i) == query.part] if query.part else wanted
+            )
+        )
 
     def restore(self, part: KeyChunk) -> None:
         for key, held in part.values.items():

@@ -40,6 +40,7 @@ import msgspec
 
 from comitia.extension import USED, native
 from comitia.kernel import DecodeError
+from comitia.machines.contents import ContentQuery, Contents, keyed_contents, single_part
 from comitia.machines.reply import Reply
 from comitia.machines.sliced_work import run_to_completion
 from comitia.machines.snapshot_chunks import as_chunk
@@ -410,6 +411,22 @@ class ZooKeeper:
 
     def forget(self, origin: int) -> None:
         """Do nothing: sessions outlive the member that their clients were connected to."""
+
+    content_format = "1"
+
+    def contents(self, query: ContentQuery) -> Contents:
+        """Return the replicated state for a comparison: see `ContentSource`."""
+        sessions = [
+            (name, each.password, each.timeout_ms, each.attachment, each.renewal, each.serial)
+            for name, each in self.sessions.items()
+        ]
+        return chain(
+            single_part("zxid", self.tree.zxid, query),
+            keyed_contents(
+                "session", ((s[0].hex().encode(), as_chunk(s)) for s in sessions), query
+            ),
+            keyed_contents("znode", self.tree.records(), query),
+        )
 
     def digest(self) -> bytes:
         """Return a 32-byte hash of the state."""

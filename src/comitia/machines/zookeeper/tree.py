@@ -26,6 +26,7 @@ import msgspec
 from sortedcontainers import SortedList
 
 from comitia.extension import USED, native
+from comitia.machines.copy_on_write import CopyOnWrite
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.zookeeper import acl as access
 from comitia.machines.zookeeper.acl import OPEN, permissions
@@ -212,7 +213,8 @@ class DataTree:
         # Keyed by the path before the last slash; so the root is the entry "" among its children.
         self._directories: dict[bytes, Directory] = {}
         # directories that a snapshot has yet to read; copied on write
-        self._frozen: dict[bytes, Directory] = {}
+        self._readers: CopyOnWrite[bytes, Directory] = CopyOnWrite()
+        self._frozen = self._readers.frozen
         self._undo: list[tuple[bytes, bytes, Node | None]] | None = None
         self._expiry_ms: dict[bytes, int] = {}  # expiry times of containers and TTL nodes
         self._queue: SortedList = SortedList()
@@ -538,12 +540,17 @@ class DataTree:
         return _chunks(self._directories.items())
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return a copy-on-write snapshot of all nodes, as an iterator of chunks.
+        """Return a copy-on-write snapshot of all nodes, as an iterator of chunks."""
+        return _chunks(self._readers.read(self._directories.copy()))
 
-        Only one snapshot may be in progress at a time.
-        """
-        self._frozen = self._directories.copy()
-        return _chunks(_draining(self._frozen))
+    def records(self) -> Iterator[tuple[bytes, bytes]]:
+        """Return the path and the canonical encoding of each node, as they are now."""
+        time_bits = self.time_bits
+        return (
+            (b"%b/%b" % (above, name), _canonical(node, time_bits))
+            for above, directory in self._readers.read(self._directories.copy())
+            for name, node in directory.items()
+        )
 
     def restore(self, chunk: bytes, acls: dict[bytes, bytes]) -> None:
         """Add the znodes in one snapshot chunk to the tree.
@@ -565,13 +572,12 @@ def session_name(number: int) -> bytes:
     return LONG.pack(number)
 
 
-def _draining(frozen: dict[bytes, Directory]) -> Iterator[tuple[bytes, Directory]]:
-    try:
-        for above in [*frozen]:
-            yield above, frozen[above]
-            del frozen[above]
-    finally:
-        frozen.clear()  # an abandoned snapshot keeps no memory alive
+def _canonical(node: Node, time_bits: int) -> bytes:
+    """Return the same bytes for a znode, in whichever form it is stored."""
+    if isinstance(node, bytes):
+        return _expand(node, time_bits) if node[0] == _SHORT else node
+    rest = node.acl, node.life, node.negative
+    return node.data + node.stat + (as_chunk(rest) if any(rest) else b"")
 
 
 def _pieces(directory: Directory) -> Iterator[tuple[Directory, int]]:

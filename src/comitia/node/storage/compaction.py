@@ -310,6 +310,8 @@ class Compaction:
         snapshot is a checkpoint, unless it is `kept` or must be `complete`.
         """
         assert self._task is None
+        if self._host.repair.record.replacement:
+            return  # it could overwrite the sound snapshot of the same slot
         self._copying = None
         self._task = asyncio.create_task(self._take(kept, brisk or complete, complete))
         self._task.add_done_callback(self._ended)
@@ -378,7 +380,11 @@ class Compaction:
 
         Only one of them may do so at a time.  A backup whose reader has stalled does not count.
         Nor does a backup of files, which may take any time, once the log has filled its memory.
+
+        A damaged member counts as busy while its log has room, because its repair needs that log.
         """
+        if self._host.repair.damaged and not (self.fills(3 / 4) or self._host.storage.low):
+            return True
         if self._task is not None:
             return True
         if self._copying is None or self._copying.stalled:
@@ -396,6 +402,7 @@ class Compaction:
             await self._host.settled()
         except TimeoutError as error:
             raise SnapshotBusy(str(error)) from error
+        self._refuse_doubtful()
         if self._busy:
             raise SnapshotBusy("another copy or snapshot is being taken on this node")
         if self._host.application.files.ahead:
@@ -410,9 +417,14 @@ class Compaction:
                     if self._copying is not copying:
                         raise SnapshotBusy("the copy was not read in time")
                     copying.progress_s = time.monotonic()
+            self._refuse_doubtful()
         finally:
             if self._copying is copying:
                 self._copying = None
+
+    def _refuse_doubtful(self) -> None:
+        if doubt := self._host.repair.doubt:
+            raise SnapshotBusy(doubt)
 
     async def _write(
         self, slot: Slot, chunks: Iterator[bytes], effort: CpuTimer, brisk: bool, files: Path | None

@@ -16,6 +16,8 @@ REPORT = 12
 """The sender's report; only for peers whose handshake contained a report."""
 SUCCESSOR = 13
 """Names the cluster that has replaced the receiver's lost one; sent only if `Handshake.heeds`."""
+REPAIR = 14, 15, 16
+"""Like `OFFER`, `CHUNK` and `PROGRESS`, for the snapshot that a damaged member has asked for."""
 
 LIMIT = 64 << 20
 """The largest payload."""

@@ -72,6 +72,8 @@ class PeerReport(Record):
     """Whether the sender's application is blocking its event loop; it reports again afterwards."""
     memory: MemoryReport | None = None
     """The sender's memory limit and quotas; None from a version without quotas."""
+    damaged: tuple[str, ...] = ()
+    """The services whose data are wrong at the sender: see `comitia.node.state_repair`."""
 
 
 class ReportError(ValueError):

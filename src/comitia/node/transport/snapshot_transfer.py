@@ -134,6 +134,7 @@ class SnapshotTransfers:
         here: Callable[[], Slot] = lambda: 0,
         needless: Callable[[NodeId, bytes], None] = lambda src, message: None,
         describes: Callable[[bytes, Slot], bool] = lambda message, slot: True,
+        kinds: tuple[int, int, int] = (frames.OFFER, frames.CHUNK, frames.PROGRESS),
     ) -> None:
         """The host supplies these callbacks:
 
@@ -145,6 +146,7 @@ class SnapshotTransfers:
         - `needless(src, message)` is called for a declined offer, unless members may be Byzantine.
         - `describes(message, slot)` returns whether the message is about that slot.
         """
+        self._offer_kind, self._chunk_kind, self._progress_kind = kinds
         self._describes = describes
         self._links, self._directory, self._arrived = links, directory, arrived
         self._expected, self._here, self._needless = expected, here, needless
@@ -262,17 +264,17 @@ class SnapshotTransfers:
         if not self._is_ready(sending):
             return  # `_prove` sends the offer when the tree is built
         sending.asked, sending.progress_s = True, asyncio.get_running_loop().time()
-        self._links.send(to, frames.OFFER, _encode(Offer(sending.which, sending.message)))
+        self._links.send(to, self._offer_kind, _encode(Offer(sending.which, sending.message)))
 
     def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
         """Handle an OFFER, CHUNK or PROGRESS.  Raises FrameError."""
         try:
-            if kind == frames.OFFER:
+            if kind == self._offer_kind:
                 self._on_offer(src, _offer(payload))
-            elif kind == frames.CHUNK:
+            elif kind == self._chunk_kind:
                 self._on_chunk(src, _chunk(payload))
             else:
-                assert kind == frames.PROGRESS
+                assert kind == self._progress_kind
                 self._on_progress(src, _progress(payload))
         except msgspec.MsgspecError as error:
             raise FrameError(f"no frame of a snapshot: {error}") from error
@@ -304,7 +306,7 @@ class SnapshotTransfers:
                 return  # a later offer asks where to continue
             path = () if sending.tree is None else sending.tree.path(sending.sent)
             chunk = Chunk(sending.which, sending.sent, data, path)
-            if not data or not self._links.send(src, frames.CHUNK, _encode(chunk)):
+            if not data or not self._links.send(src, self._chunk_kind, _encode(chunk)):
                 return
             sending.sent += len(data)
 
@@ -419,7 +421,7 @@ class SnapshotTransfers:
         return False
 
     def _send_progress(self, src: NodeId, which: SnapshotId, here: int) -> None:
-        self._links.send(src, frames.PROGRESS, _encode(Progress(which, here)))
+        self._links.send(src, self._progress_kind, _encode(Progress(which, here)))
 
     def _on_chunk(self, src: NodeId, chunk: Chunk) -> None:
         receiving = self._receiving.get(src)

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from hashlib import sha1
 from typing import Any
 
+from comitia.machines.contents import ContentQuery, Contents, keyed_contents
 from comitia.machines.redis import snapshot_chunks
 from comitia.machines.redis.scripts.libraries import LibraryRegistry
 
@@ -68,6 +69,11 @@ class ScriptCache:
         self._evaluated.clear()
 
     # -- snapshots: scripts are stored as the strings of three extra databases
+
+    def contents(self, query: ContentQuery) -> Contents:
+        """Return the source code of all scripts and libraries, for a comparison."""
+        texts = [*self._loaded.items(), *self._evaluated.items(), *self.libraries.texts.items()]
+        return keyed_contents("script", texts, query)
 
     def snapshot(self, number: int) -> Iterator[bytes]:
         """Return snapshot chunks with the source code of all scripts and libraries.

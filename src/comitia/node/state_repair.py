@@ -1,0 +1,199 @@
+"""Remembers that the application's state is wrong, and replaces it by a peer's snapshot.
+
+The log is not in doubt, so the member keeps it, and keeps voting.  It stops compacting instead, and
+so can use a snapshot that is *older* than its state:
+
+1. The peer's snapshot takes its place among the member's own, and the record names its slot.
+2. The protocol compacts its log up to that slot, as if the member had taken the snapshot itself.
+3. The member restarts, moves the damaged files aside, clears the record, and replays the log.
+
+Step 2 is the commit point: after a crash, `load` finds that the log begins with the replacement and
+does step 3, or else the repair begins again.  `comitia.service.contents` decides what is damaged,
+and which snapshot is sound.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+from collections.abc import Callable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from comitia.kernel import Compact, NodeId, Slot
+from comitia.node.clocks import wall_ms
+from comitia.node.content_report import Damage
+from comitia.node.storage import damage_record, datadir, snapshots
+from comitia.node.storage.damage_record import DamageRecord
+from comitia.system.fsync import sync_directory
+from comitia.system.io_thread import IOThread
+from comitia.system.logging import Logger
+
+if TYPE_CHECKING:
+    from comitia.node.delivery import Delivery
+
+KEPT_COPIES = 5
+"""A member keeps the wrong copies of this many repairs, so that they cannot fill its disk."""
+POLL_S = 0.05
+
+log = Logger("comitia.contents")
+
+
+class StateRepair:
+    """A host's record of damage, and the steps of a repair that concern its disk."""
+
+    def __init__(self, host: Delivery, directory: Path) -> None:
+        self._host, self.directory = host, directory
+        self._loop = asyncio.get_running_loop()
+        self.record = self._saved = DamageRecord()
+        self.io_thread = IOThread("damage record")
+        self.on_change: Callable[[], None] = lambda: None
+        """Called when a service becomes damaged, or is repaired without a restart."""
+        self.on_frame: Callable[[NodeId, int, bytes], None] = lambda src, kind, payload: None
+        """Receives the frames of the kinds `frames.REPAIR`."""
+        self.replay: list[tuple[Slot, bytes]] | None = None
+        """The values applied since a repair began, if the host cannot restart to replay them."""
+        self.installs = 0
+        """Counts the snapshots that the protocol has installed."""
+        self.closed = False
+
+    @property
+    def damaged(self) -> Mapping[str, Damage]:
+        """The services whose data are wrong at this member."""
+        return self.record.damaged
+
+    @property
+    def doubt(self) -> str | None:
+        """Why this member's state must not be copied; None if it may."""
+        if self.damaged:
+            return f"this member's data of {', '.join(self.damaged)} are damaged"
+        for service, dispute in self.record.disputed.items():
+            # Without the other side, this copy is the only one with which the cluster can go on.
+            if not set(dispute.differing).isdisjoint(self._host.reachable):
+                return f"the members' data of {service} differ, and no majority agrees"
+        return None
+
+    def report(self, service: str, reason: str, where: tuple[str, ...] = ()) -> None:
+        """Take `service` out of use until it is repaired.  Any thread may call this."""
+        running = None
+        with contextlib.suppress(RuntimeError):  # another thread has no running loop
+            running = asyncio.get_running_loop()
+        if self.closed or service in self.damaged:
+            return
+        if running is not self._loop:
+            self._loop.call_soon_threadsafe(self.report, service, reason, where)
+            return
+        log.error("data damaged", service=service, reason=reason)
+        now_ms = wall_ms()
+        kept = f"{datadir.DAMAGED}/{service}-{now_ms}"
+        self.update(
+            damaged={**self.damaged, service: Damage(service, reason, now_ms, where, 0, kept)}
+        )
+        self._host.transfers.stop_sending()
+        self.on_change()
+
+    def update(self, **changes: Any) -> None:
+        """Change the record, and save it.  If the disk refuses, the next call tries again."""
+        record = self.record = replace(self.record, **changes)
+        if record != self._saved and not self.closed:
+            self._saved = _UNKNOWN
+            try:
+                self.io_thread.run_blocking(partial(damage_record.write, self.directory, record))
+            except OSError as error:
+                log.warning("the record of damage is not saved yet", error=str(error))
+            else:
+                self._saved = record
+
+    def load(self, snapshot_slot: Slot) -> None:
+        """At a start, read the record and finish a repair that has committed.  This blocks."""
+        record = damage_record.read(self.directory)
+        if record.replacement:
+            committed = record.replacement == snapshot_slot
+            record = self._set_aside(record) if committed else replace(record, replacement=0)
+            damage_record.write(self.directory, record)
+        self.record = self._saved = record
+        shutil.rmtree(self.directory / datadir.REPAIR, ignore_errors=True)
+
+    def _set_aside(self, record: DamageRecord) -> DamageRecord:
+        """Move the files of the damaged services away, and return the record without damage."""
+        for name, service in self._host.application.files.services.items():
+            if service in record.damaged and (self.directory / name).exists():
+                kept = self.make_kept_directory(record.damaged[service])
+                if not (kept / name).exists():  # otherwise it was moved before a crash
+                    (self.directory / name).rename(kept / name)
+                    sync_directory(kept)
+        repaired = [*record.repaired]
+        for damage in record.damaged.values():
+            log.warning("data repaired", service=damage.service, kept=damage.kept)
+            repaired.append(replace(damage, repaired_ms=wall_ms()))
+        for old in repaired[:-KEPT_COPIES]:
+            if name := Path(old.kept).name.strip("."):
+                shutil.rmtree(self.directory / datadir.DAMAGED / name, ignore_errors=True)
+        return DamageRecord(source=record.source, repaired=tuple(repaired[-KEPT_COPIES:]))
+
+    def make_kept_directory(self, damage: Damage) -> Path:
+        """Create and return the directory for the wrong copy.  This blocks, and raises OSError."""
+        kept = self.directory / damage.kept
+        kept.mkdir(parents=True, exist_ok=True)
+        sync_directory(kept.parent)
+        sync_directory(self.directory)
+        return kept
+
+    def note_install(self, src: NodeId, slot: Slot) -> None:
+        """Record that the protocol installs a snapshot of `src`, because this member lags."""
+        self.installs += 1
+        if self._host.protocol.lies is None:  # otherwise a quorum has signed the snapshot
+            self.update(source=src, replacement=slot if self.damaged else 0)
+
+    def finish_in_place(self) -> None:
+        """End the damage in a host that cannot restart; its state must have been replaced."""
+        record = self._set_aside(self.record)
+        self.record = record
+        self.update()
+        self.on_change()
+
+    async def adopt(self, path: Path, slot: Slot) -> None:
+        """Replace the state by the sound snapshot of `slot` at `path`.
+
+        Raises OSError, and SnapshotError if the log no longer reaches back to that slot.
+        """
+        host, directory = self._host, self.directory / datadir.SNAPSHOTS
+        while host.applied < slot or host.compaction.running:
+            await asyncio.sleep(POLL_S)
+        if host.snapshot_slot >= slot:
+            raise snapshots.SnapshotError("the log was compacted while the snapshot arrived")
+
+        def move() -> None:
+            path.rename(snapshots.snapshot_path(directory, slot))
+            sync_directory(directory)
+
+        host.compaction.abandon()
+        self.io_thread.run_blocking(move)
+        self.update(replacement=slot, source=0)
+        while host.compaction.durable < slot:
+            self.update()
+            if self._saved == self.record:
+                host.request(Compact(slot))
+            await asyncio.sleep(POLL_S)
+        if host.snapshot_slot != slot:
+            if self.record.replacement == slot:
+                self.update(replacement=0)
+            raise snapshots.SnapshotError("a newer snapshot has overtaken the repair")
+        if host.restarts:
+            host.restart()
+            return
+        assert self.replay is not None
+        host.application.restore(snapshots.read_chunks(snapshots.snapshot_path(directory, slot)))
+        for later, value in self.replay:
+            if later > slot:
+                host.application.apply(later, value)
+        self.finish_in_place()
+        host.wake()
+
+
+_UNKNOWN = DamageRecord(replacement=-1)
+"""Stands for the saved record after a failed write, which may still take effect."""

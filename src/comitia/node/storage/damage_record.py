@@ -1,0 +1,47 @@
+"""The file in which a member remembers that its state is wrong or in doubt."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+
+from comitia.kernel import NodeId, Slot
+from comitia.node.content_report import Damage, ServiceComparison
+from comitia.node.storage import datadir
+from comitia.node.storage.snapshots import SnapshotError
+from comitia.system.fsync import sync, sync_directory
+
+
+class DamageRecord(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The evidence about a member's state that must survive a restart."""
+
+    damaged: dict[str, Damage] = {}
+    disputed: dict[str, ServiceComparison] = {}
+    replacement: Slot = 0
+    """The slot of a sound snapshot from a peer.  The damage ends once the log begins with it."""
+    source: NodeId = 0
+    """The member whose snapshot this one has installed, until a comparison confirms the state."""
+    repaired: tuple[Damage, ...] = ()
+
+
+def read(directory: Path) -> DamageRecord:
+    """Return the record of the data directory.  Raises OSError and SnapshotError."""
+    path = directory / datadir.DAMAGE
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=DamageRecord)
+    except FileNotFoundError:
+        return DamageRecord()
+    except (msgspec.MsgspecError, ValueError) as error:
+        raise SnapshotError(f"{path}: damaged: {error}") from error
+
+
+def write(directory: Path, record: DamageRecord) -> None:
+    """Replace the record of the data directory atomically.  Raises OSError."""
+    making = directory / f"{datadir.DAMAGE}.new"
+    with making.open("wb") as file:
+        file.write(msgspec.json.encode(record))
+        file.flush()
+        sync(file.fileno())
+    making.rename(directory / datadir.DAMAGE)
+    sync_directory(directory)

@@ -1,0 +1,49 @@
+"""Takes one service of a member out of use, while the member votes and serves the others."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+from comitia.machines.multiplexer import services_of
+from comitia.machines.state_machine import Command, StateMachine
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
+
+REFUSAL_DELAY_S = 0.1
+"""Keeps background work that retries at once from spinning."""
+
+
+class ServiceGate:
+    """Knows which services are unavailable at this member, and why.
+
+    The listener of such a service disconnects its clients, so that they go to another member and
+    get no reply or event that is in flight.  The gate itself refuses the service's background work,
+    such as the expiry of leases.  The member still applies the commands of the other members.
+    """
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._primary, *others = services_of(machine)
+        self._secondaries = {name.encode(): name for name in others}
+        self._causes: dict[str, dict[str, str]] = {}
+        self.closed: dict[str, str] = {}
+        """The unavailable services, each with a reason that any client may see."""
+        self.on_change: list[Callable[[], None]] = []
+
+    def set(self, cause: str, reasons: dict[str, str]) -> None:
+        """Declare all services that `cause` makes unavailable; other causes are not affected."""
+        self._causes[cause] = reasons
+        closed = {name: why for each in self._causes.values() for name, why in each.items()}
+        if closed != self.closed:
+            self.closed = closed
+            for callback in self.on_change:
+                callback()
+
+    def refuses(self, commands: Sequence[Command], done: ReplyCallback) -> bool:
+        """Return whether any of `commands` is for an unavailable service; if so, fail them all."""
+        for command in commands:
+            if reason := self.closed.get(self._secondaries.get(command[0], self._primary)):
+                refusal = NotExecuted(Reason.LOADING, reason)
+                outcomes = FailedOutcomes([refusal] * len(commands), refusal)
+                asyncio.get_running_loop().call_later(REFUSAL_DELAY_S, done, outcomes)
+                return True
+        return False

@@ -1,0 +1,143 @@
+"""Connects comparison and repair to a running member."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from comitia.kernel import NodeId, Slot
+from comitia.machines.state_machine import StateMachine
+from comitia.node.content_report import ContentReport
+from comitia.service.availability import ServiceGate
+from comitia.service.contents import messages
+from comitia.service.contents.comparison import Comparison
+from comitia.service.contents.donor import Donor
+from comitia.service.contents.repair import Repair
+from comitia.service.contents.rounds import peers_of
+from comitia.service.contents.tally import Quorum, majority
+from comitia.service.contents.tasks import Tasks
+from comitia.system import time
+from comitia.system.periodic import PeriodicTimer
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
+
+TICK_S = 1.0
+CONFIRM_S = 3.0
+"""How long a snapshot for a lagging member waits for a comparison.  It is then sent all the same,
+since the cluster may need that member; its vote does not count until the state is confirmed.
+"""
+TRANSFER_GAP_S = 5.0
+"""A request for a snapshot after a pause this long belongs to a new transfer."""
+
+
+class ContentCheck:
+    """Compares and repairs the contents of one member, until `close`."""
+
+    def __init__(
+        self,
+        host: Host,
+        machine: StateMachine,
+        gate: ServiceGate,
+        propose: Callable[[bytes], None],
+        interval_ms: int,
+        quorum: Quorum = majority,
+    ) -> None:
+        """`propose` puts a value into the log.  With an interval of 0, only requests compare."""
+        self._host, self._gate, self._interval_s = host, gate, interval_ms / 1000
+        self._tasks = Tasks(host.fail)
+        self.comparison = Comparison(host, machine, propose, self._tasks, quorum)
+        self._repair = Repair(host, machine, self.comparison)
+        self._donor = Donor(host, self.comparison, self._repair.transfers, self._tasks)
+        self._repairing: asyncio.Task[None] | None = None
+        self._snapshot_wanted_s: dict[NodeId, float] = {}
+        self._closed = False
+        self._timer = PeriodicTimer(lambda: min(TICK_S, self._interval_s or TICK_S), self._tick)
+        self._timer.start()
+        host.repair.on_frame = self._repair.transfers.on_frame
+        host.repair.on_change = self._on_damage
+        self._on_damage()
+
+    async def close(self) -> None:
+        """Stop all work.  Damage still closes the gate."""
+        self._closed = True
+        self._timer.stop()
+        self._host.repair.on_frame = lambda src, kind, payload: None
+        await self._tasks.close()
+        await self._repair.transfers.close()
+        self._repair.transfers.checking.drain()
+
+    def _tick(self) -> None:
+        self._host.repair.update()
+        if self._interval_s:
+            self.comparison.tick(self._interval_s)
+
+    def _on_damage(self) -> None:
+        damaged = self._host.repair.damaged
+        reason = "this member's data of {} are damaged and await repair; ask another member"
+        self._gate.set("damage", {service: reason.format(service) for service in damaged})
+        if damaged and not self._closed and (self._repairing is None or self._repairing.done()):
+            self._repairing = self._tasks.start(self._repair.run())
+
+    def apply(self, slot: Slot, value: bytes) -> None:
+        """Handle a decided value that is no batch."""
+        if not self._closed and (marker := messages.decode_marker(value)) is not None:
+            self.comparison.on_marker(slot, marker)
+
+    def on_message(self, src: NodeId, payload: bytes) -> None:
+        """Handle a message that begins with `messages.TAG`."""
+        if self._closed or src < 0 or (message := messages.decode(payload)) is None:
+            return
+        if isinstance(message, messages.MarkerRequest):
+            self.comparison.on_request(message)
+        elif isinstance(message, messages.Fetch):
+            self._donor.on_fetch(src, message)
+        elif isinstance(message, messages.FetchReply):
+            self._repair.on_reply(src, message)
+        else:
+            self.comparison.on_message(src, message)
+
+    def compare_soon(self) -> None:
+        """Begin a comparison because of a suspicion, and do not wait for it."""
+
+        async def compare() -> None:
+            with contextlib.suppress(TimeoutError):  # the periodic comparison remains
+                await self.comparison.compare()
+
+        if not self._closed:
+            self._tasks.start(compare())
+
+    def may_send_snapshot(self, peer: NodeId) -> bool:
+        """Before a transfer to `peer` begins, compare with the other members, if there are any."""
+        host, now_s, lagging = self._host, time.monotonic(), self.comparison.lagging
+        if peer not in host.reachable:
+            return False
+        last_s, self._snapshot_wanted_s[peer] = self._snapshot_wanted_s.get(peer), now_s
+        is_new = last_s is None or now_s > last_s + TRANSFER_GAP_S
+        possible = host.view.leader is not None and {*peers_of(host)} - {peer}
+        if is_new and possible and self._interval_s and not self._closed:
+            lagging.add(peer)
+            self._tasks.start(self._confirm_for(peer))
+        return peer not in lagging
+
+    async def _confirm_for(self, peer: NodeId) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CONFIRM_S):
+                await self.comparison.compare(urgent=False)
+        self.comparison.lagging.discard(peer)
+        self._snapshot_wanted_s[peer] = math.inf  # the next request passes, however late it is
+
+    def report(self) -> ContentReport:
+        """Return what operators see."""
+        record, comparison = self._host.repair.record, self.comparison
+        return ContentReport(
+            dict(comparison.results),
+            tuple(record.damaged.values()),
+            self._repair.progress if record.damaged else "",
+            record.repaired,
+            comparison.running,
+            comparison.count,
+        )

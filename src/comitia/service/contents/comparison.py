@@ -1,0 +1,255 @@
+"""Decides when the members compare their contents, and draws the conclusions."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from comitia.kernel import NodeId, Slot
+from comitia.machines.contents import ContentQuery, ContentSource
+from comitia.machines.multiplexer import Multiplexer, services_of
+from comitia.machines.state_machine import StateMachine
+from comitia.node.content_report import ServiceComparison
+from comitia.service.contents.hashing import ContentHasher
+from comitia.service.contents.messages import (
+    Hashing,
+    Marker,
+    MarkerRequest,
+    Vote,
+    VoteRequest,
+    encode_marker,
+    send,
+)
+from comitia.service.contents.rounds import Round, peers_of
+from comitia.service.contents.tally import Quorum, differing_parts, tally, witnesses
+from comitia.service.contents.tasks import Tasks
+from comitia.system import time
+from comitia.system.logging import Logger
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
+
+REST_FACTOR = 25
+"""The next comparison waits for at least this multiple of the time that hashing took.  Hashing uses
+a quarter of that time, so comparisons cost at most 1 % of the event loop, however large the data.
+"""
+BYTES_PER_S, URGENT_BYTES_PER_S = 16 << 20, 256 << 20
+STALE_MS = 30_000
+"""A member that replays its log skips older markers."""
+KEPT_ROUNDS = 4
+"""A member answers for this many rounds, so that one that lags can still judge itself."""
+BEGIN_S = 10.0
+"""How long a member asks for a marker."""
+PROPOSE_AGAIN_S = 1.0
+POLL_S = 0.05
+
+log = Logger("comitia.contents")
+
+
+class Comparison:
+    """One member's part in the comparisons."""
+
+    def __init__(
+        self,
+        host: Host,
+        machine: StateMachine,
+        propose: Callable[[bytes], None],
+        tasks: Tasks,
+        quorum: Quorum,
+    ) -> None:
+        self._host, self._machine, self._propose, self._tasks = host, machine, propose, tasks
+        self.quorum = quorum
+        self.results = dict(host.repair.record.disputed)
+        """The latest result for each service."""
+        self.count = 0
+        self.lagging: set[NodeId] = set()
+        """The members that wait for a snapshot from this one, and so cannot vote."""
+        self.narrowing = False
+        """Whether the members are looking for the keys in which they differ."""
+        self._rounds: dict[Slot, Round] = {}
+        self._concluded: Slot = 0
+        self._last_s, self._rest_s = time.monotonic(), 0.0
+        self._propose_s = 0.0  # no marker is proposed before this time
+        self._asked_after: tuple[int, ...] = ()
+
+    @property
+    def running(self) -> bool:
+        """Whether a comparison is in progress."""
+        return any(each.running for each in self._rounds.values())
+
+    # -- markers --
+
+    def tick(self, interval_s: float) -> None:
+        """Ask for a comparison if one is due."""
+        host = self._host
+        if self.running or not peers_of(host):
+            return
+        due = time.monotonic() > self._last_s + max(interval_s, self._rest_s)
+        unconfirmed = host.repair.record.source and self._asked_after != self._circumstances()
+        if (due and host.view.leader == host.id) or (unconfirmed and host.caught_up):
+            self.request(MarkerRequest(host.view.committed, Marker()))
+
+    def _circumstances(self) -> tuple[int, ...]:
+        """Return what must change before a further comparison can confirm an installed snapshot."""
+        return self._host.repair.installs, *peers_of(self._host)
+
+    def request(self, request: MarkerRequest) -> None:
+        """Pass `request` to the leader; it may be lost."""
+        if (leader := self._host.view.leader) == self._host.id:
+            self.on_request(request)
+        elif leader is not None:
+            send(self._host, leader, request)
+
+    def on_request(self, request: MarkerRequest) -> None:
+        """As the leader, propose a marker, unless it would interrupt a round that is as urgent."""
+        host, marker = self._host, request.marker
+        if host.view.leader != host.id or host.no_writes or time.monotonic() < self._propose_s:
+            return
+        for each in self._like(marker):
+            if each.marker.urgent >= marker.urgent and (each.running or each.slot > request.after):
+                return
+        self._propose_s = time.monotonic() + PROPOSE_AGAIN_S
+        self._propose(encode_marker(replace(marker, time_ms=host.now_ms())))
+
+    def _like(self, marker: Marker) -> list[Round]:
+        """Return the rounds over all contents, or those over single parts, as `marker` asks."""
+        return [r for r in self._rounds.values() if bool(r.marker.parts) == bool(marker.parts)]
+
+    def on_marker(self, slot: Slot, marker: Marker) -> None:
+        """Begin a round; the state machines have applied all slots before `slot`."""
+        host = self._host
+        if slot <= host.applied or marker.time_ms < host.now_ms() - STALE_MS:
+            return
+        for each in self._like(marker):
+            each.cancel()
+        for each in self._like(marker)[: 1 - KEPT_ROUNDS]:
+            del self._rounds[each.slot]
+        sources = self._sources()
+        rate = URGENT_BYTES_PER_S if marker.urgent else BYTES_PER_S
+        wanted = marker.parts or {name: "" for name in sources if name not in host.repair.damaged}
+        hashers = {
+            name: ContentHasher(name, sources[name], ContentQuery(part, rate))
+            for name, part in wanted.items()
+            if name in sources
+        }
+        round = self._rounds[slot] = Round(host, slot, marker, hashers)
+        work = round.collect(self.lagging) if marker.parts else self._run(round, [*sources])
+        round.task, self._propose_s = self._tasks.start(work), 0.0
+
+    def _sources(self) -> dict[str, ContentSource]:
+        """Return the state machines that are in use, and can be compared."""
+        machine, services = self._machine, services_of(self._machine)
+        if isinstance(machine, Multiplexer):
+            for name in machine.secondaries.keys() - machine.used:
+                del services[name.decode()]
+        return {name: each for name, each in services.items() if isinstance(each, ContentSource)}
+
+    def on_message(self, src: NodeId, message: VoteRequest | Hashing | Vote) -> None:
+        """Pass a message to its round."""
+        if (round := self._rounds.get(message.slot)) is not None:
+            round.on_message(src, message)
+        elif isinstance(message, VoteRequest) and message.slot <= self._host.applied:
+            send(self._host, src, Vote(message.slot))
+
+    async def compare(self, urgent: bool = True) -> None:
+        """Wait for the results of a comparison at a slot that this member has not applied yet.
+
+        Raises TimeoutError if none begins.
+        """
+        after, marker, until_s = self._host.applied, Marker(urgent=urgent), 0.0
+        while self._concluded <= after:
+            if self.running or not until_s:
+                until_s = time.monotonic() + BEGIN_S
+            if time.monotonic() > until_s:
+                raise TimeoutError("no comparison begins: it needs a leader that takes writes")
+            if not any(each.slot > after and each.running for each in self._like(marker)):
+                self.request(MarkerRequest(self._host.applied, marker))
+            await asyncio.sleep(POLL_S)
+
+    # -- conclusions --
+
+    async def _run(self, round: Round, services: Collection[str]) -> None:
+        host, self._asked_after = self._host, self._circumstances()
+        await round.collect(self.lagging)
+        self._last_s, self._rest_s = time.monotonic(), REST_FACTOR * round.hashing_s
+        if round.installs != host.repair.installs:
+            return  # the vote was about a state that this member no longer has
+        view = host.view
+        results = {
+            name: tally(name, host.id, round.votes, view.voters, view.learners, self.quorum)
+            for name in services
+        }
+        for name, result in results.items():
+            self._conclude(name, result)
+        confirmed = all(self._confirms(each, round) for each in results.values())
+        host.repair.update(
+            disputed={name: r for name, r in self.results.items() if r.verdict == "disputed"},
+            source=0 if confirmed else host.repair.record.source,
+        )
+        if parts := {name: each.where[0] for name, each in results.items() if each.where}:
+            self.narrowing = True
+            try:
+                with contextlib.suppress(TimeoutError):  # then the report names only the parts
+                    async with asyncio.timeout(BEGIN_S + round.hashing_s):
+                        await self._narrow(MarkerRequest(round.slot, Marker(0, True, parts)))
+            finally:
+                self.narrowing = False
+        self._concluded = round.slot
+        self.count += 1
+
+    def _conclude(self, service: str, result: ServiceComparison) -> None:
+        host, before = self._host, self.results.get(service)
+        sides = {host.id, *before.differing} if before and before.verdict == "disputed" else set()
+        if result.verdict == "unconfirmed" and not sides.isdisjoint(result.absent):
+            return  # the absence of one side settles nothing
+        agreed_ms = before.agreed_ms if before else 0
+        self.results[service] = replace(
+            result, agreed_ms=host.now_ms() if result.verdict == "agreed" else agreed_ms
+        )
+        if result.differing:
+            log.error(
+                "members differ",
+                service=service,
+                verdict=result.verdict,
+                slot=result.slot,
+                agreeing=_named(result.agreeing),
+                differing=_named(result.differing),
+            )
+        if result.verdict == "disputed":
+            host.transfers.stop_sending()
+        elif host.id in result.differing:
+            reason = f"its contents differ from those of {_named(result.agreeing)}"
+            host.repair.report(service, f"{reason} at slot {result.slot}", result.where)
+
+    def _confirms(self, result: ServiceComparison, round: Round) -> bool:
+        """Return whether `result` leaves no doubt about a state that came from a single peer."""
+        voters = {*self._host.view.voters}
+        group = voters & {*result.agreeing}
+        enough = group == voters or witnesses(group, round.votes) >= self.quorum(len(voters))
+        return not result.agreeing or (enough and self._host.id in result.agreeing)
+
+    async def _narrow(self, request: MarkerRequest) -> None:
+        """Compare the keys of the parts that differ, and add those that differ to the reports."""
+        while not (later := [r for r in self._like(request.marker) if r.slot > request.after]):
+            self.request(request)
+            await asyncio.sleep(POLL_S)
+        while later[-1].running:
+            await asyncio.sleep(POLL_S)
+        votes, repair = later[-1].votes, self._host.repair
+        for name, part in later[-1].marker.parts.items():
+            if (result := self.results.get(name)) is None or part not in result.where:
+                continue
+            cast = [votes[id].services for id in result.agreeing + result.differing if id in votes]
+            if keys := differing_parts([each[name] for each in cast if name in each]):
+                where = (*keys, *(other for other in result.where if other != part))
+                self.results[name] = replace(result, where=where)
+                if self._host.id in result.differing and (damage := repair.damaged.get(name)):
+                    repair.update(damaged={**repair.damaged, name: replace(damage, where=where)})
+
+
+def _named(members: Collection[NodeId]) -> str:
+    return ", ".join(f"n{id}" for id in members)

@@ -1,0 +1,141 @@
+"""The damaged member's side of a repair: it keeps its copy, finds a donor and fetches a snapshot.
+
+`comitia.node.state_repair` then installs that snapshot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from functools import partial
+from typing import TYPE_CHECKING
+
+from comitia.kernel import NodeId, Slot
+from comitia.machines.file_owner import FileOwner
+from comitia.machines.multiplexer import services_of
+from comitia.machines.state_machine import StateMachine
+from comitia.node.content_report import Damage
+from comitia.node.storage import datadir, snapshots
+from comitia.node.storage.compaction import paced
+from comitia.node.storage.snapshots import SnapshotError
+from comitia.node.transport import frames
+from comitia.node.transport.snapshot_transfer import SnapshotTransfers
+from comitia.service.contents.comparison import Comparison
+from comitia.service.contents.donor import REPEAT_S, SILENT_S, write_snapshot
+from comitia.service.contents.messages import Fetch, FetchReply, send
+from comitia.system import time
+from comitia.system.logging import Logger
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
+
+LONGEST_PAUSE_S = 60.0
+"""The pause after a failed attempt doubles up to this, because each may cost a donor a snapshot."""
+
+log = Logger("comitia.contents")
+
+
+class Repair:
+    """Repairs this member."""
+
+    def __init__(self, host: Host, machine: StateMachine, comparison: Comparison) -> None:
+        self._host, self._machine, self._comparison = host, machine, comparison
+        self._directory = host.repair.directory / datadir.REPAIR
+        self.transfers = SnapshotTransfers(
+            host.links,
+            self._directory,
+            self._on_snapshot,
+            expected=lambda src, message: b"" if src == self._donor else None,
+            here=lambda: self._fetch.after,
+            kinds=frames.REPAIR,
+        )
+        self.progress = ""
+        """What the repair is doing or waiting for."""
+        self._donor: NodeId = 0
+        self._fetch = Fetch(0, (), 0)
+        self._arrived: Slot = 0
+        self._heard_s, self._refusal = 0.0, ""
+
+    async def run(self) -> None:
+        """Try one donor after another, until this member is repaired or restarts."""
+        host, attempts, pause_s = self._host, itertools.count(), REPEAT_S
+        self.progress = "keeping the wrong copy aside"
+        while host.repair.damaged and not host.restart_needed.is_set():
+            for damage in host.repair.damaged.values():
+                await self._keep(damage)
+            while self._comparison.narrowing or not (donors := self._donors()):
+                await asyncio.sleep(REPEAT_S)
+            donor = donors[next(attempts) % len(donors)]
+            try:
+                await self._repair_from(donor)
+            except (OSError, SnapshotError) as error:
+                self.progress = f"no snapshot from n{donor}: {error}"
+                log.warning("not repaired yet", reason=self.progress)
+            else:
+                continue
+            finally:
+                self._donor, host.repair.replay = 0, None
+            await asyncio.sleep(pause_s := min(2 * pause_s, LONGEST_PAUSE_S))
+
+    async def _keep(self, damage: Damage) -> None:
+        """Save a wrong copy that is in memory.  Files are moved when the member restarts."""
+        machine, thread = services_of(self._machine).get(damage.service), self.transfers.checking
+        if machine is None or (isinstance(machine, FileOwner) and machine.uses_files):
+            return
+        try:
+            kept = await thread.run_async(partial(self._host.repair.make_kept_directory, damage))
+            if not await thread.run_async(lambda: any(kept.glob(f"*{datadir.SNAPSHOT_SUFFIX}"))):
+                slot, slices = self._host.applied, paced(machine.snapshot())
+                chunks = ((slot, chunk) async for some in slices for chunk in some)
+                await write_snapshot(kept, chunks, thread)
+        except Exception as error:  # noqa: BLE001 - damaged data may raise anything
+            log.error("the wrong copy is not kept", service=damage.service, error=repr(error))
+
+    def _donors(self) -> list[NodeId]:
+        """Return the voters that may have a sound state, the leader last; none without a quorum."""
+        host, view = self._host, self._host.view
+        damage = {id: host.links.reports[id].damaged for id in view.voters if id in host.reachable}
+        needed = self._comparison.quorum(len(view.voters))
+        for service in host.repair.damaged:
+            if (sound := sum(service not in each for each in damage.values())) < needed:
+                self.progress = (
+                    f"waiting for a majority: {needed} voters must agree on the data of {service}, "
+                    f"and this member reaches {sound} without damage"
+                )
+                return []
+        self.progress = "waiting for a voter that has no damaged service"
+        return sorted((id for id in damage if not damage[id]), key=lambda id: id == view.leader)
+
+    async def _repair_from(self, donor: NodeId) -> None:
+        host = self._host
+        self.progress = f"fetching a snapshot from n{donor}"
+        await self.transfers.files.run_async(partial(self._directory.mkdir, exist_ok=True))
+        self._fetch = Fetch(host.applied, tuple(host.repair.damaged), host.now_ms())
+        self._donor, self._arrived, self._refusal = donor, 0, ""
+        self._heard_s = time.monotonic()
+        host.repair.replay = None if host.restarts else []
+        while not self._arrived:
+            if not host.repair.damaged:
+                return  # the protocol has installed a snapshot meanwhile
+            if self._refusal or time.monotonic() > self._heard_s + SILENT_S:
+                raise SnapshotError(self._refusal or "it does not answer")
+            send(host, donor, self._fetch)
+            await asyncio.sleep(REPEAT_S)
+        self.progress = f"installing the snapshot of n{donor}"
+        self.transfers.accept(donor, self._arrived)
+        path = snapshots.snapshot_path(self._directory, self._arrived)
+        try:
+            for damage in host.repair.damaged.values():  # more may have been found meanwhile
+                await self._keep(damage)
+            await host.repair.adopt(path, self._arrived)
+        finally:
+            self.transfers.files.submit(partial(path.unlink, missing_ok=True))
+
+    def on_reply(self, src: NodeId, reply: FetchReply) -> None:
+        """Note that the donor is at work, or has given up."""
+        if src == self._donor and reply.attempt == self._fetch.attempt:
+            self._heard_s, self._refusal = time.monotonic(), reply.refusal
+
+    def _on_snapshot(self, src: NodeId, message: bytes, slot: Slot, digest: bytes) -> None:
+        if src == self._donor and slot > self._fetch.after:
+            self._arrived, self._donor = slot, 0

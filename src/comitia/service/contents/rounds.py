@@ -1,0 +1,85 @@
+"""One marker's round: this member hashes its contents, and collects the votes of the others."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Collection
+from typing import TYPE_CHECKING
+
+from comitia.kernel import NodeId, Slot
+from comitia.service.contents.hashing import ContentHasher, hash_all
+from comitia.service.contents.messages import Hashing, Marker, Vote, VoteRequest, send
+from comitia.system import time
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
+
+REPEAT_S = 0.25
+SILENT_REQUESTS = 12
+"""A member that ignores this many requests in a row is absent: it lags, or is an older release."""
+SLOW_S, SLOW_FACTOR = 60.0, 10
+"""So is one that hashes for this long, plus this multiple of the time that this member took."""
+
+
+class Round:
+    """The votes for one marker."""
+
+    def __init__(
+        self, host: Host, slot: Slot, marker: Marker, hashers: dict[str, ContentHasher]
+    ) -> None:
+        self._host, self.slot, self.marker, self._hashers = host, slot, marker, hashers
+        self._source, self.installs = host.repair.record.source, host.repair.installs
+        self.votes: dict[NodeId, Vote] = {}
+        self.hashing_s = 0.0
+        self.task: asyncio.Task[None] | None = None
+        self._unanswered: dict[NodeId, int] = {}
+        self._voted = asyncio.Event()
+
+    @property
+    def running(self) -> bool:
+        """Whether this member still works on the round."""
+        return self.task is not None and not self.task.done()
+
+    def cancel(self) -> None:
+        """Give the round up, and release the views of the state machines."""
+        self._hashers = {}
+        if self.task is not None:
+            self.task.cancel()
+
+    async def collect(self, lagging: Collection[NodeId]) -> None:
+        """Vote, and wait for all members that can vote, but not for the `lagging` ones."""
+        host, began_s = self._host, time.monotonic()
+        vote = self.votes[host.id] = Vote(self.slot, await hash_all(self._hashers), self._source)
+        self._hashers, self.hashing_s = {}, time.monotonic() - began_s
+        for peer in peers_of(host):
+            send(host, peer, vote)
+        until_s = time.monotonic() + SLOW_S + SLOW_FACTOR * self.hashing_s
+        while time.monotonic() < until_s:
+            missing = [id for id in peers_of(host) if id not in self.votes and id not in lagging]
+            if all(self._unanswered.get(id, 0) >= SILENT_REQUESTS for id in missing):
+                return
+            for peer in missing:
+                self._unanswered[peer] = self._unanswered.get(peer, 0) + 1
+                send(host, peer, VoteRequest(self.slot))
+            self._voted.clear()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(REPEAT_S):
+                    await self._voted.wait()
+
+    def on_message(self, src: NodeId, message: VoteRequest | Hashing | Vote) -> None:
+        """Handle a message about this round."""
+        if isinstance(message, VoteRequest):
+            otherwise = Hashing(self.slot) if self.running else Vote(self.slot)
+            send(self._host, src, self.votes.get(self._host.id, otherwise))
+        elif isinstance(message, Hashing):
+            self._unanswered[src] = 0
+        elif src not in self.votes:
+            self.votes[src] = message
+            self._voted.set()
+
+
+def peers_of(host: Host) -> list[NodeId]:
+    """Return the other members that `host` reaches."""
+    view = host.view
+    return sorted({*view.voters, *view.learners} & {*host.reachable})

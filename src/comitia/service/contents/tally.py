@@ -1,0 +1,79 @@
+"""Counts the votes of a comparison."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+
+from comitia.kernel import NodeId
+from comitia.machines.contents import SCHEMA
+from comitia.node.content_report import ServiceComparison, Verdict
+from comitia.service.contents.messages import Digests, Vote
+
+Quorum = Callable[[int], int]
+"""Returns how many of so many voters must have the same contents for these to be right."""
+NAMED_PARTS = 5
+
+
+def majority(voters: int) -> int:
+    """The `Quorum` for members that may be damaged, but do not lie."""
+    return voters // 2 + 1
+
+
+def witnesses(group: Collection[NodeId], votes: Mapping[NodeId, Vote]) -> int:
+    """Return how many independent copies the members of `group` have.
+
+    A member that has just installed a snapshot only repeats its source.  If it counted, a damaged
+    leader and one new member would outvote the member that is right.
+    """
+    return len({votes[id].source or id for id in group if votes[id].source not in group})
+
+
+def tally(
+    service: str,
+    own: NodeId,
+    votes: Mapping[NodeId, Vote],
+    voters: Collection[NodeId],
+    learners: Collection[NodeId] = (),
+    quorum: Quorum = majority,
+) -> ServiceComparison:
+    """Return the result for `service` at the member `own`.  Learners are judged, not counted."""
+    members, needed = sorted({*voters, *learners}), quorum(len(voters))
+    cast = _comparable(service, own, votes, members)
+    groups = [[id for id in cast if cast[id] == digests] for digests in cast.values()]
+    agreeing = next((group for group in groups if own in group), groups[0] if groups else [])
+    verdict: Verdict
+    if len(agreeing) == len(cast):
+        verdict = "agreed" if len({*cast} & {*voters}) >= needed else "unconfirmed"
+    else:
+        right = {(*group,) for group in groups if witnesses({*group} & {*voters}, votes) >= needed}
+        verdict = "disputed"
+        if len(right) == 1:
+            verdict, agreeing = "outvoted", [*right.pop()]
+    return ServiceComparison(
+        verdict,
+        votes[own].slot,
+        tuple(agreeing),
+        tuple(id for id in cast if id not in agreeing),
+        tuple(id for id in members if id not in cast),
+        differing_parts([*cast.values()]),
+    )
+
+
+def _comparable(
+    service: str, own: NodeId, votes: Mapping[NodeId, Vote], members: Sequence[NodeId]
+) -> dict[NodeId, Digests]:
+    """Return the members' digests in the format of the member `own`, or else of the first."""
+    cast = {id: d for id in members if id in votes and (d := votes[id].services.get(service))}
+    return {id: d for id, d in cast.items() if _same_format(d, cast.get(own, cast[min(cast)]))}
+
+
+def _same_format(one: Digests, other: Digests) -> bool:
+    schemas = (name for name in one.parts if name.startswith(SCHEMA) and name in other.parts)
+    return one.format == other.format and all(one.parts[n] == other.parts[n] for n in schemas)
+
+
+def differing_parts(digests: Sequence[Digests]) -> tuple[str, ...]:
+    """Return the first few names of the parts that are not the same in all `digests`."""
+    others = [each for each in digests[1:] if each != digests[0]]
+    names = {name for each in others for name, _ in each.parts.items() ^ digests[0].parts.items()}
+    return tuple(sorted(names)[:NAMED_PARTS])

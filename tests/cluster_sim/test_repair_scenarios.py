@@ -1,0 +1,204 @@
+"""Members find the one whose data differ, and it repairs itself; in virtual time."""
+
+import asyncio
+import contextlib
+from functools import partial
+
+import pytest
+from changed_data import IN_MEMORY, KEY, RIGHT, WRONG, change_redis
+from replicated_logs import every_log
+from scenario_helpers import retried, roles, until
+
+from comitia.clients.errors import IndeterminateOutcome, RequestRefused
+from comitia.node.storage import damage_record
+from comitia.node.storage.compaction import SnapshotBusy
+from comitia.service.contents import check
+
+pytestmark = pytest.mark.slow
+REDIS, ETCD = IN_MEMORY["redis"], IN_MEMORY["etcd"]
+
+
+def service(cluster, id):
+    return cluster.hosts()[id].application
+
+
+def is_repaired(cluster, id):
+    host = cluster.hosts().get(id)
+    return host is not None and host.repair.record.repaired and not host.repair.damaged
+
+
+async def call(cluster, case, ids, method, *arguments):
+    client = case.client(cluster.targets(case.service, *ids))
+    try:
+        return await retried(partial(getattr(client, method), *arguments))
+    finally:
+        client.disconnect()
+
+
+async def prepare(cluster, case=REDIS):
+    await call(cluster, case, (), "put", KEY, RIGHT)
+    await asyncio.sleep(0.5)
+    return await roles(cluster)
+
+
+async def values(cluster, case=REDIS):
+    return [await call(cluster, case, [id], "get", KEY) for id in cluster.ids]
+
+
+async def compared(cluster, id, name="redis"):
+    return (await service(cluster, id).compare_contents()).services[name]
+
+
+async def verdict(cluster, id, name="redis"):
+    """Compare in the process of member `id`."""
+    task = cluster.machine(id).process.create_task(compared(cluster, id, name))
+    await until(task.done)
+    return task.result()
+
+
+@contextlib.asynccontextmanager
+async def losing_no_write(cluster, case):
+    written = []
+
+    async def write():
+        while True:
+            await call(cluster, case, (), "put", key := b"k%d" % len(written), b"7")
+            written.append(key)
+            await asyncio.sleep(0.2)
+
+    writer = asyncio.create_task(write())
+    yield
+    assert written and writer.cancel()
+    await cluster.wait_until_healthy()
+    for id in cluster.ids:
+        assert {await call(cluster, case, [id], "get", key) for key in written} == {b"7"}
+    assert await values(cluster, case) == [RIGHT] * len(cluster.ids)
+
+
+@pytest.mark.parametrize("role", [0, 1], ids=["leader", "follower"])
+@pytest.mark.parametrize("case", IN_MEMORY.values(), ids=IN_MEMORY)
+def test_a_changed_key_is_named_kept_aside_and_repaired(simulated, case, role):
+    async def scenario(cluster):
+        odd = (await prepare(cluster, case))[role]
+        async with losing_no_write(cluster, case):
+            case.change(service(cluster, odd).machine)
+            await until(lambda: is_repaired(cluster, odd))
+        assert [id for id in cluster.ids if is_repaired(cluster, id)] == [odd]
+        (damage,) = service(cluster, odd).content_report().repaired
+        assert (damage.service, damage.where) == (case.service, (case.where,))
+        (kept,) = (cluster.disk(odd).directory / damage.kept).iterdir()
+        assert case is not REDIS or WRONG in kept.read_bytes()
+        assert (await verdict(cluster, odd, case.service)).agreeing == (1, 2, 3)
+
+    simulated(scenario, seeds=1, compare_ms=1000)
+
+
+@every_log
+def test_a_repair_survives_crashes_of_any_member_at_any_time(simulated, protocol):
+    async def scenario(cluster):
+        rng = cluster.rng
+        odd = rng.choice(await prepare(cluster))
+        async with losing_no_write(cluster, REDIS):
+            change_redis(service(cluster, odd).machine)
+            cluster.machine(odd).process.call_soon(cluster.hosts()[odd].compaction.begin)
+            await until(lambda: cluster.hosts()[odd].repair.damaged)
+            for _ in range(4):
+                await asyncio.sleep(rng.uniform(0, 1.5))
+                victim = rng.choice([odd, *cluster.ids])
+                rng.choice([cluster.kill, cluster.lose_power])(victim)
+                cluster.start(victim)
+            assert await call(cluster, REDIS, [odd], "get", KEY) == RIGHT
+            await until(lambda: is_repaired(cluster, odd))
+
+    simulated(scenario, protocol=protocol, seeds=2, compare_ms=1000)
+
+
+@pytest.mark.parametrize("step", ["named", "committed"])
+def test_a_power_failure_on_either_side_of_the_commit_point_ends_in_a_repair(simulated, step):
+    async def scenario(cluster):
+        _, odd, _ = await prepare(cluster)
+        host, reached = cluster.hosts()[odd], []
+        change_redis(host.application.machine)
+        if step == "named":
+            host.request = lambda request: reached.append(host.repair.record.replacement)
+        else:
+            host.restart = lambda: reached.append(True)
+        await until(lambda: any(reached))
+        cluster.lose_power(odd)
+        assert damage_record.read(cluster.disk(odd).directory).damaged
+        cluster.start(odd)
+        await until(lambda: is_repaired(cluster, odd))
+        assert await values(cluster) == [RIGHT] * 3
+
+    simulated(scenario, seeds=1, compare_ms=1000)
+
+
+def test_a_damaged_leader_hands_over_and_serves_the_rest_until_a_majority_returns(simulated):
+    async def scenario(cluster):
+        await prepare(cluster, ETCD)
+        odd, other, away = await prepare(cluster)
+        client = REDIS.client(cluster.targets("redis", odd))
+        await client.get(KEY)
+        cluster.kill(away)
+        cluster.hosts()[odd].repair.report("redis", "a checksum is wrong")
+        for _ in range(2):
+            await asyncio.sleep(5)
+            assert cluster.leader() == other
+            with pytest.raises((RequestRefused, IndeterminateOutcome)):
+                await client.get(KEY)
+            assert await call(cluster, ETCD, [odd], "get", KEY) == RIGHT
+            assert "waiting for a majority" in service(cluster, odd).content_report().repair
+            with pytest.raises(SnapshotBusy, match="damaged"):
+                await anext(cluster.hosts()[odd].compaction.copy())
+            cluster.lose_power(odd)
+            cluster.start(odd)
+        cluster.start(away)
+        await until(lambda: is_repaired(cluster, odd))
+
+    simulated(scenario, seeds=1)
+
+
+def test_without_a_majority_the_members_raise_an_alarm_and_delete_nothing(simulated):
+    async def scenario(cluster):
+        await prepare(cluster)
+        for id in (2, 3):
+            change_redis(service(cluster, id).machine, b"%d" % id)
+        result = await verdict(cluster, 1)
+        assert (result.verdict, result.where) == ("disputed", (REDIS.where,))
+        cluster.lose_power(1)
+        cluster.start(1)
+        await asyncio.sleep(5)
+        assert service(cluster, 1).content_report().services["redis"].verdict == "disputed"
+        assert await values(cluster) == [RIGHT, b"2", b"3"]
+        await call(cluster, REDIS, (), "put", KEY, RIGHT)
+        assert (await verdict(cluster, 1)).verdict == "agreed"
+
+    simulated(scenario, seeds=1, compare_ms=0)
+
+
+@pytest.mark.parametrize("in_time", [True, False], ids=["compared first", "compared too late"])
+def test_a_damaged_leader_cannot_make_a_majority_with_its_snapshot(simulated, monkeypatch, in_time):
+    if not in_time:
+        monkeypatch.setattr(check.ContentCheck, "may_send_snapshot", lambda self, peer: True)
+
+    async def scenario(cluster):
+        odd, sound, lagging = await prepare(cluster)
+        cluster.kill(lagging)
+        leader = cluster.hosts()[odd]
+        change_redis(leader.application.machine)
+        while leader.node.log.first < 5:
+            await call(cluster, REDIS, [odd], "put", b"ballast", bytes(500_000))
+        cluster.start(lagging)
+        await asyncio.sleep(10)
+        assert cluster.members[lagging].server.host.repair.installs == (not in_time)
+        report = service(cluster, sound).content_report()
+        assert report.services["redis"].verdict == "disputed"
+        assert not report.damaged and not report.repaired
+        # The operator decides: without the wrong member, the lagging one gets the right data.
+        if in_time:
+            await cluster.stop(odd)
+            assert await call(cluster, REDIS, [lagging], "get", KEY) == RIGHT
+            cluster.start(odd)
+        await call(cluster, REDIS, (), "put", KEY, RIGHT)
+
+    simulated(scenario, seeds=1)

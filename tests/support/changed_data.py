@@ -1,0 +1,113 @@
+"""For each service: a client that stores values, and a way to change one at a single member."""
+
+import base64
+from collections.abc import Callable
+from random import Random
+from typing import NamedTuple
+
+from comitia.clients.couchdb import CouchClient
+from comitia.clients.etcd import EtcdClient
+from comitia.clients.redis import RedisClient
+from comitia.clients.sql.async_client import AsyncSqlClient
+from comitia.clients.zookeeper import ZooKeeperClient
+
+KEY, RIGHT, WRONG = b"balance", b"10012345678", b"90012345678"
+
+
+class Redis(RedisClient):
+    put = RedisClient.write
+
+    async def get(self, key):
+        return (await self.read(key)).encode()
+
+
+class Counters(RedisClient):
+    async def put(self, key, value):
+        missing = int(value) - int(await self.get(key))
+        await self.execute(b"COORDINATION.DO", b"COUNT", key, b"%d" % missing)
+
+    async def get(self, key):
+        return b"%d" % await self.execute(b"COORDINATION.DO", b"COUNT", key, b"0")
+
+
+class Etcd(EtcdClient):
+    async def put(self, key, value):
+        await self.call("kv/put", key=key, value=value)
+
+    async def get(self, key):
+        return base64.b64decode((await self.call("kv/range", key=key))["kvs"][0]["value"])
+
+
+class ZooKeeper(ZooKeeperClient):
+    def __init__(self, targets, rng):
+        super().__init__(targets, 600, rng)
+
+    async def put(self, key, value):
+        await self.create(b"/" + key, value)
+
+    async def get(self, key):
+        return await self.get_data(b"/" + key)
+
+
+class Sql(AsyncSqlClient):
+    async def put(self, key, value):
+        table = "accounts" if key == KEY else "notes"
+        await self.execute(f"CREATE TABLE IF NOT EXISTS {table} (k PRIMARY KEY, v)")
+        await self.execute(f"REPLACE INTO {table} VALUES ('{key.decode()}', '{value.decode()}')")
+
+    async def get(self, key):
+        table = "accounts" if key == KEY else "notes"
+        ((value,),) = await self.execute(f"SELECT v FROM {table} WHERE k = '{key.decode()}'")
+        return value.encode()
+
+
+class CouchDb(CouchClient):
+    async def put(self, key, value):
+        await self.request("PUT", "/bank", expected=(201, 412))
+        await self.request("PUT", f"/bank/{key.decode()}", {"v": value.decode()}, (201, 409))
+
+    async def get(self, key):
+        return (await self.request("GET", f"/bank/{key.decode()}"))[1]["v"].encode()
+
+
+def change_redis(machine, value=WRONG):
+    machine.primary.apply([[b"SET", KEY, value]])
+
+
+def change_counter(machine):
+    machine.primary.coordination._state.counters[KEY] = int(WRONG)
+
+
+def change_etcd(machine):
+    live = machine.machine(b"etcd").store.live
+    live[KEY] = live[KEY].replace(RIGHT, WRONG)
+
+
+def change_znode(machine):
+    tree = machine.machine(b"zookeeper").tree
+    tree._put(b"/" + KEY, tree.get(b"/" + KEY).replace(RIGHT, WRONG))
+
+
+class Case(NamedTuple):
+    service: str
+    client_class: type
+    change: Callable | None = None
+    """Changes the running state machine; None if the test changes its files instead."""
+    where: str = ""
+    store: str = ""
+
+    def client(self, targets):
+        return self.client_class(targets, Random(1))
+
+
+IN_MEMORY = {
+    "redis": Case("redis", Redis, change_redis, "db0 key 'balance'"),
+    "locks": Case("redis", Counters, change_counter, "counter 'balance'"),
+    "etcd": Case("etcd", Etcd, change_etcd, "key 'balance'"),
+    "zookeeper": Case("zookeeper", ZooKeeper, change_znode, "znode '/balance'"),
+}
+CASES = IN_MEMORY | {
+    "redis on disk": Case("redis", Redis, change_redis, store="disk"),
+    "sql": Case("sql", Sql),
+    "couchdb": Case("couchdb", CouchDb),
+}
