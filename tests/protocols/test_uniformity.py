@@ -9,6 +9,8 @@ import pytest
 from comitia import protocols
 from comitia.kernel import Protocol
 from comitia.kernel.stable_state import StableCodec
+from comitia.kernel.uniformity import Free
+from comitia.sim.run import Settings, build
 
 VOTERS = (1, 2, 3, 4)
 SERVABLE = ("abd", "caspaxos", "multipaxos", "pbft", "raft", "viewstamped", "zab")
@@ -50,3 +52,19 @@ def test_the_stored_window_of_multipaxos_is_the_one_in_force():
     codec = StableCodec(type(first))
     codec.restore(restarted, codec.values(first))
     assert paxos.option_values(restarted)["window"] == "8"
+
+
+def test_simulated_members_differ_in_exactly_the_free_options(protocol):
+    differing = set()
+    for seed in range(60):
+        sim = build(protocol, seed, Settings(liars=0))
+        first, *others = (protocol.option_values(sim.make(id, {})) for id in sim.hosts)
+        differing |= {name for other in others for name in first if other[name] != first[name]}
+    free = {name for name, rule in protocol.uniformity.items() if isinstance(rule, Free)}
+    assert differing == free - FROM_THE_PROGRAM
+
+
+def test_a_given_option_overrules_the_drawn_ones_that_contradict_it():
+    raft, settings = protocols.load("raft"), Settings(options={"election_timeout_ms": 50})
+    for seed in range(20):
+        assert build(raft, seed, settings).make(1, {}).options.election_timeout_ms == 50

@@ -209,6 +209,12 @@ class Node:
     stable: ClassVar[tuple[str, ...]] = ()
     """The attributes that survive a crash; each is annotated with its type in the class body."""
 
+    stable_optional: ClassVar[tuple[str, ...]] = ()
+    """The last names of `stable`, if older versions lack them and may run without them.
+
+    They hold small values, which are stored in records that those versions skip.
+    """
+
     apart: ClassVar[tuple[tuple[str, ...], ...]] = ()
     """Groups of stable attributes that an implementation writes one after the other, the rest last.
 

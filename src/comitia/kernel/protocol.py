@@ -103,6 +103,11 @@ class Protocol:
     """
     uniformity: Mapping[str, Uniformity] = field(default_factory=dict)
     """For each option of `make`, how members may differ in it."""
+    mixed: Mapping[str, tuple[Any, ...]] = field(default_factory=dict)
+    """Values of `Free` options that matter when members differ in them, such as timeouts.
+
+    In half of the runs that use `stress`, each member draws its own free options from both tables.
+    """
 
     @property
     def equal_options(self) -> tuple[str, ...]:

@@ -46,6 +46,8 @@ class StableCodec:
     def __init__(self, node_type: type[Node]) -> None:
         """Raises LawBroken when a stable attribute is not annotated with its type."""
         self.names = stable_names(node_type)
+        self.required = sum(name not in node_type.stable_optional for name in self.names)
+        """How many attributes precede those of `Node.stable_optional`."""
         hints = get_type_hints(node_type)
         if missing := [name for name in self.names if name not in hints]:
             raise LawBroken(

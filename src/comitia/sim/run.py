@@ -12,6 +12,7 @@ from typing import Any
 from comitia.kernel import ByzantineFaults, Node, NodeId, Protocol, View
 from comitia.kernel.error_origin import USER_ERRORS
 from comitia.kernel.node_contract import check_attribute_types
+from comitia.kernel.uniformity import Free
 from comitia.sim.faults.byzantine import Adversary, draw_byzantine_nodes
 from comitia.sim.faults.kinds import ALL, CHANGES, OPERATOR, draw_plan
 from comitia.sim.liveness_check import recover
@@ -156,7 +157,20 @@ def build(
         lying = partial(protocol.lies.make, liars=liars, seed=seed, attacks=settings.attacks)
         makers.update(dict.fromkeys(liars, lying))
         adversary = Adversary(liars)
-    make = partial(_make, protocol.make, makers, voters, drawn, settings.options)
+    rolling = {
+        name: values
+        for name, values in protocol.stress.items()
+        if name not in protocol.equal_options
+    }
+    initial = dict.fromkeys(range(1, plan.voters + plan.spares + 1), drawn)
+    own = Rng(seed, "options")
+    if drawn and own.below(2):
+        rolling |= protocol.mixed
+        free = [name for name in rolling if isinstance(protocol.uniformity.get(name), Free)]
+        for id in initial:
+            initial[id] = drawn | {name: own.choose(rolling[name]) for name in free}
+    common = {name: drawn[name] for name in protocol.equal_options if name in drawn}
+    make = partial(_make, protocol.make, makers, voters, initial, common, settings.options)
     invariants = [promise() for promise in protocol.invariants]
     workload = settings.workload()
     if protocol.ask is not None and isinstance(workload, Registers):
@@ -166,11 +180,6 @@ def build(
     # The immutability check costs more than everything else, so only seed 0 and one seed in 64 run
     # it at every step.  The others check the types of the nodes' attributes at the end.
     laws = rng.below(64) == 0 or seed == 0
-    rolling = {
-        name: values
-        for name, values in protocol.stress.items()
-        if name not in protocol.equal_options
-    }
     sim = kind(seed, plan, make, invariants, workload, protocol.view, laws, adversary, rolling)
     sim.codec = protocol.codec
     sim.lies = protocol.lies
@@ -194,12 +203,19 @@ def _make(
     make: Callable[..., Node],
     makers: Mapping[NodeId, Callable[..., Node]],
     voters: tuple[NodeId, ...],
-    drawn: Mapping[str, Any],
+    initial: Mapping[NodeId, Mapping[str, Any]],
+    common: Mapping[str, Any],
     given: Mapping[str, Any],
     id: NodeId,
     own: Mapping[str, Any],
 ) -> Node:
-    return makers.get(id, make)(id, voters, **{**drawn, **own, **given})
+    make = makers.get(id, make)
+    try:
+        return make(id, voters, **{**initial.get(id, common), **own, **given})
+    except ValueError:
+        # Drawn values may contradict each other or a given one, such as a heartbeat and a timeout.
+        # This member then keeps its defaults; a wrong given value raises again.
+        return make(id, voters, **{**common, **given})
 
 
 def corrupt(sim: Simulation, lies: ByzantineFaults, id: NodeId) -> None:

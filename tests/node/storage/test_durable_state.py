@@ -454,3 +454,44 @@ def test_a_disk_that_hangs_is_told_and_keeps_nobody_waiting(
 
     asyncio.run(life())
     answers.set()
+
+
+class LaterKeeper(Keeper):
+    stable: ClassVar[tuple[str, ...]] = (*Keeper.stable, "promised_ms")
+    stable_optional: ClassVar[tuple[str, ...]] = ("promised_ms",)
+    promised_ms: int
+
+
+@pytest.mark.parametrize("rewritten", [False, True])
+def test_an_optional_attribute_is_durable_and_an_older_version_skips_it(
+    tmp_path: Path, rewritten: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    codec, log = StableCodec(LaterKeeper), Log[bytes]()
+
+    async def life() -> None:
+        nonlocal log
+        storage = Storage(tmp_path, WHO, codec, 8192)
+        storage.recover()
+
+        async def commit(promised_ms: int) -> None:
+            storage.commit((1, log, promised_ms), lambda: None)
+            await eventually(lambda: not storage.in_flight)
+
+        await commit(0)
+        await commit(700)
+        while storage.wal.segment < 3:
+            log = log.append([bytes(3000)])
+            await commit(700)
+        if rewritten:
+            storage.rewrite()
+            while storage.rewriting:
+                await commit(700)
+            assert storage.wal.oldest > 1
+        storage.close()
+        storage = Storage(tmp_path, WHO, codec, 8192)
+        assert storage.recover() == (1, log, 700)
+        storage.close()
+
+    asyncio.run(life())
+    monkeypatch.setattr("comitia.node.storage.wal_rewrite.OPTIONAL_CHANGE", None)
+    assert recovered(tmp_path) == (1, log)

@@ -308,7 +308,7 @@ BY_RULE = [
     ),
     # Reads (Paxos Made Live, section 5.2).
     (
-        edited("a lease lasts ten times too long", Paxos.has_lease, "lasts_ms * 1000", "10**7"),
+        edited("a lease lasts ten times too long", Paxos.lease_holds, "length_ms * 1000", "10**7"),
         reads.test_a_lease_answers_at_once_and_ends_before_anybody_may_promise_to_others,
     ),
     (
@@ -332,9 +332,9 @@ BY_RULE = [
     (
         edited(
             "a lease is counted from the answers",
-            Paxos.on_round,
-            "[sent for round, sent in self.lease_rounds if round <= confirmed][-1]",
-            "out.now",
+            Paxos.renew_lease,
+            "answered[-1]",
+            "confirmed, out.now",
         ),
         reads.test_a_lease_is_counted_from_before_its_round_was_sent_not_from_the_answers,
     ),

@@ -152,7 +152,7 @@ BY_SIMULATION = [
         TIME,
     ),
     (
-        edited("a lease lasts ten times too long", Paxos.has_lease, "lasts_ms * 1000", "10**7"),
+        edited("a lease lasts ten times too long", Paxos.lease_holds, "length_ms * 1000", "10**7"),
         LEASED,
     ),
     (

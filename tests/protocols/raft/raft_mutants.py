@@ -101,7 +101,7 @@ DEPOSES_ON_ANY_REQUEST = edited(
 VOTES_AGAINST_THE_LEADER_IT_HEARS = edited(
     "a server that hears the leader votes for another all the same",
     Raft.hears_a_leader,
-    "return self.options.check_quorum and",
+    "return self.withholding_ms > 0 and",
     "return False and",
 )
 LEADS_WITHOUT_A_QUORUM = edited(
@@ -161,7 +161,7 @@ ACKNOWLEDGES_EARLY = edited(
 ACKNOWLEDGES_ITS_WHOLE_LOG = edited(
     "an acknowledgement speaks for the whole log",
     Raft.on_append_entries,
-    "AppendEntriesResponse(self.current_term, last_new,",
+    "AppendEntriesResponse(term, last_new,",
     "AppendEntriesResponse(self.current_term, self.log.last,",
 )
 TRUNCATES_ON_DUPLICATES = edited(
@@ -343,13 +343,13 @@ READS_BELOW_ITS_NO_OP = edited(
 )
 COUNTS_LEASES_FROM_ANSWERS = edited(
     "a lease is counted from the answers to its round",
-    Raft.on_round,
-    "[began for round, began in self.rounds if round <= confirmed][-1]",
-    "out.now",
+    Raft.renew_lease,
+    "answered[-1]",
+    "confirmed, out.now",
 )
 LEASES_TOO_LONG = edited(
     "a lease lasts ten times too long",
-    Raft.has_lease,
+    Raft.lease_holds,
     "length_ms * 1000",
     "length_ms * 10000",
 )

@@ -62,6 +62,7 @@ def test_a_leader_of_an_older_term_may_not_have_its_lease_still() -> None:
     for term, node in enumerate((older, newer), 1):
         node.role, node.current_term = LEADER, term
     older.lease_from = 1_000_000
+    older.note_promise(3, 1, 270)
     promise.on_step_at(older, nodes, 1_000_000)
     promise.on_step_at(newer, nodes, 0)
     promise.on_step_at(older, nodes, 1_270_000)

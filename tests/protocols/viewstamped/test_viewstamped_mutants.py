@@ -152,9 +152,9 @@ DISK_MUTANTS = [
 TIME_MUTANTS = [
     edited(
         "a lease lasts ten times too long",
-        VR.has_lease,
-        "lasts_ms * 1000",
-        "lasts_ms * 10000",
+        VR.lease_holds,
+        "length_ms * 1000",
+        "length_ms * 10000",
     ),
 ]
 OFTEN = Settings(options={"commit_ms": 60})

@@ -137,7 +137,7 @@ BY_SIMULATION: list[tuple[Mutant, Settings, str]] = [
         "SameConfiguration",
     ),
     (
-        edited("a lease lasts ten times too long", Z.has_lease, "* 1000", "* 10000"),
+        edited("a lease lasts ten times too long", Z.lease_holds, "* 1000", "* 10000"),
         CLOCKS,
         "MonotonicReads",
     ),
@@ -330,9 +330,9 @@ BY_RULE: list[tuple[Mutant, Callable[[], None]]] = [
     (
         edited(
             "a lease counts from the answers",
-            Z.on_round,
-            "max(when for number, when in self.rounds if number <= reached)",
-            "out.now",
+            Z.renew_lease,
+            "answered[-1]",
+            "confirmed, out.now",
         ),
         reads.test_a_lease_counts_from_before_its_round_was_sent,
     ),

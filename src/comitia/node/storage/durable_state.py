@@ -29,7 +29,7 @@ from comitia.errors import Error
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.node.storage import datadir
 from comitia.node.storage.wal import SEGMENT_BYTES, Wal
-from comitia.node.storage.wal_rewrite import parts, read_state
+from comitia.node.storage.wal_rewrite import optional_change, parts, read_state
 from comitia.node.storage.wal_segment import (
     CHANGE,
     STATE_BEGIN,
@@ -198,9 +198,12 @@ class Storage:
         `done` runs either before this method returns or later in the event loop.  It must not call
         `commit`.
         """
-        change = self._codec.difference(self.values, values)
+        old, required = self.values, self._codec.required
+        change = self._codec.difference(old, values[:required])
         self.values = values
         items: list[Item] = [(CHANGE, change)] if change else []
+        if old is None or old[required:] != values[required:]:
+            items += optional_change(self._codec, values)
         if self._state is not None and self._takes_part():
             self._part_due_s = time.monotonic() + PART_PAUSE_S
             items.append(self._next_part(self._state))
@@ -223,7 +226,8 @@ class Storage:
         assert self.values is not None
         if self._state is None:
             self._state = parts(self._codec, self._now)
-            self._queue.append(([(STATE_BEGIN, next(self._state))], lambda: None))
+            items = [(STATE_BEGIN, next(self._state)), *optional_change(self._codec, self.values)]
+            self._queue.append((items, lambda: None))
 
     def _now(self) -> Values:
         assert self.values is not None

@@ -18,14 +18,22 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import astuple
 
 from comitia.kernel import DecodeError, Table
 from comitia.kernel.persistent_log import Log
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.node.storage.wal import Wal
-from comitia.node.storage.wal_segment import CHANGE, STATE_BEGIN, STATE_END, STATE_PART, CorruptLog
+from comitia.node.storage.wal_segment import (
+    CHANGE,
+    OPTIONAL_CHANGE,
+    STATE_BEGIN,
+    STATE_END,
+    STATE_PART,
+    CorruptLog,
+    Item,
+)
 
 PART_BYTES = 256 << 10
 """The approximate size of one part of the full state."""
@@ -33,14 +41,20 @@ PART_ITEMS = 1000
 """The most entries or keys in one part: small ones cost more time than bytes."""
 
 
+def optional_change(codec: StableCodec, values: Values) -> list[Item]:
+    """Return the record that stores the optional attributes among `values`, if there are any."""
+    change = codec.difference(None, (UNSET,) * codec.required + values[codec.required :])
+    return [(OPTIONAL_CHANGE, change)] if change else []
+
+
 def parts(codec: StableCodec, now: Callable[[], Values]) -> Iterator[bytes]:
     """Yield a node's full durable state as encoded chunks of about `PART_BYTES` each.
 
     Applying the chunks in order rebuilds the state.  The callback `now` returns the node's current
     state.  That state may change between chunks, so the caller must also write every change made
-    after the first chunk to the write-ahead log.
+    after the first chunk to the write-ahead log, and an `optional_change`.
     """
-    values = now()
+    values = now()[: codec.required]
     state = tuple(_emptied(value) for value in values)
     yield codec.difference(None, state)
     for index, value in enumerate(values):
@@ -115,13 +129,13 @@ class _StateReplay:
         DecodeError.
         """
         if self.known:
-            if kind == CHANGE:
+            if kind in (CHANGE, OPTIONAL_CHANGE):
                 self.values = self._codec.apply(self.values, data)
         elif kind == STATE_BEGIN:
             self._rewritten, self._later = self._codec.apply(None, data), []
         elif self._later is None:
             return  # it continues from a removed record
-        elif kind == CHANGE:
+        elif kind in (CHANGE, OPTIONAL_CHANGE):
             self._later.append(data)
         elif kind == STATE_PART:
             self._rewritten = self._codec.apply(self._rewritten, data)

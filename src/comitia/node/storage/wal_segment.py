@@ -31,6 +31,8 @@ FIRST = 4096
 CHANGE, STATE_BEGIN, STATE_PART, STATE_END, STOP = 1, 2, 3, 4, 5
 """The kinds of record: a change; the beginning, a part and the end of a full state; a clean stop.
 """
+OPTIONAL_CHANGE = 6
+"""A change of attributes in `Node.stable_optional`.  Older versions skip this kind of record."""
 
 Item = tuple[int, bytes]
 

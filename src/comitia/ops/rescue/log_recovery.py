@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from comitia.kernel import Node, NodeId, Protocol, Slot
+from comitia.kernel.leases import LeasingReplica
 from comitia.kernel.stable_state import StableCodec
 from comitia.node.application_interface import Application
 from comitia.node.host import Host
@@ -133,6 +134,8 @@ class LogRecovery(Bootstrap):
         is needed to form a majority.
         """
         survivor = self._survivor
+        if isinstance(survivor, LeasingReplica):
+            survivor.promised_ms = 0  # no leader of the lost cluster relies on this copy
         codec = StableCodec(type(survivor))
         nodes = [self._protocol.make(id, self._initial_members) for id in self._stand_ins]
         snapshots = self._directory / f"n{survivor.id}" / datadir.SNAPSHOTS

@@ -41,6 +41,7 @@ PROTOCOL = Protocol(
         else messages.WriteRegister(token, key.encode(), value if verb == "write" else None)
     ),
     verbs=("read", "write", "delete"),
+    stress={"retry_ms": ((100, 200), (200, 400))},
     models=(models.writers,),
     specification=SPECIFICATION,
     uniformity={

@@ -68,6 +68,10 @@ PROTOCOL = Protocol(
         "retry_ms": ((150, 300), (500, 1_000)),
         "one_round_trip": (True, False),
     },
+    mixed={
+        "backoff_ms": ((1, 20), (5, 60)),
+        "step_ms": ((150, 300), (500, 1_000)),
+    },
     models=(models.append, models.one_round_trip, models.quorums_that_miss),
     specification=SPECIFICATION,
     uniformity={

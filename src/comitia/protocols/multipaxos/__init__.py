@@ -87,6 +87,14 @@ PROTOCOL = Protocol(
         "trailing_slots": (0, 1, 10, 4096),
         "reads": ("lease", "index"),
     },
+    mixed={
+        # The smallest allowance for drift covers the simulator's 4 % of the longest timeout.
+        "lease_ms": (300, 300, 700),
+        "heartbeat_ms": (0, 0, 60),
+        "clock_drift_ms": (30, 30, 100),
+        "trailing_bytes": (100, 8 << 20, 8 << 20),
+        "window_bytes": (50, 16 << 20, 16 << 20),
+    },
     specification=SPECIFICATION,
     uniformity=UNIFORMITY,
 )

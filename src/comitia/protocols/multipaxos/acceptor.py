@@ -69,7 +69,8 @@ class Acceptor(Section):
         ):
             self.accept(message)
             last = message.first + len(message.commands) - 1
-            out.send(src, P2b(message.ballot_num, message.first, last, message.round))
+            promise_ms = self.give_promise()
+            out.send(src, P2b(message.ballot_num, message.first, last, message.round, promise_ms))
 
     def follow(self, src: NodeId, ballot_num: Ballot, out: Out) -> bool:
         """Accept `src` as the leader of `ballot_num`, renew its lease, and return True.  If a
@@ -108,7 +109,7 @@ class Acceptor(Section):
         if self.patient:
             self.patient = False
             out.cancel_timer("patience")
-        out.set_timer("lease", after=(self.options.lease_ms, self.options.lease_ms))
+        out.set_timer("lease", after=(self.withholding_ms,) * 2)
 
     @fired("lease")
     def on_lease_timer(self, out: Out) -> None:
@@ -135,6 +136,7 @@ class Acceptor(Section):
         """After a restart, grant a new, full-length lease to the leader whose ballot this acceptor
         last promised.  That leader may still rely on a lease granted before the restart.
         """
+        self.resume_promise(out)
         holder = self.ballot_num.proposer
         if self.ballot_num == ZERO or holder == self.id:
             self.wait(out)

@@ -191,7 +191,7 @@ class Leader(Section):
                 if chosen and not index:
                     self.decide(out)
                 break
-        self.note_round(src, message.round, out)
+        self.note_round(src, message.round, out, message.promise_ms)
 
     def has_accepted(self, configuration: Configuration, accepted: frozenset[NodeId]) -> bool:
         """Do the acceptors in `accepted` form a write quorum of `configuration`, so that a command
@@ -217,13 +217,14 @@ class Leader(Section):
         if self.active and message.ballot_num == self.leader_ballot_num:
             if message.performed > self.performed_by.get(src, -1):
                 self.performed_by = self.performed_by.set(src, message.performed)
-            self.note_round(src, message.round, out)
+            self.note_round(src, message.round, out, message.promise_ms)
             self.on_progress(out)
 
-    def note_round(self, src: NodeId, round: int, out: Out) -> None:
+    def note_round(self, src: NodeId, round: int, out: Out, promise_ms: int = 0) -> None:
         if round > self.heard.get(src, 0):
             before = self.confirmed_round()
             self.heard = self.heard.set(src, round)
+            self.note_promise(src, round, promise_ms)
             self.on_round(out, before)
 
     # Heartbeats and retransmission.

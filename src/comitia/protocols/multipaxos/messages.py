@@ -147,6 +147,8 @@ class P2b(Message):
     first: Slot
     last: Slot
     round: int
+    promise_ms: int = 0
+    """How long the sender helps no other leader after it heard `round` (`kernel/leases.py`)."""
 
 
 class Decision(Message):
@@ -174,6 +176,8 @@ class Heard(Message):
     ballot_num: Ballot
     round: int
     performed: Slot
+    promise_ms: int = 0
+    """How long the sender helps no other leader after it heard `round` (`kernel/leases.py`)."""
 
 
 # Replicas that have fallen behind.

@@ -29,6 +29,9 @@ class Timeless(MultiPaxos):
     tries to lead at most once.
     """
 
+    def give_promise(self) -> int:
+        return 0
+
     def hear(self, leader: NodeId, out: Out) -> None:
         """Do nothing: acceptors grant no leases in this model."""
 

@@ -4,8 +4,8 @@
 A read may be served from a state that holds everything decided before the read began, if the leader
 still led after that.  A majority can confirm this in a *round* that began after the read, or in
 advance by a lease.  Acceptors that hear the leader promise nothing to others for `lease_ms`,
-counted from receipt.  So once a majority has answered a round, the leader counts the lease from
-before it sent that round, and ends it `clock_drift_ms` early.
+counted from receipt.  Each answer states that time, and the lease lasts as long as a majority has
+stated: `comitia.kernel.leases` has the rules.
 
 A leader is *settled* when it has performed every command that earlier leaders may have decided: its
 scouts have heard a majority of every relevant configuration, and it has performed all that they
@@ -14,15 +14,10 @@ reported.  Before that it serves no read.
 
 from __future__ import annotations
 
-from typing import Final
-
 from comitia.kernel import MAX_READS, NodeId, Out, Read, fired, received
 from comitia.protocols.multipaxos.messages import Configuration, ReadReply, ReadRequest
 from comitia.protocols.multipaxos.section import Section
 from comitia.protocols.multipaxos.state import Confirming
-
-ROUNDS: Final = 16
-"""How many unconfirmed rounds a leader tracks for its lease: the oldest ones and the newest."""
 
 
 class Reads(Section):
@@ -40,16 +35,12 @@ class Reads(Section):
         self.lease_given_up = False
         self.forget_lease()
 
-    def forget_lease(self) -> None:
-        self.lease_rounds, self.lease_from = (), None
-
     def measure_lease(self, out: Out) -> None:
         """Record the time at which a heartbeat round begins: once a majority has answered it, the
         lease counts from that time.
         """
         if self.options.reads == "lease":
-            # Keep older rounds too: otherwise slow answers would never start a lease.
-            self.lease_rounds = (*self.lease_rounds[: ROUNDS - 1], (self.round, out.now))
+            self.track_round(self.round, out)
 
     def confirmed_round(self) -> int:
         """Return the latest heartbeat round that a majority has answered.  During a membership
@@ -69,9 +60,7 @@ class Reads(Section):
         confirmed = self.confirmed_round()
         if confirmed > before:
             self.hear(self.id, out)
-        if self.lease_rounds and self.lease_rounds[0][0] <= confirmed:
-            self.lease_from = [sent for round, sent in self.lease_rounds if round <= confirmed][-1]
-            self.lease_rounds = tuple(r for r in self.lease_rounds if r[0] > confirmed)
+        self.renew_lease(confirmed, out)
         if self.confirming and self.settled:
             self.serve_confirmed(confirmed, out)
 
@@ -82,10 +71,7 @@ class Reads(Section):
             self.serve(each.asker, each.question, out)
 
     def has_lease(self, out: Out) -> bool:
-        if self.options.reads != "lease" or self.lease_from is None or self.lease_given_up:
-            return False
-        lasts_ms = self.options.lease_ms - self.options.clock_drift_ms
-        return 0 <= out.now - self.lease_from < lasts_ms * 1000
+        return not self.lease_given_up and self.lease_holds(out.now)
 
     def settle(self, out: Out) -> None:
         """Set the flag `settled`, which allows this leader to serve reads, if it has executed every

@@ -88,7 +88,8 @@ class Performer(Section):
         self.learn_decided(src, message.ballot_num, message.decided, out)
         self.learn_collectable(message.collectable)
         if message.round:
-            out.send(src, Heard(message.ballot_num, message.round, self.performed))
+            promise_ms = self.give_promise()
+            out.send(src, Heard(message.ballot_num, message.round, self.performed, promise_ms))
 
     # Catching up.
 

@@ -132,12 +132,6 @@ class Section(State, ABC):
         """
 
     @abstractmethod
-    def forget_lease(self) -> None:
-        """Drop the leader's read lease, because a membership change has altered the set of
-        acceptors that must grant it.
-        """
-
-    @abstractmethod
     def measure_lease(self, out: Out) -> None:
         """Record the time at which a heartbeat round begins: once a majority has answered it, the
         lease counts from that time.

@@ -6,6 +6,7 @@ slots before them, and the leader's highest ballot, so that no ballot is ever us
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import ClassVar
 
 from comitia.kernel import (
@@ -13,15 +14,14 @@ from comitia.kernel import (
     Ballot,
     Log,
     Map,
-    Micros,
     NodeId,
     Read,
     Reconfigure,
     Record,
-    Replica,
     Slot,
     Transfer,
 )
+from comitia.kernel.leases import LeasingReplica
 from comitia.protocols.multipaxos.messages import (
     Command,
     Configuration,
@@ -55,7 +55,7 @@ class Confirming(Record):
     question: Read | ReadRequest
 
 
-class State(Replica):
+class State(LeasingReplica):
     """A member's state, under the paper's names, with helpers for slots and configurations."""
 
     stable: ClassVar[tuple[str, ...]] = (
@@ -65,6 +65,7 @@ class State(Replica):
         "accepted",
         "decided",
         "snapshot",
+        "promised_ms",
     )
     lifetime: int
     """How often this member has started; replies to requests of an earlier run are ignored."""
@@ -86,7 +87,7 @@ class State(Replica):
     def __init__(self, id: NodeId, voters: tuple[NodeId, ...], options: Options) -> None:
         super().__init__(id)
         options.check()
-        self.options = options
+        self.options: Options = options
         founded = Configuration(1, tuple(sorted(set(voters))))
         self.lifetime = 0
         self.leader_ballot_num = self.ballot_num = ZERO
@@ -131,8 +132,6 @@ class State(Replica):
 
         # The leader's lease, and reads in flight.
         self.settled = False
-        self.lease_rounds: tuple[tuple[int, Micros], ...] = ()  # unconfirmed, with start times
-        self.lease_from: Micros | None = None
         self.lease_given_up = False
         self.confirming: tuple[Confirming, ...] = ()
         self.sequence_sent = 0
@@ -163,6 +162,13 @@ class State(Replica):
     def options_in_force(self) -> dict[str, object]:
         """The stored WINDOW overrides the option."""
         return {"window": self.window}
+
+    @property
+    def lease_timeout_ms(self) -> int:
+        return self.options.lease_ms
+
+    def reached_by_quorum(self, of: Callable[[NodeId], int]) -> int:
+        return min(each.quorum.reached(of) for each in self.configurations)
 
     @property
     def snapshot_slot(self) -> Slot:

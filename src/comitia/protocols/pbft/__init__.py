@@ -99,6 +99,11 @@ PROTOCOL = Protocol(
         "tentative": (False, True),
         "max_message_bytes": (1, 1 << 20),
     },
+    mixed={
+        "view_change_timeout_ms": (300, 300, 700),
+        "most_doublings": (3, 4),
+        "status_ms": (60, 100),
+    },
     alike=("checkpoint_every", "window", "snapshot_bytes"),
     sizes=(4, 4, 4, 5, 6, 7),
     # A permanently dead member counts as one of the Byzantine nodes: a silent one.

@@ -72,6 +72,15 @@ PROTOCOL = Protocol(
         "reads": ("lease", "index"),
         "pre_vote": (True, True, False),
     },
+    mixed={
+        # The smallest allowance for drift covers the simulator's 4 % of the longest timeout.
+        "election_timeout_ms": (300, 300, 700),
+        "heartbeat_ms": (0, 0, 60),
+        "clock_drift_ms": (30, 30, 100),
+        "trailing_bytes": (100, 8 << 20, 8 << 20),
+        "max_inflight_bytes": (50, 16 << 20, 16 << 20),
+        "check_quorum": (True, True, True, False),
+    },
     specification=SPECIFICATION,
     uniformity=UNIFORMITY,
 )

@@ -29,10 +29,15 @@ class Election(Section):
 
     def restart_election_timer(self, out: Out) -> None:
         """Restart the election timer with a random timeout, which makes split votes rare (3.4)."""
-        low = self.options.election_timeout_ms
+        low = max(self.options.election_timeout_ms, self.withholding_ms)
         out.set_timer("election", after=(low, 2 * low))
 
     def become_follower(self, term: int, leader: NodeId | None, out: Out) -> None:
+        self.enter_term(term, leader, out)
+        self.restart_election_timer(out)
+
+    def enter_term(self, term: int, leader: NodeId | None, out: Out) -> None:
+        """Become a follower in `term`, without touching the election timer."""
         assert term >= self.current_term, (term, self.current_term)
         assert leader != self.id
         if term > self.current_term:
@@ -46,7 +51,6 @@ class Election(Section):
         if leader is not None:
             self.leader_heard = True
         self.votes = Map()
-        self.restart_election_timer(out)
 
     def step_down(self, out: Out) -> None:
         """Drop the state that only a leader has.
@@ -56,7 +60,7 @@ class Election(Section):
         out.cancel_timer("heartbeat")
         out.cancel_timer("quorum")
         self.progress, self.peers = Map(), ()
-        self.lease_from = None
+        self.forget_lease()
         self.reconfigure, self.change_pending = None, False
         self.end_transfer("leadership was lost", out)
         self.drop_confirming("leadership was lost", out)
@@ -124,9 +128,10 @@ class Election(Section):
 
     def hears_a_leader(self) -> bool:
         """Is this server the leader, or may it have heard from one within the election timeout?  If
-        so, it grants no vote (sections 4.2.3 and 6.4.1).  Always False without CheckQuorum.
+        so, it grants no vote (sections 4.2.3 and 6.4.1).  Without CheckQuorum it is False, once
+        the promises from before a restart are over.
         """
-        return self.options.check_quorum and (self.leader_heard or self.role == LEADER)
+        return self.withholding_ms > 0 and (self.leader_heard or self.role == LEADER)
 
     @received(RequestPreVote)
     def on_request_pre_vote(self, src: NodeId, message: RequestPreVote, out: Out) -> None:
@@ -147,11 +152,15 @@ class Election(Section):
             return
         if self.hears_a_leader() and not message.leader_transfer:
             return  # it ignores even the term, or a removed server could depose the leader
+        up_to_date = self.is_up_to_date(message.last_log_index, message.last_log_term)
         if message.term > self.current_term:
-            self.become_follower(message.term, None, out)
-        granted = self.voted_for in (None, src) and self.is_up_to_date(
-            message.last_log_index, message.last_log_term
-        )
+            if up_to_date or self.role == LEADER:
+                self.become_follower(message.term, None, out)
+            else:
+                # A refused vote leaves the timer running (figure 3.1).  Otherwise a candidate with
+                # an old log and a short timeout would keep all better ones from standing.
+                self.enter_term(message.term, None, out)
+        granted = self.voted_for in (None, src) and up_to_date
         if granted:
             self.voted_for = src  # on disk before the answer leaves
             self.restart_election_timer(out)
@@ -221,8 +230,7 @@ class Election(Section):
         self.progress = Map(
             {n: Progress(next_index, active=n in heard) for n in (*self.peers, self.id)}
         )
-        self.round, self.rounds = 0, ()
-        self.lease_from, self.lease_given_up = None, False
+        self.round, self.lease_given_up = 0, False
         self.change_pending = True
         self.append(Entry(self.current_term))
         self.begin_round(out)

@@ -88,6 +88,8 @@ class AppendEntriesResponse(Message):
     term: int
     match_index: int
     round: int
+    promise_ms: int = 0
+    """How long the sender helps no other leader after it heard `round` (`kernel/leases.py`)."""
 
 
 class AppendEntriesConflict(Message):
@@ -103,6 +105,8 @@ class AppendEntriesConflict(Message):
     hint_index: int
     hint_term: int
     round: int
+    promise_ms: int = 0
+    """How long the sender helps no other leader after it heard `round` (`kernel/leases.py`)."""
 
 
 class InstallSnapshot(Message):

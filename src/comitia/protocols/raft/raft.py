@@ -24,6 +24,7 @@ class Raft(Election, Replication, Compaction, Membership, Reads, LeadershipTrans
         self.commit_index = max(self.snapshot.index, self.decided)
         self.use_configurations(())
         self.adopt_configurations(self.snapshot.index)
+        self.resume_promise(out)
         self.restart_election_timer(out)
 
     def on_turn(self, out: Out) -> None:

@@ -6,32 +6,18 @@ no-op is not committed yet uses the no-op's index instead, since every acknowled
 the no-op.  It then delays its answer until the no-op is committed: if the leader died first, the
 log might never reach that index.
 
-**Lease.**  Suppose a round of heartbeats began at `t` on the leader's clock.  Each follower in the
-quorum that answered received it after `t`, restarted its election timer, and grants no vote until
-that timer fires, which takes at least `election_timeout_ms` (see `election.py`).  So no other
-leader can be elected before `t + election_timeout_ms`, and this leader may answer reads locally
-until `clock_drift_ms` before that.
-
-Leases rest on three assumptions about `out.now`.  During one election timeout two members' clocks
-diverge by at most `clock_drift_ms`; the clock goes on while the process is paused or the computer
-sleeps; and it never goes back (CLOCK_BOOTTIME, where the system has it).  A forward jump only ends
-the lease.  A jump back to before the lease began ends it too; a jump back within the lease cannot
-be detected, and so must not happen.  The assumptions fail where a hypervisor pauses virtual
-machines, because all clocks of a paused one stand still.  Timers may fire late, but not early by
-more than the drift.  With `reads="index"` Raft assumes nothing about clocks.
+**Lease.**  A follower that hears a round of heartbeats restarts its election timer, and grants no
+vote until that timer fires (see `election.py`).  Its answer promises this, and the leader answers
+reads locally while the promises of a quorum last: `comitia.kernel.leases` has the rules, and what
+they assume about clocks.  With `reads="index"` Raft assumes nothing about clocks.
 """
 
 from __future__ import annotations
-
-from typing import Final
 
 from comitia.kernel import MAX_READS, Micros, NodeId, Out, Read, fired, received
 from comitia.protocols.raft.messages import ReadIndex, ReadIndexResponse
 from comitia.protocols.raft.section import Section
 from comitia.protocols.raft.state import LEADER, Asked, Confirming
-
-ROUNDS: Final = 16
-"""How many unconfirmed rounds a leader tracks for its lease: the oldest ones and the newest."""
 
 
 class Reads(Section):
@@ -94,9 +80,7 @@ class Reads(Section):
         if not waiting and not self.rounds:
             return
         confirmed = self.confirmed_round()
-        if self.rounds and self.rounds[0][0] <= confirmed:
-            self.lease_from = [began for round, began in self.rounds if round <= confirmed][-1]
-            self.rounds = tuple(each for each in self.rounds if each[0] > confirmed)
+        self.renew_lease(confirmed, out)
         if waiting and waiting[0].round <= confirmed and self.knows_commits:
             self.confirming = tuple(c for c in waiting if c.round > confirmed)
             for served in waiting[: len(waiting) - len(self.confirming)]:
@@ -132,15 +116,11 @@ class Reads(Section):
         the lease counts from that time.
         """
         if self.options.reads == "lease":
-            # Keep older rounds too: otherwise slow answers would never start a lease.
-            self.rounds = (*self.rounds[: ROUNDS - 1], (self.round, out.now))
+            self.track_round(self.round, out)
 
     def has_lease(self, now: Micros) -> bool:
         """Does this leader hold a read lease at `now`, on its own clock?"""
-        if self.lease_from is None or self.lease_given_up:
-            return False
-        length_ms = self.options.election_timeout_ms - self.options.clock_drift_ms
-        return 0 <= now - self.lease_from < length_ms * 1000
+        return not self.lease_given_up and self.lease_holds(now)
 
     # The other members.
 

@@ -186,6 +186,7 @@ class Replication(Section):
         if message.round > progress.round:
             progress = replace(progress, round=message.round, active=True)
             self.progress = self.progress.set(src, progress)
+            self.note_promise(src, message.round, message.promise_ms)
             self.on_round(out)
             return self.progress[src]
         return progress if progress.active else replace(progress, active=True)
@@ -267,7 +268,8 @@ class Replication(Section):
             if index > self.commit_index:
                 self.commit_to(index, out)
         if entries or new_round:  # a message with only a new commit index needs no answer
-            out.send(src, AppendEntriesResponse(self.current_term, last_new, message.round))
+            term, promise_ms = self.current_term, self.give_promise()
+            out.send(src, AppendEntriesResponse(term, last_new, message.round, promise_ms))
 
     def take(self, prev: int, entries: tuple[Entry, ...]) -> None:
         """Section 3.5, AppendEntries steps 3 and 4: remove entries that conflict, append new ones.
@@ -299,5 +301,6 @@ class Replication(Section):
                 hint,
                 self.log[hint].term,
                 message.round,
+                self.give_promise() if message.round else 0,
             ),
         )

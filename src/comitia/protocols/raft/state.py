@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import ClassVar, Final
 
 from comitia.kernel import (
     Log,
     Map,
-    Micros,
     NodeId,
     Read,
     Reconfigure,
     Record,
-    Replica,
     Slot,
     Transfer,
 )
+from comitia.kernel.leases import LeasingReplica
 from comitia.protocols.raft.configuration import Configuration
 from comitia.protocols.raft.messages import Entry, Snapshot
 from comitia.protocols.raft.options import Options
@@ -46,7 +46,7 @@ class Confirming(Record):
     question: Read | Asked
 
 
-class State(Replica):
+class State(LeasingReplica):
     """A server's state, under the paper's names.
 
     The paper's lastApplied is missing, because the runtime (`Host`) applies the entries: this
@@ -59,6 +59,7 @@ class State(Replica):
         "log",
         "snapshot",
         "incarnation",
+        "promised_ms",
     )
     current_term: int
     voted_for: NodeId | None
@@ -77,7 +78,7 @@ class State(Replica):
     def __init__(self, id: NodeId, voters: tuple[NodeId, ...], options: Options) -> None:
         super().__init__(id)
         options.check()
-        self.options = options
+        self.options: Options = options
         self.current_term = 0
         self.voted_for = None
         self.log = Log((Entry(0),), first=0)
@@ -108,8 +109,6 @@ class State(Replica):
         self.change_pending = False  # the leader must act when the latest configuration commits
 
         # Leases (section 6.4.1).
-        self.rounds: tuple[tuple[int, Micros], ...] = ()  # unconfirmed, with start times
-        self.lease_from: Micros | None = None
         self.lease_given_up = False
 
         # Reads in flight: those this leader confirms, and those that wait for another leader.
@@ -119,6 +118,13 @@ class State(Replica):
     @property
     def leader(self) -> NodeId | None:
         return self.leader_id
+
+    @property
+    def lease_timeout_ms(self) -> int:
+        return self.options.election_timeout_ms if self.options.check_quorum else 0
+
+    def reached_by_quorum(self, of: Callable[[NodeId], int]) -> int:
+        return self.configuration.reached(of)
 
     @property
     def snapshot_slot(self) -> Slot:

@@ -68,6 +68,14 @@ PROTOCOL = Protocol(
         "max_uncommitted": (2, 4096),
         "reads": ("lease", "index"),
     },
+    mixed={
+        # The smallest allowance for drift covers the simulator's 4 % of the longest timeout.
+        "view_change_timeout_ms": (300, 300, 700),
+        "commit_ms": (0, 0, 60),
+        "clock_drift_ms": (30, 30, 100),
+        "trailing_bytes": (100, 8 << 20, 8 << 20),
+        "max_uncommitted_bytes": (50, 16 << 20, 16 << 20),
+    },
     specification=SPECIFICATION,
     uniformity=UNIFORMITY,
 )

@@ -85,6 +85,8 @@ class CommitOk(Message):
     view: View
     op_number: int
     round: int
+    promise_ms: int = 0
+    """How long the sender helps no other leader after it heard `round` (`kernel/leases.py`)."""
 
 
 # Section 4.2: view changes.

@@ -30,6 +30,7 @@ class NormalOperation(Section):
 
     def begin_as_primary(self, out: Out) -> None:
         assert self.primary_of(self.view) == self.id and self.view == self.last_normal_view
+        self.confirmed = Map()
         self.forget_lease()
         self.view_start = self.op_number
         self.prepared, self.lagging = Map(), frozenset()
@@ -224,7 +225,7 @@ class NormalOperation(Section):
         step 7).
         """
         self.hear(out)
-        out.send(src, CommitOk(self.view, self.op_number, message.round))
+        out.send(src, CommitOk(self.view, self.op_number, message.round, self.give_promise()))
         if message.commit_number > self.op_number:
             self.ask_for_state(src, out)
         self.execute(min(message.commit_number, self.op_number), out)

@@ -3,34 +3,24 @@
 A read may be served from a state that holds all ops committed before the read began, provided that
 the primary was still primary after the read began.  With `reads="index"`, f backups confirm this in
 a heartbeat round.  Otherwise the primary relies on a lease: a backup that hears the primary joins
-no view change for one timeout (`loyal`).  So once f backups have answered a heartbeat, the primary
-has a lease that counts from the moment it *sent* that heartbeat.
+no view change for one timeout (`loyal`).  Its answer to a heartbeat promises this, and the lease
+lasts as long as f backups have promised: `comitia.kernel.leases` has the rules.
 """
 
 from __future__ import annotations
 
-from comitia.kernel import MAX_READS, Map, NodeId, Out, Read, fired, received
+from comitia.kernel import MAX_READS, NodeId, Out, Read, fired, received
 from comitia.protocols.viewstamped.messages import CommitOk, ReadReply, ReadRequest
 from comitia.protocols.viewstamped.section import Section
-
-ROUNDS = 16
-"""How many unconfirmed rounds a primary tracks for its lease: the oldest ones and the newest."""
 
 
 class Reads(Section):
     """Serves linearizable reads without a log entry."""
 
-    def forget_lease(self) -> None:
-        """Reset the read lease when a new view begins, since heartbeat replies from an earlier view
-        must not count towards it.
-        """
-        self.rounds, self.confirmed, self.lease_from = (), Map(), None
-
     def next_round(self, out: Out) -> int:
         self.round += 1
         self.round_due = False
-        # Keep older rounds too: otherwise slow answers would never start a lease.
-        self.rounds = (*self.rounds[: ROUNDS - 1], (self.round, out.now))
+        self.track_round(self.round, out)
         return self.round
 
     @received(CommitOk)
@@ -40,19 +30,14 @@ class Reads(Section):
         if message.round > self.confirmed.get(src, 0):
             self.confirmed = self.confirmed.set(src, message.round)
             reached = self.quorum.reached(lambda n: self.confirmed.get(n, 0))
-            sent = [when for number, when in self.rounds if number <= reached]
-            if sent:
-                self.lease_from = sent[-1]
-                self.rounds = tuple(r for r in self.rounds if r[0] > reached)
+            self.note_promise(src, message.round, message.promise_ms)
+            if self.renew_lease(reached, out):
                 self.hear(out)
             self.answer_waiting(reached, out)
         self.note_prepared(src, message.op_number, out)
 
     def has_lease(self, out: Out) -> bool:
-        if self.options.reads != "lease" or self.lease_from is None:
-            return False
-        lasts_ms = self.options.view_change_timeout_ms - self.options.clock_drift_ms
-        return 0 <= out.now - self.lease_from < lasts_ms * 1000
+        return self.lease_holds(out.now)
 
     def on_read(self, request: Read, out: Out) -> None:
         if self.is_full:

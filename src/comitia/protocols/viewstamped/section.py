@@ -111,10 +111,6 @@ class Section(State, ABC):
     # reads.py
 
     @abstractmethod
-    def forget_lease(self) -> None:
-        """Reset the primary's read lease when a new view begins."""
-
-    @abstractmethod
     def next_round(self, out: Out) -> int:
         """Begin a heartbeat round, by which the primary confirms reads and renews its lease; return
         the round's number.

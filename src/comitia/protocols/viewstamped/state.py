@@ -7,9 +7,11 @@ holds the configuration at the checkpoint and all later configurations (section 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import ClassVar
 
-from comitia.kernel import BYTES_A_MS, Log, Map, Micros, NodeId, Read, Reconfigure, Replica
+from comitia.kernel import BYTES_A_MS, Log, Map, NodeId, Read, Reconfigure
+from comitia.kernel.leases import LeasingReplica
 from comitia.protocols.viewstamped.messages import (
     Checkpoint,
     DoViewChange,
@@ -30,7 +32,7 @@ Waiting = tuple[int, int, NodeId, Read | ReadRequest]
 """A waiting read: (round to confirm, op-number to execute, asking replica, request)."""
 
 
-class State(Replica):
+class State(LeasingReplica):
     """The attributes of one replica: those in figure 2 of the paper and those that its later
     sections add.  It also has helpers that describe the replica group, such as who is primary.
     """
@@ -43,6 +45,7 @@ class State(Replica):
         "checkpoint",
         "log",
         "committed",
+        "promised_ms",
     )
     keeps_log: ClassVar[bool] = True
     """Is the log on disk?  If not, the replica recovers it from the others (section 4.3)."""
@@ -64,7 +67,7 @@ class State(Replica):
     def __init__(self, id: NodeId, members: tuple[NodeId, ...], options: Options) -> None:
         super().__init__(id)
         options.check()
-        self.options = options
+        self.options: Options = options
         group = Group(0, tuple(sorted(members)))
         self.lifetime = 0
         self.view = self.last_normal_view = View(0, 0)
@@ -105,9 +108,7 @@ class State(Replica):
 
         # Reads (section 6.3): the primary's lease, and waiting reads.
         self.round = 0
-        self.rounds: tuple[tuple[int, Micros], ...] = ()  # (round, when it was sent)
         self.confirmed: Map[NodeId, int] = Map()
-        self.lease_from: Micros | None = None
         self.waiting: tuple[Waiting, ...] = ()
         self.view_start = 0  # ops up to here may have been committed by earlier primaries
         self.round_due = False  # a read waits for a round that has not begun
@@ -158,6 +159,13 @@ class State(Replica):
     def leader(self) -> NodeId | None:
         """The primary of the current view; None unless this replica's status is normal."""
         return self.primary_of(self.view) if self.status == NORMAL else None
+
+    @property
+    def lease_timeout_ms(self) -> int:
+        return self.options.view_change_timeout_ms
+
+    def reached_by_quorum(self, of: Callable[[NodeId], int]) -> int:
+        return self.quorum.reached(of)
 
     @property
     def snapshot_slot(self) -> int:

@@ -30,7 +30,7 @@ class ViewChange(Section):
         """Restart the timer that detects a failed primary.  A backup calls this when it hears from
         the primary.  The primary calls it when it hears from a quorum of replicas.
         """
-        low = self.options.view_change_timeout_ms
+        low = self.withholding_ms
         self.loyal = True
         self.agreed = frozenset()
         out.set_timer("silence", after=(low, low))

@@ -40,6 +40,7 @@ class ViewstampedReplica(
 
     def on_start(self, out: Out) -> None:
         self.lifetime += 1
+        self.resume_promise(out)
         self.commit_number = self.executed = self.checkpoint.op_number
         if self.keeps_log:
             # A group begins when its RECONFIGURATION is committed, so that op is committed as well.
@@ -157,5 +158,5 @@ class InMemoryReplica(ViewstampedReplica):
     If more than f replicas crash at once, the log is lost, as the paper says.
     """
 
-    stable: ClassVar[tuple[str, ...]] = ("lifetime", "view", "groups")
+    stable: ClassVar[tuple[str, ...]] = ("lifetime", "view", "groups", "promised_ms")
     keeps_log: ClassVar[bool] = False

@@ -78,6 +78,14 @@ PROTOCOL = Protocol(
         "max_uncommitted": (2, 4096),
         "reads": ("lease", "index"),
     },
+    mixed={
+        # The smallest allowance for drift covers the simulator's 4 % of the longest timeout.
+        "timeout_ms": (300, 300, 700),
+        "ping_ms": (0, 0, 60),
+        "clock_drift_ms": (30, 30, 100),
+        "trailing_bytes": (100, 8 << 20, 8 << 20),
+        "settle_ms": (5, 20, 60),
+    },
     specification=SPECIFICATION,
     uniformity=UNIFORMITY,
 )

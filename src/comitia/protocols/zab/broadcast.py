@@ -93,6 +93,7 @@ class Broadcast(Section):
         learner = self.note_acked(src, message.slot, out)
         if learner is not None and message.round > learner.round:
             self.learners = self.learners.set(src, replace(learner, round=message.round))
+            self.note_promise(src, message.round, message.promise_ms)
             self.on_round(out)
 
     def note_acked(self, peer: NodeId, slot: Slot, out: Out) -> Learner | None:
@@ -252,7 +253,7 @@ class Broadcast(Section):
         here = self.received_history().last
         if self.epoch == self.current_epoch:
             self.hear(out)
-            out.send(src, Ack(self.epoch, here, message.round))
+            out.send(src, Ack(self.epoch, here, message.round, self.give_promise()))
             self.commit_up_to(message.committed, out)
         else:
             self.be_patient(out)

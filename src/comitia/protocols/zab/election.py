@@ -48,7 +48,7 @@ class Election(Section):
         self.leader_id, self.epoch, self.incoming = None, 0, None
         self.discovered = self.established = False
         self.cepochs, self.acks_e, self.learners = Map(), Map(), Map()
-        self.rounds, self.lease_from = (), None
+        self.forget_lease()
 
     def look(self, out: Out) -> None:
         """Enter phase 0: begin a new election round, in which this server votes for itself."""
@@ -271,7 +271,7 @@ class Election(Section):
         """
         self.loyal = True
         self.vain = frozenset()
-        out.set_timer("silence", after=(self.options.timeout_ms,) * 2)
+        out.set_timer("silence", after=(self.withholding_ms,) * 2)
 
     @fired("silence")
     def on_silence_timer(self, out: Out) -> None:

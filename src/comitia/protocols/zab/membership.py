@@ -58,7 +58,7 @@ class Membership(Section):
         before, self.configuration = self.configuration, configuration
         if self.role == LEADING:
             # Former quorums gave the lease, and new members cannot have been heard yet.
-            self.lease_from, self.rounds = None, ()
+            self.forget_lease()
             self.active |= {*configuration.members()} - {*before.members()}
 
     def on_reconfigure(self, request: Reconfigure, out: Out) -> None:

@@ -215,6 +215,8 @@ class Ack(Message):
     epoch: int
     slot: Slot
     round: int = 0
+    promise_ms: int = 0
+    """How long the sender helps no other leader after it heard `round` (`kernel/leases.py`)."""
 
 
 class Commit(Message):

@@ -5,25 +5,18 @@ server asks the leader which slot it must have applied (`Sync`), and the leader 
 knows that it was still the leader after the request arrived.  It knows this if it holds a lease, or
 when a quorum has answered a new round of pings.
 
-**Lease.**  Suppose a round began at `t` on the leader's clock.  Each follower in the quorum that
-answered received it after `t`, and accepts no other leader's epoch for `timeout_ms` after that
-(`loyal`).  So no other leader can be established before `t + timeout_ms`, and this one may answer
-reads locally until `clock_drift_ms` before that.  This rests on three assumptions: during one
-timeout two members' clocks diverge by at most `clock_drift_ms`, clocks go on while a process is
-paused, and they never go back.  With `reads="index"` ZAB assumes nothing about clocks.
+**Lease.**  A follower that hears a ping accepts no other leader's epoch for its `timeout_ms`
+(`loyal`).  Its answer promises this, and the leader answers reads locally while the promises of a
+quorum last: `comitia.kernel.leases` has the rules, and what they assume about clocks.  With
+`reads="index"` ZAB assumes nothing about clocks.
 """
 
 from __future__ import annotations
-
-from typing import Final
 
 from comitia.kernel import MAX_READS, NodeId, Out, Read, fired, received, replace
 from comitia.protocols.zab.messages import Sync, Synced
 from comitia.protocols.zab.section import Section
 from comitia.protocols.zab.state import LEADING, Waiting
-
-ROUNDS: Final = 16
-"""How many unconfirmed rounds a leader tracks for its lease: the oldest ones and the newest."""
 
 
 class Reads(Section):
@@ -39,8 +32,7 @@ class Reads(Section):
         is on that disk.
         """
         self.ping_round += 1
-        # Keep older rounds too: otherwise slow answers would never start a lease.
-        self.rounds = (*self.rounds[: ROUNDS - 1], (self.ping_round, out.now))
+        self.track_round(self.ping_round, out)
         for peer, learner in self.peers():
             if learner.acked >= 0:
                 if learner.complained:
@@ -59,9 +51,7 @@ class Reads(Section):
         if not self.rounds and not self.waiting:
             return
         reached = self.configuration.reached(self.answered_by)
-        if self.rounds and self.rounds[0][0] <= reached:
-            self.lease_from = max(when for number, when in self.rounds if number <= reached)
-            self.rounds = tuple(item for item in self.rounds if item[0] > reached)
+        self.renew_lease(reached, out)
         if self.waiting and self.waiting[0].round <= reached:
             waiting, self.waiting = self.waiting, ()
             self.waiting = tuple(w for w in waiting if w.round > reached)
@@ -69,10 +59,7 @@ class Reads(Section):
                 self.serve(item.who, item.question, item.slot, out)
 
     def has_lease(self, out: Out) -> bool:
-        if self.options.reads != "lease" or self.lease_from is None or self.transfer is not None:
-            return False
-        lasts_ms = self.options.timeout_ms - self.options.clock_drift_ms
-        return 0 <= out.now - self.lease_from < lasts_ms * 1000
+        return self.transfer is None and self.lease_holds(out.now)
 
     def on_read(self, request: Read, out: Out) -> None:
         leader = self.leader

@@ -4,20 +4,20 @@ current epoch (f.a), and its history of transactions.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import ClassVar, Final
 
 from comitia.kernel import (
     Log,
     Map,
-    Micros,
     NodeId,
     Read,
     Reconfigure,
     Record,
-    Replica,
     Slot,
     Transfer,
 )
+from comitia.kernel.leases import LeasingReplica
 from comitia.protocols.zab.configuration import Configuration
 from comitia.protocols.zab.messages import Snapshot, Sync, Txn, Vote, Zxid
 from comitia.protocols.zab.options import Options
@@ -74,7 +74,7 @@ def joined(log: Log[Txn], base: Slot, txns: tuple[Txn, ...]) -> Log[Txn]:
     return log.cut_after(base + known).append(txns[known:])
 
 
-class State(Replica):
+class State(LeasingReplica):
     """The attributes of one ZAB server, including those that it uses only as the leader.  Their
     names follow the ZAB papers.
     """
@@ -86,6 +86,7 @@ class State(Replica):
         "history",
         "snapshot",
         "incarnation",
+        "promised_ms",
     )
     accepted_epoch: int
     """f.p: the last epoch whose NEWEPOCH was accepted; messages of earlier leaders are ignored."""
@@ -104,7 +105,7 @@ class State(Replica):
     def __init__(self, id: NodeId, voters: tuple[NodeId, ...], options: Options) -> None:
         super().__init__(id)
         options.check()
-        self.options = options
+        self.options: Options = options
         self.accepted_epoch = 0
         self.accepted_leader = 0
         self.current_epoch = 0
@@ -154,8 +155,6 @@ class State(Replica):
 
         # Rounds of pings, leases, and reads in flight.
         self.ping_round = 0
-        self.rounds: tuple[tuple[int, Micros], ...] = ()
-        self.lease_from: Micros | None = None
         self.waiting: tuple[Waiting, ...] = ()
 
     @property
@@ -173,6 +172,13 @@ class State(Replica):
         epoch's history?
         """
         return self.epoch == self.current_epoch and self.epoch != 0
+
+    @property
+    def lease_timeout_ms(self) -> int:
+        return self.options.timeout_ms
+
+    def reached_by_quorum(self, of: Callable[[NodeId], int]) -> int:
+        return self.configuration.reached(of)
 
     @property
     def snapshot_slot(self) -> Slot:

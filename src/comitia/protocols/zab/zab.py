@@ -35,6 +35,7 @@ class ZabServer(
         self.committed = self.snapshot.slot
         self.configuration = self.snapshot.configuration
         self.adopt_configurations(self.snapshot.slot)
+        self.resume_promise(out)
         self.hear(out)
         if self.accepted_epoch == 0:  # this server has promised nothing yet
             self.loyal = False
