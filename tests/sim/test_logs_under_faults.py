@@ -45,7 +45,7 @@ def test_a_log_that_is_cut_whoever_needs_it_is_noticed(
 ) -> None:
     """A member that comes back while clients write is then sent one snapshot after the other."""
     monkeypatch.setattr(LaggingMembers, "heard", lambda *said: None)
-    seed = {"raft": 9, "zab": 21, "viewstamped": 13, "multipaxos": 209}[protocol]
+    seed = {"raft": 9, "zab": 21, "viewstamped": 41, "multipaxos": 133}[protocol]
     failure = simulate(protocols.load(protocol), seed).failure
     assert failure is not None
     assert failure.promise == "CatchesUp"

@@ -350,6 +350,8 @@ def test_a_lease_takes_the_word_of_the_next_acceptors_too() -> None:
     world.pass_on(Decision)
     world.pass_on(Heard)
     world.read(1, 7, settle=False)
+    world.pass_on(Decision)  # nor does a round that only the old acceptors answer confirm it
+    world.pass_on(Heard)
     with pytest.raises(KeyError):
         world.answer(7)
     world.heal()
