@@ -7,22 +7,30 @@ import contextlib
 import errno
 import json
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
 
+import apsw
 import msgspec
 
 from comitia.clients.streams import open_stream
 from comitia.cluster_sim.disk import Disk
+from comitia.cluster_sim.member_checks import ClusterHistory, MemberChecks
+from comitia.cluster_sim.member_settings import settings_of
 from comitia.cluster_sim.process import describe
 from comitia.cluster_sim.thresholds import Threshold, bind, bindings
 from comitia.cluster_sim.world import SUBNET, Machine, World
 from comitia.frontends.registry import frontends_of, keeps_log, server_factory
 from comitia.kernel import Protocol
+from comitia.kernel.coverage_marks import mark
+from comitia.machines.file_owner import FileError
 from comitia.node.config import Config
 from comitia.node.host import Host
+from comitia.node.storage.snapshots import SnapshotError
+from comitia.node.storage.wal_segment import CorruptLog
 from comitia.service.member_process import ServerMember, serve_until
 from comitia.system.addresses import Address
 
@@ -33,8 +41,9 @@ POLL_S = 0.05
 RECOVERY_TIMEOUT_S = 60.0
 """A cluster without faults must be healthy within this time."""
 ADMIN_TIMEOUT_S = 20.0
-RESTART_S = 1.0
-"""A member that cannot start on a full disk is started again after this time, as by systemd."""
+COMPARISON_S = 3.0
+RESTART_S = 0.5
+"""A member that a disk error has stopped is started again after this time, as by systemd."""
 
 
 @dataclass(frozen=True)
@@ -47,6 +56,7 @@ class Hardware:
     segment_bytes: int = 1 << 20
     log_bytes: int = 1 << 20
     """A member takes a snapshot when its log has grown by this much."""
+    log_memory_bytes: int = 1 << 30
 
 
 @dataclass
@@ -60,6 +70,10 @@ class Member:
     """Has the effect of SIGTERM on the present process."""
     holds: int = 0
     """How many faults keep the member down."""
+    damaged: bool = False
+    """Whether a fault has damaged its data, so that it may refuse to run."""
+    failed: bool = False
+    """Whether it has refused to run, and waits for an operator to replace it."""
 
 
 class SimulatedCluster:
@@ -74,10 +88,11 @@ class SimulatedCluster:
         hardware: Hardware,
         settings: Mapping[str, Any],
         thresholds: tuple[Threshold, ...] = (),
+        drawn: tuple[Threshold, ...] = (),
     ) -> None:
-        """Prepare `nodes` members; `settings` are those of `comitia serve`."""
+        """Prepare `nodes` members; `settings` are those of `comitia serve`, before `drawn`."""
         self.world, self.protocol, self.hardware = world, protocol, hardware
-        self._directory, self._settings = directory, settings
+        self._directory, self._settings, self._drawn = directory, settings, drawn
         bind(bindings(thresholds, 1))
         self._unequal = [each for each in thresholds if len(each.values) > 1]
         self._frontends = frontends_of(protocol)
@@ -86,7 +101,12 @@ class SimulatedCluster:
         """All members that have ever run, by ID."""
         self.ids = [self.add_machine() for _ in range(nodes)]
         """The IDs of the present members."""
-        self._founders = {str(id): str(self.peer_address(id)) for id in self.ids}
+        self.name, self.founders = "comitia", tuple(self.ids)
+        self.history = ClusterHistory()
+        self.checks_members = False
+        """Whether `MemberChecks` run; a scenario may break their invariants on purpose."""
+        self.favourite: int | None = None
+        """The member to which most new connections of clients go, while it is cut off."""
         self.rng = Random(f"{world.seed} scenario")
         """A seeded generator for the scenario's own choices."""
 
@@ -100,7 +120,10 @@ class SimulatedCluster:
 
     def targets(self, frontend: str, *ids: int) -> Callable[[], list[Address]]:
         """Return the `targets` for a client of `comitia.clients`: the members `ids`, or all."""
-        return lambda: [self.address(frontend, id) for id in ids or self.ids]
+        return lambda: [self.address(frontend, id) for id in ids or self._weighted_ids()]
+
+    def _weighted_ids(self) -> list[int]:
+        return self.ids + [id for id in self.ids if id == self.favourite] * len(self.ids)
 
     def peer_address(self, id: int) -> Address:
         """Return the address at which the other members reach member `id`."""
@@ -139,6 +162,8 @@ class SimulatedCluster:
                 return f"n{id} does not follow the leader" if leader else "nobody leads"
             if disk := host.storage.stuck or host.storage.low:
                 return f"the disk of n{id} takes no writes: {disk}"
+            if self.checks_members and host.repair.damaged:
+                return f"n{id} is not repaired: {host.repair.damaged}"
             if not host.caught_up or not {*self.ids} <= {id, *host.links.connected}:
                 return f"n{id} has not caught up, or does not reach all others"
         return None
@@ -149,6 +174,7 @@ class SimulatedCluster:
         while (trouble := self.trouble()) is not None:
             if self.world.now > deadline_s:
                 self.world.fail("recovery", f"after {RECOVERY_TIMEOUT_S:.0f} s, {trouble}")
+            await self.replace_failed()
             await asyncio.sleep(POLL_S)
         leader = self.leader()
         assert leader is not None
@@ -164,6 +190,7 @@ class SimulatedCluster:
         machine.thresholds = bindings(self._unequal, id)
         machine.turn_s, machine.command_s = TURN_S, hardware.command_s
         machine.socket_bytes = hardware.socket_bytes
+        machine.expects = partial(self._expects, id)
         machine.boot()
         self.members[id] = Member(machine)
         return id
@@ -187,20 +214,39 @@ class SimulatedCluster:
             protocol, front = server_factory(self.protocol, config.reads, config.timeout_ms)
             while not stop.is_set():
                 server = ServerMember(config, protocol, front, self.hardware.segment_bytes)
-                server.host.compaction.log_bytes = self.hardware.log_bytes
+                if not process.alive:
+                    return
+                self._limit_log(server.host)
+                if self.checks_members:
+                    MemberChecks(self.world, self.history, server.host)
                 member.server = server
                 await serve_until(server, stop)
         except Exception as error:  # noqa: BLE001 - it ends the whole run
             if not process.alive:
                 return  # it has lost its power, and its files have changed since
-            starting = member.server is None or not member.server.serves
-            if starting and isinstance(error, OSError) and error.errno == errno.ENOSPC:
-                self.world.note(member.machine.name, "cannot start on a full disk")
-                self.world.schedule(process.now + RESTART_S, self._restart, id)
-            else:
+            if not self._expects(id, error):
                 self.world.fail("member-stops", f"n{id} has stopped: {describe(error)}")
+            self.world.note(member.machine.name, f"has stopped: {error}")
+            if self.disk(id).errors:
+                self.world.schedule(process.now + RESTART_S, self._restart, id)
+                mark("member.stopped-by-disk-error")
+            else:
+                member.failed = True
+                mark("member.stopped-by-damage")
         if process.alive:
             self.kill(id)
+
+    def _expects(self, id: int, error: BaseException) -> bool:
+        """Return whether a fault of its disk allows member `id` to stop with `error`."""
+        member, errors = self.members[id], self.disk(id).errors
+        starting = member.server is None or not member.server.serves
+        if member.damaged and isinstance(error, CorruptLog | SnapshotError | FileError):
+            return True
+        if errors and isinstance(error, apsw.IOError | apsw.FullError):
+            return True  # from closing an engine, which a real member kills instead
+        if errno.EIO in errors or (errno.ENOSPC in errors and starting):
+            return isinstance(error, OSError | SnapshotError | FileError)
+        return errno.ENOSPC in errors and isinstance(error, FileError)
 
     def _restart(self, id: int) -> None:
         if not self.members[id].holds:
@@ -211,12 +257,15 @@ class SimulatedCluster:
             "node": id,
             "protocol": self.protocol.name,
             "data": str(self._directory / f"n{id}"),
-            "members": self._founders,
+            "cluster": self.name,
+            "members": {str(each): str(self.peer_address(each)) for each in self.founders},
             "peer": str(self.peer_address(id)),
             "http": f"{self.machine(id).host}:{HTTP_PORT}",
             "doors": {name: str(self.address(name, id)) for name in self._frontends},
         }
-        config = msgspec.convert({**self._settings, **given}, Config)
+        config = msgspec.convert(
+            settings_of(id, self.protocol, self._drawn, self._settings) | given, Config
+        )
         if config.reads != "stale" and keeps_log(self.protocol):
             config.options = {"reads": config.reads, **config.options}
         return config
@@ -270,6 +319,10 @@ class SimulatedCluster:
 
         Raises OSError, also if the member refuses.
         """
+        return json.loads(await self.download(id, path, body))
+
+    async def download(self, id: int, path: str, body: object = None) -> bytes:
+        """Like `admin`, but return the answer as it is."""
         content = b"" if body is None else json.dumps(body).encode()
         async with asyncio.timeout(ADMIN_TIMEOUT_S):
             reader, writer = await open_stream(Address(self.machine(id).host, HTTP_PORT), None)
@@ -282,17 +335,53 @@ class SimulatedCluster:
                 head, _, answer = (await reader.read()).partition(b"\r\n\r\n")
             finally:
                 writer.transport.abort()
+        if head.split()[1:2] == [b"500"] and not self.disk(id).errors:
+            self.world.fail("exception", f"n{id} answers {path} with {answer.decode()}")
         if head.split()[1:2] != [b"200"]:
             raise OSError(f"n{id} answers {path} with {answer.decode() or 'nothing'}")
-        return json.loads(answer)
+        return answer
+
+    async def compare_contents(self, id: int) -> None:
+        """Let member `id`, if it serves, compare the members' contents; wait a while for that."""
+        host, process, done = self.hosts().get(id), self.machine(id).process, asyncio.Event()
+        if host is None or process is None:
+            return
+
+        async def compare() -> None:
+            with contextlib.suppress(TimeoutError):
+                await host.application.compare_contents()
+            done.set()
+
+        self._lives.append(process.create_task(compare()))
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(done.wait(), COMPARISON_S)
+
+    def relax(self) -> None:
+        """Let the logs grow from now on, so that they outlast the transfer of any snapshot."""
+        self.hardware = replace(self.hardware, log_bytes=64 << 20, log_memory_bytes=1 << 30)
+        for member in self.members.values():
+            if member.server is not None:
+                self._limit_log(member.server.host)
+
+    def _limit_log(self, host: Host) -> None:
+        host.compaction.log_bytes = self.hardware.log_bytes
+        host.compaction.room = self.hardware.log_memory_bytes
+
+    async def replace_failed(self) -> None:
+        """Replace the members that refuse to run on their damaged data."""
+        for id in self.ids:
+            if self.members[id].failed:
+                await self.replace(id)
 
     async def replace(self, id: int) -> None:
         """Start a new member, let it take the place of member `id`, and switch that one off."""
         new = self.add_machine()
         self.start(new)
         voters, places = {*self.ids, new} - {id}, {new: str(self.peer_address(new))}
-        as_learner = True
+        as_learner, deadline_s = True, self.world.now + 2 * RECOVERY_TIMEOUT_S
         while True:
+            if self.world.now > deadline_s:
+                self.world.fail("recovery", f"n{new} cannot take the place of n{id}")
             leader = new if self._leads(new) else self.leader()
             server = None if leader is None else self.members[leader].server
             if leader is not None and server is not None:

@@ -9,8 +9,8 @@ from comitia.cluster_sim.plan import Plan
 from comitia.cluster_sim.run import RunResult, Scenario, run
 from comitia.kernel import Protocol
 
-ATTEMPTS = 40
-"""The most runs per shrink; unlike a time limit, this gives the same result on every machine."""
+ATTEMPTS = 12
+"""The most runs for each part of a plan; unlike a time limit, this is the same on every machine."""
 LOG_LINES = 60
 """An explanation shows this many of the last lines of the log."""
 
@@ -36,6 +36,8 @@ class Counterexample:
             yield f"clients: {clients}, of the workload {plan.door} ({plan.mix})"
         faults = ", ".join(f"{fault.kind} for {fault.lasts_s:.1f} s" for fault in plan.faults)
         yield f"faults:  {faults or 'none'}"
+        if changed := plan.drawn_settings + plan.thresholds:
+            yield f"drawn:   {' '.join(map(str, changed))}"
         for number, line in enumerate(result.log):
             if line.who == "fault" or number >= len(result.log) - LOG_LINES:
                 yield str(line)
@@ -48,16 +50,16 @@ class Counterexample:
 def shrink(
     protocol: Protocol, plan: Plan, result: RunResult, scenario: Scenario | None = None
 ) -> Counterexample:
-    """Remove faults and clients from `plan`, whose run gave `result`, as long as the same invariant
-    is still broken; return the smallest plan found.
+    """Remove faults, thresholds, settings and clients from `plan`, whose run gave `result`, as long
+    as the same invariant is still broken; return the smallest plan found.
     """
     assert result.violation is not None
-    invariant, attempts = result.violation.invariant, ATTEMPTS
+    invariant = result.violation.invariant
     best = Counterexample(plan._replace(clients=tuple(n for n, _ in result.clients)), result)
     if invariant == "determinism":
         return best
-    for part in ("faults", "clients", "faults"):
-        size = len(getattr(best.plan, part))
+    for part in ("faults", "thresholds", "drawn_settings", "clients", "faults"):
+        size, attempts = len(getattr(best.plan, part)), ATTEMPTS
         while size and attempts:
             start = 0
             while start < len(items := getattr(best.plan, part)) and attempts:

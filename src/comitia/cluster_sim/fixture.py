@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 
 from comitia import protocols
 from comitia.cluster_sim.counterexample import shrink
-from comitia.cluster_sim.plan import DEFAULT_SECONDS, ClusterSettings, draw_plan, parse_faults
+from comitia.cluster_sim.plan import ClusterSettings, draw_plan, parse_faults
 from comitia.cluster_sim.run import Scenario, run_checked
 from comitia.kernel import Protocol
 from comitia.torture.workloads import HISTORIES, WORKLOADS
@@ -32,7 +32,7 @@ class SimulateCluster:
         seeds: int = 5,
         nodes: int = 3,
         faults: str = "none",
-        seconds: int = DEFAULT_SECONDS,
+        seconds: int = 12,
         door: str | None = None,
         **settings: Any,
     ) -> None:
@@ -50,7 +50,8 @@ class SimulateCluster:
         common = ClusterSettings(parse_faults(faults), nodes, door=door, seconds=seconds)
         for seed in self.seeds or range(seeds):
             plan = draw_plan(seed, common)
-            plan = plan._replace(door=door, mix=HISTORIES, settings=settings, thresholds=())
+            plan = plan._replace(door=door, mix=HISTORIES, settings=settings)
+            plan = plan._replace(thresholds=(), drawn_settings=())
             result = run_checked(found, plan, self.twice, scenario)
             if result.violation is not None:
                 self.fail(str(shrink(found, plan, result, scenario)), seed)

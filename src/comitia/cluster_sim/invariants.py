@@ -38,6 +38,7 @@ class Monitor:
         self._world = cluster.world
         self._served: list[float] = []  # the samples at which some member could take writes
         self._calm_since_s = self._world.now
+        self._restored_s = 0.0
         self._paused_s: dict[int, float] = {}
         self._idle = max(self._pending(id) for id in cluster.ids)
         injector.on_fault = self._on_fault
@@ -62,6 +63,8 @@ class Monitor:
         self._check_queues()
 
     def _on_fault(self, kind: str) -> None:
+        if kind == "restore":
+            self._restored_s = self._world.now
         if kind not in LOADS:
             self._check_renewals()
             self._calm_since_s = inf
@@ -84,6 +87,8 @@ class Monitor:
             loss = self._results.lease_losses.pop()
             samples = bisect_right(self._served, loss.noticed_s)
             served_s = SAMPLE_S * (samples - bisect_left(self._served, loss.renewed_s))
+            if loss.renewed_s < self._restored_s:
+                continue  # a restore ends all leases
             if served_s < 0.9 * loss.promised_s:
                 self._world.fail(
                     "lease-kept",
@@ -153,6 +158,9 @@ def report_violations(world: World, results: WorkloadResults) -> None:
 async def check_replicas(cluster: SimulatedCluster) -> None:
     """Check that all members reach the same slot of the log, and have the same state there."""
     deadline_s = cluster.world.now + RECOVERY_TIMEOUT_S
+    if cluster.checks_members:
+        await cluster.compare_contents(cluster.ids[0])  # unlike a digest, this reads SQLite's files
+        await cluster.wait_until_healthy()
     while True:
         applied = {id: host.applied for id, host in cluster.hosts().items()}
         if len({*applied.values()}) == 1:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 from functools import cache
 from pathlib import Path
 
 import comitia
 
+RARE: frozenset[str] = frozenset()
+"""The marks that so few seeds reach that a short campaign may miss them after any change."""
 _CALL = re.compile(rb' mark\("([a-z0-9-]+\.[a-z0-9-]+)"\)')
 
 
@@ -16,3 +19,8 @@ def declared_marks() -> tuple[str, ...]:
     """Return the names of all marks, sorted."""
     sources = map(Path.read_bytes, Path(comitia.__file__).parent.rglob("*.py"))
     return tuple(sorted({name.decode() for source in sources for name in _CALL.findall(source)}))
+
+
+def missed_marks(reached: Collection[str], rare: bool) -> list[str]:
+    """Return the marks that are not among `reached`; those in `RARE` only if `rare` is true."""
+    return [name for name in declared_marks() if name not in reached and (rare or name not in RARE)]

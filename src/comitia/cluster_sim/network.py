@@ -198,7 +198,9 @@ class Endpoint(asyncio.Transport):
         if self._link.loss and self._link.rng.random() < self._link.loss:
             self.reset()
         elif self.process.alive:
-            self.process.world.fingerprint.update(b"%r%b" % (self.process.now, data))
+            world = self.process.world
+            repeatable = data.replace(world.directory, b"")  # an error may name a file
+            world.fingerprint.update(b"%r%b" % (self.process.now, repeatable))
             self._send(data)
 
     def _send(self, segment: bytes | Control) -> None:

@@ -11,13 +11,16 @@ from random import Random
 from typing import Any, NamedTuple
 
 from comitia.cluster_sim.cluster import Hardware
-from comitia.cluster_sim.faults import FAULTS, Fault
+from comitia.cluster_sim.faults import FAULTS
+from comitia.cluster_sim.injection import Fault
+from comitia.cluster_sim.member_settings import draw_settings
 from comitia.cluster_sim.thresholds import Threshold, draw_thresholds
-from comitia.node.config import TIMEOUT_MS
 from comitia.sim.run import Settings
-from comitia.torture.workloads import HISTORIES, WORKLOADS
+from comitia.torture.workloads import HISTORIES, RANDOM, WORKLOADS
 
-DEFAULT_SECONDS = 12
+DEFAULT_SECONDS = 8
+SHARES = (0, 0.3, 0.5, 0.5, 0.7, 0.7, 0.9, 0.9)
+"""A seed changes one of these shares of all thresholds and settings."""
 FLOODED_COMMAND_S = 500e-6
 """A run with a flood has processors this slow, so that few commands overload them."""
 
@@ -35,7 +38,7 @@ class ClusterSettings(Settings):
     @property
     def timeout_s(self) -> float:
         """The real time after which a campaign gives up on a seed, even on a busy machine."""
-        return 20.0 * max(self.seconds, DEFAULT_SECONDS)
+        return 30.0 * max(self.seconds, DEFAULT_SECONDS)
 
     def as_dict(self) -> dict[str, Any]:
         return super().as_dict() | {"cluster": True, "door": self.door, "seconds": self.seconds}
@@ -76,6 +79,8 @@ class Plan(NamedTuple):
     mix: str = HISTORIES
     """Which set of the workload's clients runs."""
     thresholds: tuple[Threshold, ...] = ()
+    drawn_settings: tuple[Threshold, ...] = ()
+    """These apply where `settings` says nothing."""
 
 
 def parse_faults(text: str) -> tuple[str, ...]:
@@ -99,34 +104,40 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
     faults = []
     if settings.faults:
         weights = [FAULTS[kind].weight for kind in settings.faults]
-        kinds = rng.choices(settings.faults, weights, k=rng.randint(1, 5))
-        for _ in range(max(1, round(settings.seconds * rng.uniform(0.2, 0.6)))):
+        kinds = rng.choices(settings.faults, weights, k=rng.randint(2, 8))
+        for _ in range(max(1, round(settings.seconds * rng.uniform(0.4, 1)))):
             kind = rng.choice(kinds)
             at_s, lasts_s = rng.uniform(0, settings.seconds), rng.uniform(*FAULTS[kind].lasts_s)
             faults.append(Fault(round(at_s, 3), kind, round(lasts_s, 3), rng.getrandbits(32)))
+    for kind in ("isolation", "blackout"):  # they reveal what earlier faults have left behind
+        if kind in settings.faults and rng.random() < 0.5:
+            at_s = round(settings.seconds * rng.uniform(0.6, 1), 3)
+            faults.append(Fault(at_s, kind, FAULTS[kind].lasts_s[0], rng.getrandbits(32)))
+    share = rng.choice(SHARES)
     flooded = any(fault.kind == "flood" for fault in faults)
     hardware = Hardware(
         command_s=FLOODED_COMMAND_S if flooded else rng.choice((10e-6, 100e-6)),
         sync_s=rng.choice((0.1e-3, 0.5e-3, 5e-3)),
         socket_bytes=rng.choice((4 << 10, 256 << 10)),
-        segment_bytes=rng.choice((64 << 10, 1 << 20)),
-        log_bytes=rng.choice((16 << 10, 128 << 10, 64 << 20)),
+        segment_bytes=rng.choice((8 << 10, 16 << 10, 64 << 10)) if share else 1 << 20,
+        log_bytes=rng.choice((8 << 10, 32 << 10, 128 << 10)) if share else 64 << 20,
+        log_memory_bytes=256 << 10 if rng.random() < share / 3 else 1 << 30,
     )
     nodes = settings.nodes or rng.choice((3, 3, 3, 3, 5))
     door = settings.door or [*WORKLOADS][seed % len(WORKLOADS)]
+    mix = WORKLOADS[door].draw_mix(seed)
+    if door == "redis" and mix != HISTORIES:  # these clients list keys, and would see the change
+        faults = [fault for fault in faults if fault.kind != "changed-data"]
     return Plan(
         seed=seed,
         door=door,
-        mix=WORKLOADS[door].draw_mix(seed),
+        mix=mix,
         nodes=nodes,
         seconds=settings.seconds,
         hardware=hardware,
-        settings={
-            "reads": rng.choice(("lease", "index")),
-            "timeout_ms": rng.choice((TIMEOUT_MS, TIMEOUT_MS, 5000)),
-            "options": dict(settings.options),
-        },
+        settings={"options": dict(settings.options)},
         faults=tuple(sorted(faults)),
         pause_ms=rng.choice((300, 1000)),
-        thresholds=draw_thresholds(seed, rng.choice((0, 0.3, 0.6, 0.6, 0.9)), nodes),
+        thresholds=draw_thresholds(seed, share, nodes),
+        drawn_settings=draw_settings(seed, share, nodes, visible=mix == RANDOM),
     )

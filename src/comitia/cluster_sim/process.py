@@ -209,10 +209,13 @@ class Process(asyncio.AbstractEventLoop):
         return await self.world.connect(protocol_factory, host, port)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        if self.alive:
-            error = context.get("exception")
+        error = context.get("exception")
+        if self.alive and (error is None or not self.machine.expects(error)):
             text = context["message"] if error is None else describe(error)
             self.world.fail("exception", f"in {self.machine.name}: {text}")
+
+    def get_task_factory(self) -> None:
+        return None
 
     def get_debug(self) -> bool:
         return False

@@ -22,6 +22,7 @@ from typing import Any, NoReturn
 
 import structlog
 
+from comitia.cluster_sim import sqlite_vfs
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.faults import FaultInjector
 from comitia.cluster_sim.invariants import Monitor, check_replicas, report_violations
@@ -36,7 +37,7 @@ from comitia.kernel.node_contract import check_node
 from comitia.sim.run import Failure, Outcome, Settings
 from comitia.system.logging import Logger
 from comitia.torture.runner import TorturePlan, TortureWorkload
-from comitia.torture.workloads import WORKLOADS
+from comitia.torture.workloads import HISTORIES, WORKLOADS
 
 Scenario = Callable[[SimulatedCluster], Awaitable[None]]
 """A test's own code, which runs on the clients' machine once the cluster is healthy."""
@@ -44,6 +45,8 @@ Scenario = Callable[[SimulatedCluster], Awaitable[None]]
 LARGE_BYTES = 4 << 10
 CLIENT_SHARE = 0.5
 """The probability that a client of the workload takes part in a run."""
+RELAX_S = 2.0
+"""The drawn limits of the log end this long after the time in which faults begin."""
 LIMIT_S = 3600.0
 """A run that lasts this much longer than its faults, in virtual time, will never end."""
 PROCESSOR_LIMIT_S = 120.0
@@ -52,7 +55,8 @@ its faults: some callback may never return.
 """
 LAZY_IMPORTS = (
     "anyio._backends._asyncio", "comitia.node.admin.http_server", "uvicorn.lifespan.off",
-    "uvicorn.protocols.http.h11_impl",
+    "uvicorn.protocols.http.h11_impl", "comitia.frontends.etcd.dispatch",
+    "comitia.frontends.couchdb.connection", "comitia.frontends.sql.connection",
 )  # fmt: skip
 
 
@@ -89,7 +93,8 @@ def simulate(protocol: Protocol, seed: int, settings: Settings) -> Outcome:
     result = run_checked(protocol, draw_plan(seed, settings), settings.twice)
     failure = result.violation and Failure(seed, *result.violation, result.turns)
     virtual_ms = round(1000 * result.virtual_s)
-    return Outcome(seed, result.turns, result.events, result.answered, virtual_ms, failure)
+    counts = result.turns, result.events, result.answered, virtual_ms
+    return Outcome(seed, *counts, failure, marks=tuple(sorted(result.marks)))
 
 
 def run_checked(
@@ -176,8 +181,16 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     os.chdir(directory)  # members then have the same paths in every run, also in their messages
     _worlds.append(world := World(plan.seed))
     _capture_logs(world)
+    sqlite_vfs.install()
     cluster = SimulatedCluster(
-        world, protocol, Path(), plan.nodes, plan.hardware, plan.settings, plan.thresholds
+        world,
+        protocol,
+        Path(),
+        plan.nodes,
+        plan.hardware,
+        plan.settings,
+        plan.thresholds,
+        plan.drawn_settings,
     )
     workload = None if plan.door is None else _workload(protocol, plan, cluster)
     clients = world.running
@@ -243,13 +256,18 @@ async def _main(
     workload: TortureWorkload | None,
     scenario: Scenario | None,
 ) -> None:
+    if scenario is None:
+        cluster.checks_members = True
+        asyncio.get_running_loop().call_later(plan.seconds + RELAX_S, cluster.relax)
     for id in cluster.ids:
         cluster.start(id)
     await cluster.wait_until_healthy()
     injector = FaultInjector(cluster)
+    gated = plan.door and WORKLOADS[plan.door].survives_restore and plan.mix == HISTORIES
+    gate = workload.gate if workload and gated and scenario is None else None
 
     async def script() -> None:
-        parts: list[Awaitable[None]] = [injector.run(plan.faults)]
+        parts: list[Awaitable[None]] = [injector.run(plan.faults, gate)]
         parts.append(asyncio.sleep(plan.seconds) if scenario is None else scenario(cluster))
         await asyncio.gather(*parts)
         for id in cluster.ids:
@@ -278,6 +296,8 @@ def _capture_logs(world: World) -> None:
         facts = " ".join(f"{name}={value}" for name, value in event.items())
         if world.running.alive and what not in ("extension in C", "serving"):
             world.note(world.running.machine.name, f"{what}  {facts}".rstrip())
+            if what == "an HTTP request has failed":
+                world.fail("exception", f"in {world.running.machine.name}: {facts}")
         raise structlog.DropEvent
 
     Logger.to_logging = False

@@ -21,36 +21,50 @@ Binding = tuple[dict[str, Any], str, float]
 """The variables of a module, the name of a constant, and its value."""
 
 
+Table = Mapping[str, tuple[Any, ...]]
+"""The values that seeds may draw, by name."""
+
+
 class Threshold(NamedTuple):
-    """A constant that a plan changes."""
+    """The values that a plan gives to a threshold or a setting."""
 
     name: str
-    values: tuple[float | None, ...]
-    """The members take these in turn; None stands for the production value."""
+    values: tuple[Any, ...]
+    """The members take these in turn; None stands for the default."""
+
+    def of(self, id: int) -> Any:
+        """Return the value of member `id`."""
+        return self.values[(id - 1) % len(self.values)]
 
     def __str__(self) -> str:
-        return f"{self.name}={'/'.join('-' if v is None else f'{v:g}' for v in self.values)}"
+        return f"{self.name}={'/'.join('-' if v is None else str(v) for v in self.values)}"
 
 
-def draw_thresholds(seed: int, share: float, nodes: int) -> tuple[Threshold, ...]:
-    """Change each threshold with the probability `share`."""
+def draw(
+    seed: int, share: float, nodes: int, per_member: Table, uniform: Table
+) -> tuple[Threshold, ...]:
+    """Draw values for each name in the two tables, with the probability `share`."""
     drawn = []
-    for name, choices in sorted((PER_MEMBER | UNIFORM).items()):
-        rng = Random(f"{seed} {name}")  # so that a new line in the table changes no other value
+    for name, choices in sorted({**per_member, **uniform}.items()):
+        rng = Random(f"{seed} {name}")  # so that a new line in a table changes no other value
         if rng.random() < share:
-            differs = name in PER_MEMBER and rng.random() < 0.3
+            differs = name in per_member and rng.random() < 0.3
             values = rng.choices((None, *choices), k=nodes) if differs else [rng.choice(choices)]
             drawn.append(Threshold(name, tuple(values)))
     return tuple(drawn)
 
 
+def draw_thresholds(seed: int, share: float, nodes: int) -> tuple[Threshold, ...]:
+    """Change each threshold with the probability `share`."""
+    return draw(seed, share, nodes, PER_MEMBER, UNIFORM)
+
+
 def bindings(thresholds: Iterable[Threshold], id: int) -> list[Binding]:
     """Return the assignments that give member `id` its values of `thresholds`."""
     return [
-        (variables, constant, default if value is None else value)
-        for name, values in thresholds
-        for value in [values[(id - 1) % len(values)]]
-        for variables, constant, default in production_bindings()[name]
+        (variables, constant, default if each.of(id) is None else each.of(id))
+        for each in thresholds
+        for variables, constant, default in production_bindings()[each.name]
     ]
 
 

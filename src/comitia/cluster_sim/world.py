@@ -9,23 +9,27 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import itertools
+import re
 import socket
 import sys
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Coroutine
+from functools import cache
 from heapq import heappop, heappush
+from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from comitia.cluster_sim import network
+from comitia.cluster_sim.disk import Disk, path_of
 from comitia.cluster_sim.process import Process, describe
+from comitia.cluster_sim.store_database import SimulatedDatabase
 from comitia.cluster_sim.threads import SimulatedThread
 from comitia.cluster_sim.thresholds import Binding, bind
 from comitia.kernel import coverage_marks
 from comitia.system import seams
 
 if TYPE_CHECKING:
-    from comitia.cluster_sim.disk import Disk
     from comitia.system.io_thread import IOJob, IOThread
 
 T = TypeVar("T")
@@ -79,8 +83,9 @@ class Machine:
         """The processor time for each turn of the event loop, and for each executed command."""
         self.socket_bytes = 256 << 10
         """How many bytes a connection takes from this machine before its peer reads any."""
-        self.on_sync: Callable[[], None] | None = None
-        """Called before the next sync takes effect, which is the worst moment to lose power."""
+        self.expects: Callable[[BaseException], bool] = lambda error: False
+        """Tells whether a fault explains an exception that has reached the event loop."""
+        self._dead: tuple[Process, list[Callable[[], None]]] | None = None
         self.thresholds: list[Binding] = []
         """The values of the thresholds in which this machine differs from others."""
         self.process: Process | None = None
@@ -104,6 +109,7 @@ class Machine:
         assert self.process is None, f"{self.name} already runs a process"
         if not self.powered:
             self.boot()
+        self._release_dead()
         if self.disk is not None:
             self.disk.mount()
         self.process = Process(self)  # type: ignore[abstract]
@@ -113,8 +119,35 @@ class Machine:
     def kill(self) -> None:
         """End the process, if there is one, as SIGKILL does."""
         if self.process is not None:
+            if self.disk is not None:
+                self.disk.freeze()
+                self._dead, self.process.at_exit = (self.process, self.process.at_exit), []
             self.process.end()
             self.process = None
+
+    def _release_dead(self) -> None:
+        """Close the last process's databases; at its death it may have been inside one."""
+        if self._dead is not None:
+            running = self.world.running
+            (self.world.running, releases), self._dead = self._dead, None
+            for release in reversed(releases):
+                release()
+            self.world.running = running
+
+    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Let this machine's process run `work`, and await the result in another."""
+        assert self.process is not None
+        task: asyncio.Task[T] = self.process.create_task(work)
+        done = asyncio.Event()
+        task.add_done_callback(lambda _: done.set())
+        await done.wait()
+        return task.result()
+
+    def disconnect(self, other: Machine) -> None:
+        """Break all connections between this machine and `other`."""
+        for endpoint in [*self.process.endpoints] if self.process else ():
+            if endpoint.peer.process.machine is other:
+                endpoint.reset()
 
     def lose_power(self) -> None:
         """Stop without a word to any peer, and lose some of the writes that were not synced."""
@@ -131,6 +164,7 @@ class World:
 
     def __init__(self, seed: int) -> None:
         self.seed, self.now = seed, START_S
+        self.directory = bytes(Path.cwd())
         self.machines: dict[str, Machine] = {}
         self.processes: list[Process] = []
         """All processes, also the dead ones, whose coroutines must never be finalized."""
@@ -140,6 +174,9 @@ class World:
         self.log: list[LogLine] = []
         self.marks: Counter[str] = Counter()
         """How often each coverage mark was reached."""
+        self.on_event: list[Callable[[str, int], None]] = []
+        """Called within each mark, write and sync, with its name and its count so far."""
+        self._occurrences: Counter[str] = Counter()
         self.violation: Violation | None = None
         self.turns = self.events = self._readings = 0
         self._events: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
@@ -189,6 +226,14 @@ class World:
     def _on_mark(self, name: str) -> None:
         if self.running.alive:
             self.marks[name] += 1
+            self._announce(name)
+
+    def _announce(self, name: str) -> None:
+        if self.running.alive:
+            self._occurrences[name] += 1
+        for callback in self.on_event:
+            if self.running.alive:
+                callback(name, self._occurrences[name])
 
     def _finalize(self, generator: AsyncGenerator[Any, Any]) -> None:
         self.running.create_task(generator.aclose())
@@ -237,11 +282,13 @@ class World:
         self.running.at_exit.append(release)
 
     def listen(self, host: str, port: int) -> socket.socket:
+        port = port or 61000 + next(self.running.machine.connections) % 4000
         return cast(socket.socket, network.ListeningSocket(self.running, port))
 
     async def connect(
         self, protocol: Callable[[], P], host: str, port: int
     ) -> tuple[asyncio.Transport, P]:
+        host = self.running.machine.host if host == "127.0.0.1" else host
         if host not in self.machines:
             raise OSError(f"the simulated network has no host {host}")
         return await network.connect(self.running, protocol, self.machines[host], port)
@@ -253,15 +300,22 @@ class World:
         return disk
 
     def before_write(self, fd: int, offset: int, size: int) -> None:
-        self._disk.before_write(fd, offset, size)
+        if self._survives("before a write to", fd):
+            self._disk.before_write(fd, offset, size)
 
     def sync(self, fd: int) -> None:
-        process = self.running
-        if process.machine.on_sync is not None:
-            process.machine.on_sync()
-        if process.alive:
-            process.flush()
-            process.now += self._disk.sync(fd)
+        self.running.flush()
+        if self._survives("before a sync of", fd):
+            self.running.now += self._disk.sync(fd)
+            self._survives("after a sync of", fd)
+
+    def _survives(self, moment: str, fd: int) -> bool:
+        """Announce an event of the file `fd`, and return whether the process is still alive."""
+        self._announce(f"{moment} {_kind_of_file(path_of(fd))}")
+        return self.running.alive
+
+    def open_store(self, directory: Path, create: bool) -> Any:
+        return SimulatedDatabase(directory, create, self.running.machine.rng)
 
     def free_bytes(self) -> int:
         return self._disk.free_bytes
@@ -274,3 +328,10 @@ class World:
 
     def boot_id(self) -> str:
         return f"{self.running.machine.booted_s:.6f}"
+
+
+@cache
+def _kind_of_file(path: str) -> str:
+    """Return `path` within its data directory, without the parts that number or name one file."""
+    inside = Path(path).parts[len(Path.cwd().parts) + 1 :]
+    return re.sub(r"(work|unpacked)-\w+|[0-9a-f]{16}|\d+", "*", "/".join(inside)) or "."

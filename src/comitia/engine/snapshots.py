@@ -20,6 +20,7 @@ from comitia.engine import directory
 from comitia.engine.client import EngineClient
 from comitia.engine.messages import Kind, Position
 from comitia.kernel import DecodeError
+from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileError
 from comitia.node.storage.snapshots import extend
 from comitia.system.fsync import sync, sync_directory
@@ -123,6 +124,7 @@ def unpack(chunks: Iterable[bytes], header: Header, into: Path) -> int:
             for file in files.values():
                 file.flush()
                 sync(file.fileno())
+            mark("engine.files-unpacked")
             sync_directory(into)
             return sum(file.tell() for file in files.values())
     except OSError as error:

@@ -42,6 +42,7 @@ from comitia.engine.messages import (
 )
 from comitia.engine.pages.errors import PageError
 from comitia.engine.scheduler import Job, Pool, Scheduler
+from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileDamaged, FileError
 from comitia.system import disk
 
@@ -239,6 +240,7 @@ class DatabaseWriter:
                 if (command.number, command.checksum) != position:
                     raise self._foreign()
                 self.replaying = False
+                mark("engine.replay-skipped")
                 return commands[:count]
         return commands
 

@@ -25,6 +25,7 @@ import msgspec
 
 from comitia.extension import USED, Packed, native
 from comitia.kernel import DecodeError, Record, replace
+from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import checkpoint_of, restore_from
 from comitia.machines.reply import Failure, Reply, TypedReply, pack_replies, unpack_replies
 from comitia.machines.state_machine import OnReplies, StateMachine
@@ -246,6 +247,7 @@ class SessionTable:
         session = self._sessions.get(batch.origin)
         if session is None or batch.incarnation > session.incarnation:
             if session is not None:
+                mark("batch.new-incarnation")
                 self.machine.forget(batch.origin)
             session = self._sessions[batch.origin] = MemberSession(batch.incarnation)
         elif batch.incarnation < session.incarnation:
@@ -255,6 +257,7 @@ class SessionTable:
         if index < 0:
             return batch, BatchStatus.FINISHED, ()
         if index < len(session.replies):
+            mark("batch.repeated")
             return batch, BatchStatus.REPEATED, session.replies[index]
         if index > len(session.replies):
             return batch, BatchStatus.EARLY, ()

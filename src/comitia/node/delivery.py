@@ -14,6 +14,7 @@ from comitia.kernel import (
     Request,
     Slot,
 )
+from comitia.kernel.coverage_marks import mark
 from comitia.node.admin.admin_requests import AdminOperations
 from comitia.node.effect_queue import EffectQueue
 from comitia.node.node_state import NodeState
@@ -123,9 +124,11 @@ class Delivery(NodeState):
         size = snapshots.snapshot_path(self._snapshots, slot).stat().st_size
         repairs = self.repair.record.replacement == slot
         if self.restarts and (repairs or size > RESTORED_BYTES):
+            mark("snapshot.installed-by-restart")
             self.restart()
         else:
             self._restore(slot)
+            mark("snapshot.installed-in-place")
             if repairs:
                 self.repair.finish_in_place()
 

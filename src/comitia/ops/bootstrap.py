@@ -9,7 +9,6 @@ Members that join later therefore receive the snapshot as well.
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
@@ -21,12 +20,14 @@ from comitia.kernel.stable_state import StableCodec, Values
 from comitia.node.application_interface import Application
 from comitia.node.assembly import assemble
 from comitia.node.host import Host
+from comitia.node.listen_addresses import listening
 from comitia.node.storage import datadir
 from comitia.node.storage import identity as identity_file
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.snapshots import SnapshotWriter
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport.address_book import AddressEntry
+from comitia.system import random
 from comitia.system.addresses import Address
 
 TIMEOUT_S = 120.0
@@ -133,7 +134,7 @@ class Bootstrap:
         sockets: dict[NodeId, socket.socket] = {}
         try:
             for id in self._ids:
-                sockets[id] = socket.create_server(("127.0.0.1", 0))
+                sockets[id] = listening("peer", "127.0.0.1:0")
             places = [
                 AddressEntry(id, Address("127.0.0.1", sock.getsockname()[1]))
                 for id, sock in sockets.items()
@@ -240,7 +241,7 @@ def write_identities(
     Every file holds the cluster's ID and a random ID for each member's disk.  Members would
     otherwise exchange these IDs when they first connect.
     """
-    disks = tuple((id, os.urandom(16)) for id in ids)
+    disks = tuple((id, random.token_bytes(16)) for id in ids)
     for id, disk in disks:
         others = tuple((other, Disk(its)) for other, its in disks if other != id)
         id_of_cluster = cluster_id(cluster, disks)

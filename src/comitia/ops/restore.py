@@ -8,6 +8,7 @@ import re
 import secrets
 import shutil
 from collections.abc import Callable, Coroutine, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -136,12 +137,13 @@ def restore_backup(
     """
     gc.collect()  # free the copy of the state that verifying the backup has built
     with loaded_backup(backup) as service:
-        _restore_service(service, cluster, origins)
+        create_directories(cluster.data, partial(bootstrap_from, service, cluster, origins))
 
 
-def _restore_service(
-    service: ReplicatedService, cluster: NewCluster, origins: tuple[SourceCluster, ...]
-) -> None:
+def bootstrap_from(
+    service: ReplicatedService, cluster: NewCluster, origins: tuple[SourceCluster, ...], into: Path
+) -> Coroutine[Any, Any, None]:
+    """Return a coroutine that writes the directories of `cluster`, with the state of `service`."""
     machine = service.sessions.machine
     if isinstance(machine, Multiplexer) and not secondary_frontends(cluster.protocol):
         machine.used.clear()  # the other state machines are empty, and this protocol lacks them
@@ -153,11 +155,8 @@ def _restore_service(
     def state() -> Iterator[bytes]:
         return filter(None, service.snapshot())
 
-    def bootstrap(staging: Path) -> Coroutine[Any, Any, None]:
-        members = Bootstrap(cluster.protocol, cluster.name, cluster.ids, staging)
-        return members.run(state, RESTORED, origins)
-
-    create_directories(cluster.data, bootstrap)
+    members = Bootstrap(cluster.protocol, cluster.name, cluster.ids, into)
+    return members.run(state, RESTORED, origins)
 
 
 def create_directories(data: Path, bootstrap: Callable[[Path], Coroutine[Any, Any, None]]) -> None:

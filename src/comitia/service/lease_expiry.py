@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import math
 
+from comitia.kernel.coverage_marks import mark
 from comitia.machines.state_machine import LeaseOwner
 from comitia.node.clocks import elapsed_ms
 from comitia.service.lease_deadlines import LeaseDeadlines
@@ -99,6 +100,7 @@ class LeaseExpiry:
             if command is None:
                 deadlines.forget(name)
             elif service.leads and self._served:
+                mark("lease.expired")
                 self._expiring += 1
                 service.write([command], sum(map(len, command)), self._expired)
         if deadlines:

@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from comitia.kernel import NodeId, Propose, Record
+from comitia.kernel.coverage_marks import mark
 from comitia.machines.exactly_once import (
     Batch,
     BatchStatus,
@@ -225,6 +226,7 @@ class ProposalQueue:
             if 0 <= index < len(self.batches):
                 self.batches[index].copies -= 1
                 self.batches[index].refused = True
+                mark("batch.refused")
 
     def take(self, batch: Batch) -> PendingBatch | None:
         """Remove and return the `PendingBatch` whose clients wait for the decided `batch`.
@@ -258,6 +260,7 @@ class ProposalQueue:
         if status is BatchStatus.EARLY and self._host.now_ms() >= self._resend_after_ms:
             # An earlier batch is lost: send all again, in order, but not for each early one.
             self._resend_after_ms = self._host.now_ms() + RESEND_MS
+            mark("batch.out-of-order")
             self.resend_all = True
         elif status is BatchStatus.OUTDATED:
             self._renumber()
@@ -287,4 +290,5 @@ class ProposalQueue:
             replies = self.sessions.replies(self.member, self._incarnation, sequence)
             if replies is None:
                 break
+            mark("batch.answered-from-snapshot")
             yield self.pop().pending, replies

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Literal, Protocol
 
 from comitia._deprecated.members import adapt, old_attributes, old_members
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
+from comitia.kernel.coverage_marks import mark
 from comitia.machines.exactly_once import Batch, BatchStatus, SessionTable, decode_batch
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, OnReplies, RenewalClassifier, StateMachine
@@ -411,6 +412,7 @@ class ReplicatedService(BaseService):
                 pending.move_to(renewals, self._renews)
             if renewals.awaited:
                 self._writes = deque(each for each in self._writes if each.awaited)
+                mark("lease.renewal-overtakes")
                 self._proposals.send(renewals)
         while self._writes and self.no_writes is not None and not self._waits_for_outcome():
             self._fail(self._writes.popleft(), self.no_writes)
@@ -650,6 +652,7 @@ class ReplicatedService(BaseService):
             # Behind a batch that is never executed, no copy that was sent so far can be the next.
             skipped = skipped or not first.copies
             self._proposals.pop()
+            mark("batch.timed-out")
             self.disturbances += not skipped
             self._fail(first.pending, (self.no_writes or refusal) if skipped else UNKNOWN)
             chained = self._is_pipelined()

@@ -9,6 +9,7 @@ from collections import deque
 from contextlib import closing
 from typing import Any, TypeVar
 
+from comitia.kernel.coverage_marks import mark
 from comitia.machines.sliced_work import SlicedWork
 from comitia.system import time
 
@@ -49,5 +50,6 @@ class SlicedReads:
             except Exception as error:  # noqa: BLE001 - `run` raises it
                 result.set_exception(error)
             if running and time.perf_counter() >= until_s:
+                mark("read.sliced")
                 asyncio.get_running_loop().call_soon(self._work)
                 return

@@ -124,6 +124,8 @@ class Outcome:
     failure: Failure | None
     decided: int = 0
     """Slots at which a node delivered a value."""
+    marks: tuple[str, ...] = ()
+    """The coverage marks that a simulated cluster has reached."""
 
 
 def build(

@@ -25,11 +25,13 @@ class Tally:
     first: dict[str, Failure] = field(default_factory=dict)
     """By invariant: the failure with the smallest seed."""
     decided: int = 0
+    marks: dict[str, int] = field(default_factory=dict)
+    """How many seeds reached each coverage mark."""
 
     def add(self, outcome: Outcome) -> None:
         """Add the `outcome` of one simulated run to the totals."""
         one = Tally(1, outcome.steps, outcome.events, outcome.served, outcome.virtual_ms)
-        one.decided = outcome.decided
+        one.decided, one.marks = outcome.decided, dict.fromkeys(outcome.marks, 1)
         if (failure := outcome.failure) is not None:
             one.failed, one.broken[failure.promise], one.first[failure.promise] = 1, 1, failure
         self.merge(one)
@@ -43,6 +45,8 @@ class Tally:
         self.decided += other.decided
         self.virtual_ms += other.virtual_ms
         self.failed += other.failed
+        for name, seeds in other.marks.items():
+            self.marks[name] = self.marks.get(name, 0) + seeds
         for promise, failure in other.first.items():
             self.broken[promise] = self.broken.get(promise, 0) + other.broken[promise]
             known = self.first.get(promise, failure)

@@ -9,6 +9,7 @@ Members run unchanged in the simulator, because they reach the outside only in t
 | threads | `IOThread`, and the loop's `run_in_executor` |
 | forks | `compute_in_fork` |
 | files | real ones, written with `comitia.system.disk` and synced with `comitia.system.fsync` |
+| RocksDB, SQLite | `RocksDisk.open`; the default VFS |
 | sockets | `listening` and `Dialer.open`, and then the loop's transports |
 | the cost of work | `ReplicatedService`, which reports the commands that it executes |
 | memory, boot id | `comitia.system.memory_limit`, `Clocks` |
@@ -23,8 +24,9 @@ import asyncio
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from comitia.system import random, time
 
@@ -72,6 +74,9 @@ class Simulator(Protocol):
 
     def sync(self, fd: int) -> None:
         """Make the content of a file, or the entries of a directory, survive a power failure."""
+
+    def open_store(self, directory: Path, create: bool) -> Any:
+        """Return a stand-in for the RocksDB database in `directory`.  Raises FileError."""
 
     def free_bytes(self) -> int:
         """Return the free space of the disk."""

@@ -8,6 +8,7 @@ import click
 from click.core import ParameterSource
 
 from comitia.cluster_sim.counterexample import shrink
+from comitia.cluster_sim.marks import declared_marks, missed_marks
 from comitia.cluster_sim.plan import DEFAULT_SECONDS, ClusterSettings, draw_plan, parse_faults
 from comitia.cluster_sim.run import RunResult, check_supported, run_checked
 from comitia.kernel import Protocol
@@ -61,6 +62,19 @@ def run_one(protocol: Protocol, seed: int, settings: ClusterSettings) -> int:
             f"virtual s; fingerprint {result.fingerprint}"
         )
     return int(result.violation is not None)
+
+
+def print_marks(tally: Tally, required: str | None) -> bool:
+    """Print how many seeds have reached each mark; return whether all `required` were reached."""
+    cells = [f"{tally.marks.get(name, 0):7,} {name:<40}" for name in declared_marks()]
+    rows = (len(cells) + 1) // 2
+    click.echo("seeds that reached each coverage mark:")
+    for row in range(rows):
+        click.echo("".join(cells[row::rows]).rstrip())
+    missed = missed_marks(tally.marks, rare=required == "all") if required else []
+    if missed:
+        click.echo(f"✘ no seed reached {', '.join(missed)}")
+    return not missed
 
 
 def print_counterexamples(protocol: Protocol, settings: ClusterSettings, tally: Tally) -> None:

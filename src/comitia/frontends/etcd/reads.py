@@ -13,6 +13,7 @@ import msgspec
 from comitia.frontends.etcd.call import RpcCall
 from comitia.frontends.etcd.command_submission import MachineClient
 from comitia.frontends.etcd.response_writer import ResponseWriter
+from comitia.kernel.coverage_marks import mark
 from comitia.machines.etcd import long_reads, requests
 from comitia.machines.etcd.errors import GrpcStatus
 from comitia.machines.etcd.machine import encode
@@ -102,6 +103,7 @@ class ReadService:
         return await self.run(long_reads.select(self._machine, credentials, wanted))
 
     async def _long_range(self, call: RpcCall) -> None:
+        mark("etcd.long-range")
         async with call.client.long_reads:
             await self._send(call, *await self.select(call.credentials, call.request))
 

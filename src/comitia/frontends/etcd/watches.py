@@ -22,6 +22,7 @@ from operator import attrgetter, itemgetter
 from comitia.frontends.etcd.call import RpcCall, Spawn
 from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.frontends.etcd.watch_events import EventBatch, EventsByGroup, Watch, WatchIndex
+from comitia.kernel.coverage_marks import mark
 from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.long_reads import LONGEST_RESPONSE
 from comitia.machines.etcd.machine import Change, Etcd
@@ -347,6 +348,7 @@ class WatchService:
             delivered, self._delivered = self._delivered, self._reported
             self._delivery, self._undelivered = None, []
             for watch in list(self.current.all):
+                mark("etcd.watch-across-snapshot")
                 self.current.discard(watch)
                 watch.next = max(watch.next, delivered + 1)
                 self.add(watch)

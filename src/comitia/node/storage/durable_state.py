@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any
 
 from comitia.errors import Error
+from comitia.kernel.coverage_marks import mark
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.node.storage import datadir
 from comitia.node.storage.wal import SEGMENT_BYTES, Wal
@@ -298,6 +299,7 @@ class Storage:
         """
         self.works = False
         if self.stuck is None:
+            mark("wal.disk-hangs")
             self.stuck = f"{self.wal.directory}: a write has not ended for {HANGS_S:.0f} s"
             self.on_space()
 
@@ -361,6 +363,7 @@ class Storage:
         if not isinstance(error, OSError) or error.errno not in NO_ROOM:
             self.on_failure(error)
             return
+        mark("wal.disk-full")
         reason = f"{self.wal.directory}: {error.strerror}"
         if self.stuck != reason:
             self.stuck = reason

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from comitia.kernel import NodeId, Slot
+from comitia.kernel.coverage_marks import mark
 from comitia.system import disk, time
 from comitia.system.logging import Logger
 
@@ -65,6 +66,7 @@ class FileSnapshots:
         if free < needed:
             self._not_before_s = now_s + RETRY_S
             raise OSError(f"a copy of the files needs {needed:,} bytes, and {free:,} are free")
+        mark("snapshot.of-files-for-peer")
         log.info("taking a complete snapshot", node=peer)
         host.compaction.begin(complete=True)
         self._taking_for = peer

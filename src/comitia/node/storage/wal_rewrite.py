@@ -22,6 +22,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import astuple
 
 from comitia.kernel import DecodeError, Table
+from comitia.kernel.coverage_marks import mark
 from comitia.kernel.persistent_log import Log
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.node.storage.wal import Wal
@@ -142,6 +143,7 @@ class _StateReplay:
         elif kind == STATE_END:
             self.known, self.values = True, self._rewritten
             for change in self._later:
+                mark("wal.change-during-rewrite")
                 self.values = self._codec.apply(self.values, change)
 
 

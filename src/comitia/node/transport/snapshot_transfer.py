@@ -26,6 +26,7 @@ from typing import Any, BinaryIO
 import msgspec
 
 from comitia.kernel import NodeId, Slot
+from comitia.kernel.coverage_marks import mark
 from comitia.kernel.message import Record
 from comitia.node.storage import datadir
 from comitia.node.storage.merkle import PIECE_BYTES, MerkleTree, verify_piece
@@ -384,6 +385,7 @@ class SnapshotTransfers:
         except OSError as error:
             log.error("cannot receive a snapshot", node=src, error=str(error))
             return
+        mark("transfer.begun")
         log.info("receiving snapshot", node=src, slot=which.slot, bytes=which.size)
         self._send_progress(src, which, 0)
 
@@ -461,6 +463,7 @@ class SnapshotTransfers:
         self._close(receiving.fd)
         del self._receiving[src]
         self._done[src] = which, receiving.digest
+        mark("transfer.received")
         log.info("snapshot received", node=src, slot=which.slot, bytes=which.size)
         self._hand_over(src, receiving.offer, receiving.digest)
 
@@ -497,6 +500,7 @@ class SnapshotTransfers:
 
     def _abort(self, src: NodeId, receiving: IncomingSnapshot) -> None:
         self._close(receiving.fd)
+        mark("transfer.aborted")
         self.files.submit(lambda: receiving.path.unlink(missing_ok=True))
         del self._receiving[src]
 

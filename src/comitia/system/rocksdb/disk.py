@@ -15,6 +15,7 @@ from typing import Final
 
 from comitia.machines.file_owner import FileError, FileHost
 from comitia.machines.store import Checkpoint, Store
+from comitia.system import seams
 from comitia.system.rocksdb import checkpoints
 
 MISSING: Final = "Redis keys on disk need RocksDB: pip install 'comitia[store]'"
@@ -37,9 +38,8 @@ class RocksDisk:
 
         Raises FileError.
         """
-        if not is_installed():
+        if seams.simulator is None and not is_installed():
             raise FileError(MISSING)
-        from comitia.system.rocksdb.database import Database
         from comitia.system.rocksdb.store import RocksStore
 
         directory = Path(self._host.directory)
@@ -55,6 +55,10 @@ class RocksDisk:
                 checkpoints.load(Path(checkpoint.directory), checkpoint.receipt, work)
         except OSError as error:
             raise FileError(f"{error.filename or directory}: {error.strerror}") from error
+        if seams.simulator is not None:
+            return RocksStore(seams.simulator.open_store(work, checkpoint is None), self._host)
+        from comitia.system.rocksdb.database import Database
+
         return RocksStore(Database(work, create=checkpoint is None), self._host)
 
     def request_checkpoint(self) -> None:

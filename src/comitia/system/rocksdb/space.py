@@ -7,12 +7,14 @@ take twice their size for a while, and space returns only with the next checkpoi
 from __future__ import annotations
 
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from comitia.machines.store import DiskSpace
 from comitia.system import disk, time
 from comitia.system.io_thread import IOJob, IOThread
-from comitia.system.rocksdb.database import Database
+
+if TYPE_CHECKING:
+    from comitia.system.rocksdb.database import Database
 
 RESERVE_BYTES = 128 << 20
 """The free space that two memtables and the member's log need."""

@@ -16,17 +16,20 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from heapq import merge
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from sortedcontainers import SortedDict
 
+from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileError, FileHost
 from comitia.machines.store import Changes, DiskSpace, View
 from comitia.system import time
 from comitia.system.io_thread import CLOSING_S, IOJob, IOThread
 from comitia.system.rocksdb import checkpoints
-from comitia.system.rocksdb.database import Database
 from comitia.system.rocksdb.space import SpaceKeeper
+
+if TYPE_CHECKING:
+    from comitia.system.rocksdb.database import Database
 
 T = TypeVar("T")
 
@@ -116,6 +119,7 @@ class RocksStore:
         if self._last_job is None and self._guarded(self._database.write, changes):
             return
         self._queue(self._write_patiently, changes, None)
+        mark("store.write-queued")
         self._backlog.update(changes)
         self._backlog_bytes += sum([ROW_BYTES + len(k) + len(v or b"") for k, v in changes.items()])
         if self._backlog_bytes > BACKLOG_BYTES:

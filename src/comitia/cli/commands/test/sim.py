@@ -67,7 +67,12 @@ def _option(text: str) -> tuple[str, Any]:
 @click.option(
     "--seconds",
     type=click.IntRange(1),
-    help="With --cluster: the virtual time during which faults begin.  [default: 12]",
+    help="With --cluster: the virtual time during which faults begin.  [default: 8]",
+)
+@click.option(
+    "--require-marks",
+    type=click.Choice(["common", "all"]),
+    help="With --cluster: fail unless the seeds reach these coverage marks.",
 )
 @click.option(
     "--seeds",
@@ -110,7 +115,7 @@ def _option(text: str) -> tuple[str, Any]:
     type=click.FloatRange(0, min_open=True),
     metavar="SECONDS",
     help="Report a seed that takes longer than this, and continue.  [default: 60 per 1,000 steps, "
-    "or with --cluster 20 per virtual second]",
+    "or with --cluster 30 per virtual second]",
 )
 @click.option(
     "--trace",
@@ -152,6 +157,7 @@ def command(
     cluster: bool,
     door: str | None,
     seconds: int | None,
+    require_marks: str | None,
     seeds: int,
     seed: int | None,
     first: int,
@@ -183,6 +189,8 @@ def command(
 
     if seed is not None and (on != PROCESSES or out is not None):
         raise click.UsageError("--seed runs in this process: --on and --out belong to --seeds")
+    if require_marks and (seed is not None or not cluster):
+        raise click.UsageError("--require-marks belongs to --cluster with --seeds")
     span = range(first, first + seeds) if seed is None else range(seed, seed + 1)
     found = _protocol(protocol, refines)
     if cluster:
@@ -196,6 +204,8 @@ def command(
             sys.exit(cluster_simulation.run_one(found, seed, whole))
         campaign = _CampaignRunner(protocol, whole, span, simulate)
         code = campaign.run_on_workers(on, jobs, out, timeout or whole.timeout_s)
+        if not cluster_simulation.print_marks(campaign.results.tally, require_marks):
+            code = code or 1
         cluster_simulation.print_counterexamples(found, whole, campaign.results.tally)
         sys.exit(1 if campaign.results.tally.failed or campaign.results.lost else code)
     if door is not None or seconds is not None:

@@ -1,0 +1,45 @@
+"""Lets a fault wait for an event inside a member, and strike at exactly that point of the code.
+
+The events are the coverage marks, and the writes and syncs of each kind of file.  A rename lies
+between two syncs, and a commit between two writes.  The chance of an event falls with the number of
+its occurrences so far, so a rare kind is hit about as often as the sync of the log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+from random import Random
+
+from comitia.cluster_sim.cluster import SimulatedCluster
+
+CHANCE = 0.2
+"""The probability that a waiting fault strikes at the first event of a kind."""
+WAIT_S = 1.5
+
+
+async def strike_at_event(
+    cluster: SimulatedCluster,
+    ids: Collection[int],
+    rng: Random,
+    strike: Callable[[int], None] = lambda id: None,
+    only: str = "",
+) -> int | None:
+    """Call `strike(id)` in the middle of an event of one of the members `ids`, and return that ID.
+
+    The event's name begins with `only`.  Return None if no event was chosen within `WAIT_S`.
+    """
+    world, members = cluster.world, {cluster.machine(id): id for id in ids}
+    struck: asyncio.Future[int] = asyncio.Future()
+
+    def on_event(name: str, count: int) -> None:
+        id = members.get(world.running.machine)
+        if id and not struck.done() and name.startswith(only) and rng.random() * count < CHANCE:
+            world.note("fault", f"n{id} is at: {name}")
+            struck.set_result(id)
+            strike(id)
+
+    world.on_event.append(on_event)
+    await asyncio.wait([struck], timeout=WAIT_S)
+    world.on_event.remove(on_event)
+    return struck.result() if struck.done() else None

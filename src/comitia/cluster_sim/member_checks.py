@@ -1,0 +1,167 @@
+"""Invariants that are checked inside the members, at the moment at which one could be broken.
+
+A client notices a lost write or a stale read only if it asks the right member for the right key.
+These checks need no such luck: they wrap a few methods of each member, and compare what passes
+there with what any member has done before.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from comitia.cluster_sim.world import World
+from comitia.kernel import Read, Request, Slot
+from comitia.kernel.coverage_marks import mark
+from comitia.kernel.stable_state import StableCodec, Values
+from comitia.node.host import Host
+
+DIGEST_SLOTS = 50
+"""The members' states are compared at every slot that is a multiple of this."""
+
+
+@dataclass
+class ClusterHistory:
+    """What the members of one cluster have done so far."""
+
+    values: dict[Slot, bytes] = field(default_factory=dict)
+    applied: list[tuple[float, Slot]] = field(default_factory=lambda: [(0.0, 0)])
+    """For each value, a true time by which some member had applied it."""
+    digests: dict[tuple[Slot, str], tuple[bytes, str]] = field(default_factory=dict)
+    """The first digest of the memory or the files at a slot, and who had it on which occasion."""
+    stable: dict[int, deque[Values]] = field(default_factory=dict)
+    """Each member's last durable state, followed by those that are on their way to its disk."""
+    wiped: set[int] = field(default_factory=set)
+    """The members that have lost their disks."""
+    suspect: set[int] = field(default_factory=set)
+    """The members that have reason to report damage."""
+    altered: set[int] = field(default_factory=set)
+    """The members whose data a fault has changed, so that they may differ for a while."""
+
+    def applied_by(self, time_s: float) -> Slot:
+        """Return the slot of the last value that any member had applied at a true time."""
+        return self.applied[bisect_right(self.applied, (time_s, 0)) - 1][1]
+
+
+class MemberChecks:
+    """Checks one `Host`, from before its start."""
+
+    def __init__(self, world: World, history: ClusterHistory, host: Host) -> None:
+        self._world, self._history, self._host = world, history, host
+        self._process = world.running
+        self._reads: dict[int, Slot] = {}  # the least read index that each request may get
+        application = host.application
+        self._after(application, "apply", self._applied)
+        self._after(application, "requests", self._requested)
+        self._after(application, "answered", self._answered)
+        self._after(application, "snapshot", self._saved)
+        self._after(application, "checkpoint", self._saved)
+        self._after(host, "_restore", self._restored)
+        self._after(host.storage, "recover", self._recovered)
+        self._after(host.repair, "update", self._reported)
+        vars(host.storage)["commit"] = partial(self._commit, host.storage.commit)
+
+    def _after(self, owner: object, name: str, check: Callable[..., None]) -> None:
+        """Call `check` with the result and the arguments of each call of a method of `owner`."""
+        method = getattr(owner, name)
+
+        def checked(*arguments: Any, **options: Any) -> Any:
+            result = method(*arguments, **options)
+            if self._process.alive:
+                check(result, *arguments)
+            return result
+
+        setattr(owner, name, checked)
+
+    def _fail(self, invariant: str, text: str) -> None:
+        self._world.fail(invariant, f"n{self._host.id} {text}")
+
+    # -- the log --
+
+    def _applied(self, _: None, slot: Slot, value: bytes) -> None:
+        history = self._history
+        if self._host.id in history.wiped:
+            self._fail(
+                "durable-state", "takes part under its old ID, although it has lost its disk"
+            )
+        if (earlier := history.values.setdefault(slot, value)) != value:
+            self._fail("agreement", f"applies {value[:80]!r} at slot {slot}, not {earlier[:80]!r}")
+        last_s, last = history.applied[-1]
+        if value and slot > last:
+            history.applied.append((max(last_s, self._process.now), slot))
+        if slot % DIGEST_SLOTS == 0:
+            self._compare(slot, "applying", files=False)
+
+    def _requested(self, requests: list[Request]) -> None:
+        for request in requests:
+            if isinstance(request, Read):
+                self._reads[request.token] = self._history.applied_by(self._world.now)
+
+    def _answered(self, _: None, request: Request, index: Slot) -> None:
+        if isinstance(request, Read) and index < (least := self._reads.pop(request.token, 0)):
+            self._fail("read-index", f"may read at slot {index}, but {least} was applied before")
+
+    # -- snapshots --
+
+    def _saved(self, *_: object) -> None:
+        self._compare(self._host.applied, "saving", files=True)
+
+    def _restored(self, _: None, slot: Slot) -> None:
+        mark("snapshot.restored")
+        self._compare(slot, "restoring", files=True)
+
+    def _compare(self, slot: Slot, occasion: str, files: bool) -> None:
+        """Compare this member's state with the first that any member had at `slot`.
+
+        A digest of the `files` writes caches back, and so would hide bugs between two snapshots.
+        """
+        application, id = self._host.application, self._host.id
+        if id in self._history.altered or self._host.repair.damaged:
+            return
+        found = {"memory": application.digest()}
+        if files:
+            found["files"] = application.files.digest()()
+        for part, digest in found.items():
+            own = digest, f"n{id} had after {occasion} it"
+            first, whose = self._history.digests.setdefault((slot, part), own)
+            if first != digest and self._process.alive:
+                text = f"has other data in {part} after {occasion} slot {slot} than {whose}"
+                self._fail("equal-replicas", text)
+
+    def _reported(self, _: None) -> None:
+        record, history = self._host.repair.record, self._history
+        if record.damaged and self._host.id not in history.suspect:
+            self._fail("no-alarms", f"reports damage that no fault has caused: {record.damaged}")
+        if record.disputed and not history.altered:
+            self._fail("no-alarms", f"reports that the members differ: {record.disputed}")
+
+    # -- the write-ahead log --
+
+    def _commit(
+        self, commit: Callable[..., None], values: Values, done: Callable[[], None]
+    ) -> None:
+        states = self._history.stable.setdefault(self._host.id, deque([()]))
+        states.append(values)
+
+        def durable() -> None:
+            if self._process.alive:
+                states.popleft()
+            done()
+
+        commit(values, durable)
+
+    def _recovered(self, values: Values | None) -> None:
+        codec, id = StableCodec(type(self._host.node)), self._host.id
+
+        def encoded(state: Values | None) -> bytes:
+            return codec.difference(None, state) if state else b""
+
+        if encoded(values) not in map(encoded, self._history.stable.get(id, [values])):
+            self._fail(
+                "durable-state", "has recovered neither its last synced state nor a later one"
+            )
+        self._history.stable[id] = deque([values or ()])
