@@ -13,11 +13,16 @@ import pytest
 from comitia import protocols
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan, parse_faults
 from comitia.cluster_sim.run import run
+from comitia.engine.database import Database
+from comitia.frontends.etcd.reads import ReadService
 from comitia.frontends.etcd.watch_events import WatchIndex
+from comitia.frontends.etcd.watches import WatchService
 from comitia.frontends.zookeeper.connection import ZooKeeperConnection
 from comitia.frontends.zookeeper.missed_events import WatchRecovery
 from comitia.machines.etcd import transactions
+from comitia.machines.etcd.machine import Etcd
 from comitia.machines.exactly_once import SessionTable
+from comitia.machines.redis.stored_keyspace import StoredKeyspace
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.tree import DataTree
 from comitia.node.flow_control import MAX_IN_FLIGHT_BYTES, FlowControl
@@ -55,7 +60,7 @@ class Case(NamedTuple):
     owner: Any
     attributes: dict[str, Any]
     invariants: tuple[str, ...]
-    """The invariants of which one must notice the bug."""
+    """The invariants of which one must notice the bug; if empty, any may."""
     door: str
     faults: str
     """The workload and the faults that show the bug soonest."""
@@ -132,7 +137,7 @@ CASES = [
     Case(
         "the log is not synced",
         wal, {"_sync": lambda fd: None},
-        ("member-stops", "linearizability", "counters", "durability"), "redis", "blackout",
+        ("durable-state", "member-stops"), "redis", "blackout",
     ),
     Case(
         "failed commands stay in flight",
@@ -147,6 +152,53 @@ CASES = [
     ),
 ]  # fmt: skip
 
+RECOVERY_CASES = [
+    Case(
+        "a long range skips the read barrier",
+        ReadService, changed(ReadService.select, "await self._sync()", "pass"),
+        (), "etcd", "all",
+    ),
+    Case(
+        "watches skip the events of an installed snapshot",
+        WatchService, changed(WatchService._changed, "delivered + 1", "self._reported + 1"),
+        (), "etcd", "all",
+    ),
+    Case(
+        "rows and their position in the log are committed separately",
+        Database,
+        changed(
+            Database.commit, "position = Position(",
+            "connection.in_transaction and connection.execute('COMMIT'); position = Position(",
+        ),
+        (), "couchdb", "all",
+    ),
+    Case(
+        "a checkpoint does not sync SQLite's write-ahead log",
+        Database, changed(Database.sync, "sync(wal.fileno())", "pass"),
+        (), "couchdb", "all",
+    ),
+    Case(
+        "the name of a new log segment is not synced",
+        wal.Wal, changed(wal.Wal._begin, "sync_directory(self.directory)", "pass"),
+        (), "redis", "all",
+    ),
+    Case(
+        "a checkpoint of the disk store leaves out cached changes",
+        StoredKeyspace, changed(StoredKeyspace._large, "self._cache.write_back()", "pass"),
+        (), "redis", "all",
+    ),
+    Case(
+        "a restored snapshot lacks etcd's users",
+        Etcd, changed(Etcd.restore, "= head.users,", "= self.users,"),
+        (), "etcd", "all",
+    ),
+    Case(
+        "damage inside the log is taken for its end",
+        wal, changed(wal.read_frames, "if end is None and", "if False and"),
+        (), "redis", "all",
+    ),
+]  # fmt: skip
+
 
 def first_seed_that_kills(case: Case, settings: ClusterSettings) -> int:
     raft = protocols.load("raft")
@@ -154,7 +206,7 @@ def first_seed_that_kills(case: Case, settings: ClusterSettings) -> int:
         plan = draw_plan(seed, settings)
         with Mutant(case.says, case.attributes, case.owner).at_work():
             violation = run(raft, plan).violation
-        if violation is not None and violation.invariant in case.invariants:
+        if violation and (not case.invariants or violation.invariant in case.invariants):
             assert run(raft, plan).violation is None, "it is not the mutant's doing"
             return seed
     pytest.fail(f"{case.says}: survived {SEEDS} seeds")
@@ -171,3 +223,9 @@ def test_a_mutant_is_killed_by_the_faults_that_concern_it(case: Case) -> None:
 @pytest.mark.parametrize("case", CASES[:4], ids=str)
 def test_a_released_fault_is_found_with_the_default_settings(case: Case) -> None:
     print(first_seed_that_kills(case, ClusterSettings()))
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("case", RECOVERY_CASES, ids=str)
+def test_a_bug_on_a_rare_path_is_found_by_the_default_seeds_of_its_service(case: Case) -> None:
+    print(first_seed_that_kills(case, ClusterSettings(door=case.door)))

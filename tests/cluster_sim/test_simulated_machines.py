@@ -42,6 +42,44 @@ def test_a_power_failure_keeps_what_was_synced_and_any_sectors_of_the_rest(tmp_p
     assert names == {"log", "log new"}
 
 
+def test_a_killed_process_leaves_its_unsynced_writes_to_the_next_power_failure(tmp_path) -> None:
+    found = set()
+    for seed in range(20):
+        disk, log = Disk(tmp_path, Random(seed), 0), tmp_path / "log"
+        log.write_bytes(b"old")
+        sync(disk, log)
+        sync(disk, tmp_path)
+        log.write_bytes(b"new")
+        disk.freeze()
+        log.unlink()
+        disk.mount()
+        assert log.read_bytes() == b"new"
+        disk.lose_power()
+        found.add(disk.files()["log"])
+    assert found == {b"old", b"new"}
+
+
+@pytest.mark.parametrize(("rewrites", "expected"), [(False, {b"old", b"new"}), (True, {b"new"})])
+def test_repeating_a_failed_sync_saves_only_what_is_written_again(tmp_path, rewrites, expected):
+    found = set()
+    for seed in range(20):
+        disk, log = Disk(tmp_path, Random(seed), 0), tmp_path / "log"
+        log.write_bytes(b"old")
+        sync(disk, log)
+        sync(disk, tmp_path)
+        with log.open("r+b", buffering=0) as file:
+            disk.before_write(file.fileno(), 0, file.write(b"new"))
+            disk.failures = 1
+            with pytest.raises(OSError, match=os.strerror(errno.EIO)):
+                disk.sync(file.fileno())
+            if rewrites:
+                disk.before_write(file.fileno(), 0, 3)
+            disk.sync(file.fileno())
+        disk.lose_power()
+        found.add(disk.files()["log"])
+    assert found == expected
+
+
 def test_a_full_disk_refuses_growth_or_all_writes(tmp_path: Path) -> None:
     disk = Disk(tmp_path, Random(1), 0)
     with (tmp_path / "file").open("wb", buffering=0) as file:
@@ -99,9 +137,9 @@ class Greeter(asyncio.Protocol):
 def serve(world: World, calls: list[str]) -> Machine:
     async def listen() -> None:
         loop = asyncio.get_running_loop()
-        await loop.create_server(lambda: Greeter(calls), sock=listening("port", "10.0.0.1:1"))
+        await loop.create_server(lambda: Greeter(calls), sock=listening("port", "233.252.0.1:1"))
 
-    server = Machine(world, "server", "10.0.0.1")
+    server = Machine(world, "server", "233.252.0.1")
     server.spawn().create_task(listen())
     return server
 
@@ -112,7 +150,7 @@ def test_a_cut_link_holds_bytes_back_and_a_full_buffer_pauses_the_writer() -> No
 
     async def main() -> None:
         link.cut()
-        opening = asyncio.create_task(asyncio.open_connection("10.0.0.1", 1))
+        opening = asyncio.create_task(asyncio.open_connection("233.252.0.1", 1))
         await asyncio.sleep(5)
         assert calls == ["pause"] and not opening.done()
         link.heal()
@@ -122,7 +160,7 @@ def test_a_cut_link_holds_bytes_back_and_a_full_buffer_pauses_the_writer() -> No
         assert calls == ["pause", "resume"]
         writer.close()
         with pytest.raises(ConnectionRefusedError):
-            await asyncio.open_connection("10.0.0.1", 2)
+            await asyncio.open_connection("233.252.0.1", 2)
 
     run(world, main)
 
@@ -132,7 +170,7 @@ def test_a_peer_learns_of_a_power_failure_only_when_it_writes_after_the_reboot()
     server = serve(world, [])
 
     async def main() -> None:
-        reader, writer = await asyncio.open_connection("10.0.0.1", 1)
+        reader, writer = await asyncio.open_connection("233.252.0.1", 1)
         await reader.readexactly(1 << 20)
         server.lose_power()
         reading = asyncio.create_task(reader.read(1))

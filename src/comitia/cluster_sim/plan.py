@@ -107,7 +107,9 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
         kinds = rng.choices(settings.faults, weights, k=rng.randint(2, 8))
         for _ in range(max(1, round(settings.seconds * rng.uniform(0.4, 1)))):
             kind = rng.choice(kinds)
-            at_s, lasts_s = rng.uniform(0, settings.seconds), rng.uniform(*FAULTS[kind].lasts_s)
+            least_s, most_s = FAULTS[kind].lasts_s
+            lasts_s = rng.triangular(least_s, most_s, least_s)
+            at_s = rng.uniform(0, max(settings.seconds - lasts_s, settings.seconds / 2))
             faults.append(Fault(round(at_s, 3), kind, round(lasts_s, 3), rng.getrandbits(32)))
     for kind in ("isolation", "blackout"):  # they reveal what earlier faults have left behind
         if kind in settings.faults and rng.random() < 0.5:

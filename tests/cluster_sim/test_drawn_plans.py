@@ -1,0 +1,85 @@
+"""Seeds draw thresholds and settings that take effect, and campaigns count coverage marks."""
+
+import ast
+from ipaddress import ip_address
+from pathlib import Path
+
+import pytest
+
+from comitia import protocols
+from comitia.cli.support.cluster_simulation import print_marks
+from comitia.cluster_sim import member_settings
+from comitia.cluster_sim.marks import RARE, declared_marks
+from comitia.cluster_sim.plan import ClusterSettings, draw_plan
+from comitia.cluster_sim.run import run
+from comitia.cluster_sim.thresholds import Threshold, production_bindings
+from comitia.kernel.uniformity import Free
+from comitia.node.setting_rules import COMPARED
+from comitia.service import replicated
+from comitia.sim.run import Outcome
+from comitia.sim.seed_summary import Tally
+
+DRAWN = {*member_settings.PER_MEMBER, *member_settings.VISIBLE}
+
+
+def test_every_setting_in_which_members_may_differ_is_drawn():
+    free = {name for name, rule in COMPARED.items() if isinstance(rule, Free)}
+    assert free - DRAWN == {"sql_functions", "tls_optional"}  # a user's code, and real sockets
+
+
+@pytest.mark.parametrize("name", ["raft", "multipaxos", "viewstamped", "zab"])
+def test_every_option_in_which_members_may_differ_is_drawn(name):
+    rules = protocols.load(name).uniformity
+    free = {option for option, rule in rules.items() if isinstance(rule, Free)}
+    missing = {option for option in free if f"options.{option}" not in DRAWN}
+    assert missing <= {"reads", "check_quorum"}  # a setting, and one that lease reads need
+
+
+def test_some_seeds_keep_all_defaults():
+    plans = [draw_plan(seed, ClusterSettings()) for seed in range(30)]
+    assert {bool(plan.thresholds or plan.drawn_settings) for plan in plans} == {False, True}
+
+
+@pytest.mark.slow
+def test_some_function_reads_each_threshold_when_it_runs():
+    def is_read(variables, constant, _):
+        tree = ast.parse(Path(variables["__file__"]).read_text())
+        functions = (
+            f for f in ast.walk(tree) if isinstance(f, ast.FunctionDef | ast.AsyncFunctionDef)
+        )
+        nodes = (node for f in functions for line in f.body for node in ast.walk(line))
+        return any(isinstance(node, ast.Name) and node.id == constant for node in nodes)
+
+    found = production_bindings().items()
+    assert [name for name, places in found if not any(is_read(*at) for at in places)] == []
+
+
+def test_each_member_has_its_own_thresholds_and_settings_and_no_real_address():
+    async def imported_constant():
+        return replicated.MAX_BATCH
+
+    async def scenario(cluster):
+        machines = [*map(cluster.machine, cluster.ids)]
+        assert [await each.run(imported_constant()) for each in machines] == [64, default, 99]
+        assert [host.node.options.max_inflight for host in cluster.hosts().values()] == [1, 2, 1]
+        assert all(ip_address(host).is_multicast for host in cluster.world.machines)
+
+    default = replicated.MAX_BATCH
+    plan = draw_plan(0, ClusterSettings(faults=(), nodes=3))._replace(
+        door=None,
+        thresholds=(Threshold("service.batching.pending:MAX_BATCH", (64, None, 99)),),
+        drawn_settings=(Threshold("options.max_inflight", (1, 2)),),
+    )
+    assert run(protocols.load("raft"), plan, scenario).violation is None
+
+
+def test_a_campaign_counts_marks_and_names_the_required_ones_that_it_has_missed(capsys):
+    assert {*declared_marks()} >= RARE
+    first, *others = (name for name in declared_marks() if name not in RARE)
+    tally = Tally()
+    tally.add(Outcome(0, 0, 0, 0, 0, None, marks=tuple(others)))
+    assert print_marks(tally, None) and not print_marks(tally, "common")
+    assert f"no seed reached {first}\n" in capsys.readouterr().out
+    tally.add(Outcome(1, 0, 0, 0, 0, None, marks=(first, others[0])))
+    assert print_marks(tally, "common") and print_marks(tally, "all") == (not RARE)
+    assert f" 2 {others[0]}" in capsys.readouterr().out
