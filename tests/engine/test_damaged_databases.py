@@ -82,6 +82,15 @@ def test_a_changed_page_never_leaves_the_engine(opened, tmp_path, use, where):
     assert not machine.busy
 
 
+def test_values_that_end_anywhere_in_a_page_are_read_and_verified(opened, tmp_path):
+    notes = [b"balance-100".rjust(size) for size in range(9000, 4000, -97)]
+    check(machine := opened(notes=notes))
+    assert read(machine) == notes
+    flip(tmp_path / "a/main.sqlite")
+    with pytest.raises(FileDamaged, match="wrong checksum"):
+        contents(machine)
+
+
 def test_a_file_that_has_lost_its_end_is_damaged(opened, tmp_path):
     size = check(machine := opened())
     os.truncate(tmp_path / "a/main.sqlite", size - 4096)

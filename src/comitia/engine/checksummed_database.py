@@ -160,6 +160,10 @@ class _File(apsw.VFSFile):
 
 
 class _MainFile(_File):
+    def xDeviceCharacteristics(self) -> int:
+        # Otherwise SQLite reads the pages of a long value in part, which no checksum covers.
+        return super().xDeviceCharacteristics() & ~apsw.SQLITE_IOCAP_SUBPAGE_READ
+
     def xRead(self, amount: int, offset: int) -> bytes:
         data = super().xRead(amount, offset)
         if amount == PAGE_BYTES:  # SQLite reads no page that a checkpoint may be writing
