@@ -150,3 +150,29 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has refused or disconnected clients at its limit for {{ $labels.resource }}"
           action: "Its log names clients that it disconnected. For connections raise LimitNOFILE or maxclients."
+      - alert: ComitiaDataDisputed
+        expr: max by (job, service) (comitia_contents_disputed) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The members of {{ $labels.job }} have different data of {{ $labels.service }}, and no majority agrees"
+          action: "Start the members that are down. `comitia verify` names the keys; see docs/integrity.md."
+      - alert: ComitiaDataDamaged
+        expr: comitia_contents_damaged > 0 or comitia_files_damaged > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damaged data or files, and has not repaired them"
+          action: "Do not restart it. `comitia status` names the damage, and says what the repair waits for."
+      - alert: ComitiaDataRepaired
+        expr: time() - comitia_contents_repaired_seconds < 3600 or increase(comitia_files_repaired_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has repaired damaged data or files"
+          action: "`comitia events` names them. Check the machine's disk and memory."
+      - alert: ComitiaDataNotCompared
+        expr: time() - max by (job, service) (comitia_contents_agreed_seconds) > 86400 and on (job) comitia_peers_connected > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The members of {{ $labels.job }} have not agreed on the data of {{ $labels.service }} for a day"
+          action: "`comitia verify` compares them now, and names the members that cannot take part."

@@ -15,6 +15,8 @@ from replicated_logs import LOGS
 from timeouts import copy_in_use
 
 from comitia.frontends.registry import REGISTERS
+from comitia.node.content_report import Damage
+from comitia.node.storage import damage_record
 from comitia.ops.local_cluster import LocalCluster, Ports
 
 pytestmark = pytest.mark.usefixtures("patience")
@@ -49,6 +51,10 @@ def test_a_new_cluster_begins_with_all_that_the_only_survivor_holds(
         assert "in use by process" in comitia("rescue", held, *made, code=1)
         for id in cluster.ids:
             cluster.kill(id)
+    if protocol == "raft":
+        damage_record.write(Path(held), damage_record.DamageRecord({"redis": Damage("redis", "")}))
+        assert "are damaged" in comitia("rescue", held, *made, code=1)
+        Path(held, "damage").unlink()
     said = comitia("rescue", held, *made)
     assert "30 keys are left with n2" in said
     assert "missing, if there was any: what n1, n3 had acknowledged" in said

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import signal
 from collections.abc import Iterator
@@ -11,7 +12,7 @@ from urllib.request import urlopen
 
 import pytest
 import redis
-from processes import Cluster, Load, comitia, serving
+from processes import Cluster, Load, comitia, serving, status_shows
 from timeouts import wait
 
 from comitia.node.storage import snapshots
@@ -88,10 +89,14 @@ def test_kills_a_damaged_table_and_a_replaced_member_lose_nothing(tmp_path: Path
         assert not leftover.exists()
 
         cluster.start(3)
-        wait(lambda: cluster.processes[3].poll() or not cluster._loads(3), "the damaged member")
-        with pytest.raises(redis.ConnectionError):
-            cluster.client(3).mget(KEYS)
-        assert "Corruption" in (words := last_words(cluster, 3)) and "members replace" in words
+        wait(lambda: not cluster._loads(3), "the damaged member")
+        with contextlib.suppress(redis.ConnectionError):  # unless the replay has met the damage
+            assert_filled(cluster.client(3))
+        status_shows("n3 has repaired its data of redis", f"--node={cluster.http[1]}")
+        cluster.wait_until_loaded()
+        assert_filled(cluster.client(3))
+        assert [*(tmp_path / "n3/damaged").rglob("*.sst")]
+        cluster.signal(3, signal.SIGKILL)
 
         shutil.rmtree(tmp_path / "n3")
         cluster.start(3)

@@ -21,11 +21,15 @@ class RecordingHost:
     def __init__(self, directory: Path | str = "unused") -> None:
         self.directory = str(directory)
         self.failures: list[BaseException] = []
+        self.damage: set[str] = set()
         self.pauses: list[bool] = []
         self.checkpoint_requests = self.notifications = 0
 
     def fail(self, error: BaseException) -> None:
         self.failures.append(error)
+
+    def report_damage(self, reason: str) -> None:
+        self.damage.add(reason)
 
     def pause_delivery(self, paused: bool) -> None:
         self.pauses.append(paused)

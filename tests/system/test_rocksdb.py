@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -18,7 +19,8 @@ import pytest
 from stores import RecordingHost, SortedStore, redis_on_disk, unused_redis, whole_digest
 from timeouts import wait
 
-from comitia.machines.file_owner import FileError
+from comitia.machines.file_owner import FileDamaged, FileError
+from comitia.machines.redis.stored_machine import DAMAGED
 from comitia.machines.store import Checkpoint
 from comitia.system.rocksdb import checkpoints, database, disk, space
 from comitia.system.rocksdb import store as rocks_store
@@ -253,7 +255,7 @@ def test_after_kill_9_every_checkpoint_has_exactly_its_slot(bench) -> None:
 
 
 @pytest.mark.parametrize("read", ["get", "scan", "view"])
-def test_a_damaged_table_stops_the_member_and_is_never_a_missing_key(bench, read: str) -> None:
+def test_a_damaged_table_is_reported_and_is_never_a_missing_key(bench, read: str) -> None:
     store, keys = bench.open(), [*rows(2000)]
     store.write(rows(2000))
     checkpoint = bench.save(store)
@@ -262,7 +264,7 @@ def test_a_damaged_table_stops_the_member_and_is_never_a_missing_key(bench, read
     source = store.view() if read == "view" else store
     with pytest.raises(FileError, match="Corruption"):
         store.get(keys) if read == "get" else [*source.scan(*ALL)]
-    assert len(bench.host.failures) == 1
+    assert (len(bench.host.damage), bench.host.failures) == (1, [])
     for refused in (lambda: store.get(keys[:1]), lambda: store.checkpoint(bench.path("later"))):
         with pytest.raises(FileError):
             refused()
@@ -282,6 +284,33 @@ def test_an_incomplete_checkpoint_is_not_taken_for_an_older_state(bench, pattern
         bench.open(checkpoint)
 
 
+@pytest.mark.parametrize("harm", ["changed", "*.sst", "MANIFEST-*"])
+@pytest.mark.parametrize("where", ["store", "checkpoint"])
+def test_a_check_finds_damage_that_caches_and_open_files_hide(bench, where, harm) -> None:
+    store = bench.open()
+    store.write(rows(2000))
+    directory = bench.save(store).directory
+    check = partial(store.check_checkpoint, directory)
+    if where == "store":
+        check, directory = store.check_files, store._database.directory
+    assert all(store.get([*rows(2000)])) and sum(check()) >= 2000 * 100
+    damage(directory) if harm == "changed" else max(Path(directory).glob(harm)).unlink()
+    with pytest.raises(FileDamaged, match=str(directory)):
+        sum(check())
+    assert len(bench.host.damage) == (where == "store")
+
+
+def test_a_member_starts_without_its_tables_and_asks_for_repair(tmp_path: Path) -> None:
+    machine, restarted = redis_on_disk(0, tmp_path / "one"), unused_redis(0, tmp_path / "two")
+    machine.apply([[b"SET", b"k", b"v"]], time_ms=77)
+    chunks = [*filter(None, machine.checkpoint(str(tmp_path / "checkpoint")))]
+    machine.close_files()
+    restarted.restore_checkpoint(chunks, str(tmp_path / "missing"))
+    assert restarted.host.damage.pop().endswith("is missing")
+    restarted.apply([[b"SET", b"k", b"w"]])
+    assert (restarted.time_ms, restarted.level, restarted.store) == (77, machine.level, "disk")
+
+
 def test_a_script_cannot_catch_the_failure_of_the_store(tmp_path: Path) -> None:
     machine, restarted = redis_on_disk(0, tmp_path / "one"), unused_redis(0, tmp_path / "two")
     machine.apply([[b"SET", key, value] for key, value in rows(1000).items()])
@@ -289,9 +318,10 @@ def test_a_script_cannot_catch_the_failure_of_the_store(tmp_path: Path) -> None:
     damage(tmp_path / "checkpoint")
     restarted.restore_checkpoint(chunks, str(tmp_path / "checkpoint"))
     script, told = b"for i = 0, 999 do pcall(redis.pcall, 'GET', string.format('%06d', i)) end", []
-    with pytest.raises(FileError, match="Corruption"):
-        restarted.apply([[b"EVAL", script, b"0"]], told=told.extend)
-    assert not told
+    restarted.apply([[b"EVAL", script, b"0"]], told=told.extend)
+    assert told == [DAMAGED] and "Corruption" in restarted.host.damage.pop()
+    with pytest.raises(FileDamaged):
+        restarted.checkpoint(str(tmp_path / "later"))
     machine.close_files()
     restarted.close_files()
 

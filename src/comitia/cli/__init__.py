@@ -32,6 +32,7 @@ TASKS = {
         "events",
         "members",
         "leader",
+        "verify",
         "backup",
         "restore",
         "import",

@@ -82,6 +82,8 @@ PER_MEMBER: dict[str, tuple[float, ...]] = {
     "node.storage.file_snapshots:RETRY_S": (0.5, 2),
     "node.storage.file_snapshots:UNUSED_S": (2,),
     "node.storage.identity:MARKS_S": (1,),
+    "node.storage.file_checks:INTERVAL_S": (1, 4),
+    "node.storage.file_checks:RETRY_S": (0.3, 2),
     "node.storage.snapshots:SYNC_BYTES": (16384, 65536),
     "node.storage.wal:BEGIN_BYTES": (8192,),
     "node.storage.wal:LARGE_BYTES": (64,),

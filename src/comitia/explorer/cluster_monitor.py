@@ -13,6 +13,7 @@ import msgspec
 
 from comitia.node.admin.service_summary import ServiceSummary
 from comitia.node.admin.status import NodeStatus
+from comitia.ops.agreement import Agreement
 from comitia.ops.cluster_health import ClusterHealth, assess_health
 from comitia.ops.cluster_status import ClusterStatus, poll_nodes
 
@@ -76,6 +77,7 @@ class ClusterView(msgspec.Struct, kw_only=True):
     cut: list[str] = []
     """Broken links, written as 1>2."""
     notes: list[str] = []
+    data: Agreement = msgspec.field(default_factory=Agreement)
     changes: list[ClusterChange] = []
     """The recent changes, oldest first."""
     rates: list[tuple[int, float]] = []
@@ -168,6 +170,7 @@ class ClusterMonitor:
             members=_members(polled, outlook),
             cut=_broken_links(polled.found),
             notes=outlook.notes,
+            data=outlook.data,
             changes=list(self._changes),
             rates=list(self._rates),
             services=outlook.services,

@@ -67,6 +67,8 @@ class FileOwner:
 
     directory_name = ""
     """The name of the machine's subdirectory in the data directory."""
+    files_survive = True
+    """Whether the files outlast `close_files`.  If not, a repair keeps a snapshot of wrong data."""
 
     def open_files(self, host: FileHost) -> None:
         """Called once, before `restore` and `apply`.  An unused machine should create no file."""

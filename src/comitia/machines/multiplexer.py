@@ -258,6 +258,12 @@ class Multiplexer(FileOwner):
         """
         self._restore(chunks, None)
 
+    def check_checkpoint(self, directory: str) -> Iterator[int]:
+        """Let each state machine verify its subdirectory of a checkpoint."""
+        for name, machine in [(b"", self.primary), *self._used_machines()]:
+            if isinstance(machine, FileOwner):
+                yield from machine.check_checkpoint(_part(directory, name))
+
     def restore_checkpoint(self, chunks: Iterable[bytes], directory: str) -> None:
         """Restore all state machines from a `checkpoint`."""
         self._restore(chunks, directory)

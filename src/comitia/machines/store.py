@@ -3,7 +3,7 @@
 A store needs no log of its own.  A member always starts from a checkpoint, or with an empty store,
 and applies the replicated log from there.  `comitia.system.rocksdb` implements the interface.
 
-Every method raises FileError if the disk fails or a file is damaged.  None of them ever reports a
+Every method raises FileError if the disk fails, or FileDamaged.  None of them ever reports a
 key as missing that it could not read.
 """
 
@@ -87,6 +87,12 @@ class Store(Protocol):
         The call never waits, so the answer may be that of the previous call.  The store also takes
         the opportunity to notice failures of its background work.
         """
+
+    def check_files(self) -> Iterator[int]:
+        """Verify the store's files: see `FileOwner.check_files`."""
+
+    def check_checkpoint(self, directory: str) -> Iterator[int]:
+        """Verify the files of a checkpoint: see `FileOwner.check_checkpoint`."""
 
     def close(self) -> None:
         """Delete the store; its checkpoints remain."""

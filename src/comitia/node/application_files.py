@@ -5,11 +5,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from hashlib import blake2b
 from pathlib import Path
 from types import MappingProxyType
 from typing import NamedTuple
+
+
+class CheckInterrupted(Exception):
+    """A check of files has ended without a result, as when a snapshot has replaced them."""
 
 
 class HostControls(NamedTuple):
@@ -57,6 +61,18 @@ class ApplicationFiles:
 
     def adopt(self) -> None:
         """Accept the files as they are, even if they are ahead of the whole log; for a rescue."""
+
+    def checks(self) -> dict[str, Iterator[int]]:
+        """Return, for each service with files, the steps that verify them.
+
+        A step yields the bytes read, or 0 while it waits.  It raises CheckInterrupted, or OSError
+        for damage, which it has reported through the `HostControls`.
+        """
+        return {}
+
+    def check_checkpoint(self, directory: Path) -> Iterator[int]:
+        """Return such steps for the `directory` of a checkpoint; they only raise their damage."""
+        return iter(())
 
     def digest(self) -> Callable[[], bytes]:
         """Return a function for another thread, which hashes the files as they are now.

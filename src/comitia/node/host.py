@@ -43,7 +43,8 @@ from comitia.node.step_trace import StepRecorder
 from comitia.node.storage import datadir, snapshots
 from comitia.node.storage.compaction import Compaction
 from comitia.node.storage.disk_skew import DiskSkewDetector, skew_advice
-from comitia.node.storage.durable_state import Storage
+from comitia.node.storage.durable_state import GONE, Storage
+from comitia.node.storage.file_checks import FileChecks
 from comitia.node.storage.file_snapshots import FileSnapshots
 from comitia.node.storage.identity import OutdatedDisk
 from comitia.node.timers import Timers
@@ -111,6 +112,7 @@ class Host(Delivery):
         self.repair = StateRepair(self, directory)
         self.compaction = Compaction(self, self._snapshots)
         self.file_snapshots = FileSnapshots(self, self._snapshots)
+        self.file_checks = FileChecks(self, directory)
         self._paused_at_bytes = 0  # the size of the log when the application last paused delivery
         self.clocks = Clocks(self, directory)
         self._restoring = IOThread("restoring")
@@ -200,6 +202,7 @@ class Host(Delivery):
             self.recorder.start(self.node, self.storage.values is None)
         self._begun = True
         self.compaction.start()
+        self.file_checks.start()
         self.handover.start()
         self._inbox.insert(0, (self.node.on_start, ()))  # before the requests made meanwhile
         self.clocks.start()
@@ -214,6 +217,8 @@ class Host(Delivery):
         snapshots.tidy(self._snapshots, self._snapshot_slot)
         if self._snapshot_slot:
             self._restore(self._snapshot_slot)
+            if snapshots.has_directory(self._snapshots, self._snapshot_slot):
+                self.compaction.with_directory.add(self._snapshot_slot)
 
     def _fail_soon(self, error: BaseException) -> None:
         """Stop the node from any thread, and apply nothing more until it has stopped."""
@@ -296,6 +301,7 @@ class Host(Delivery):
         self.timers.close()
         self.clocks.close()
         await self.handover.close()
+        await self.file_checks.close()
         self.file_snapshots.close()
         await self.compaction.close()
         await self.transfers.close()
@@ -633,6 +639,8 @@ class Host(Delivery):
             log.error(
                 "the disk takes no writes", reason=reason, mute=self.storage.stuck is not None
             )
+            if reason.endswith(GONE):
+                self.file_checks.request()
         self._refuse_writes()
         self.links.send_report()
         self.wake()

@@ -23,11 +23,13 @@ from comitia.frontends.registry import server_factory
 from comitia.kernel import DecodeError
 from comitia.machines.file_owner import FileError
 from comitia.machines.zookeeper.tree import RESERVED
+from comitia.node.admin.integrity import Integrity, describe
 from comitia.node.application_files import whole_digest
 from comitia.node.storage.backup_file import Backup, BackupError
 from comitia.node.storage.snapshots import extend
-from comitia.ops.cluster_status import cluster_status
+from comitia.ops.cluster_status import cluster_status, node_names
 from comitia.ops.errors import OperationError
+from comitia.ops.verify import NotVerified, compare_at
 from comitia.service.machine_files import OFFLINE
 from comitia.service.replicated import ReplicatedService
 from comitia.system.fsync import sync, sync_directory
@@ -75,6 +77,10 @@ class BackupSummary(msgspec.Struct, kw_only=True):
     digest: str
     files: dict[str, int] = {}
     """The bytes of each state machine that keeps files, by the name of its directory."""
+    confirmed: bool | None = None
+    """Whether a majority had the same data as the backup's source; None for an existing file."""
+    comparison: str = ""
+    """The members that had them, or why the data are not confirmed."""
 
     def lines(self) -> list[str]:
         """Return the summary as lines of text."""
@@ -87,6 +93,7 @@ class BackupSummary(msgspec.Struct, kw_only=True):
             *[f"  bytes in files: {files}"] * bool(files),
             f"  cluster {self.cluster} ({self.protocol}, voters {voters}), after slot {self.slot}",
             f"  taken {self.taken} by version {self.version}; all checksums and the digest match",
+            *[f"  {self.comparison}"] * bool(self.comparison),
             f"  digest {self.digest}",
         ]
 
@@ -103,7 +110,7 @@ def take_backup(nodes: tuple[str, ...], file: Path) -> BackupSummary:
         raise BackupFailed(f"{file} exists already: choose another name, or move it away")
     part = file.with_name(f".{file.name}.{os.getpid()}.part")
     try:
-        _download(_candidates(nodes), part)
+        confirmed, comparison = _download(_candidates(nodes), part)
         with Backup(part, sealed=False) as copy:
             summary = verify_backup(copy)
         part.rename(file)
@@ -115,41 +122,84 @@ def take_backup(nodes: tuple[str, ...], file: Path) -> BackupSummary:
     finally:
         with contextlib.suppress(OSError):  # the disk may have become read-only
             part.unlink(missing_ok=True)
-    summary.file = str(file)
+    summary.file, summary.confirmed, summary.comparison = str(file), confirmed, comparison
     return summary
 
 
-def _candidates(nodes: tuple[str, ...]) -> list[str]:
+def _candidates(nodes: tuple[str, ...]) -> dict[int, str]:
     """Return the HTTP addresses of the nodes to ask for a backup, in order: the most up-to-date
-    follower first, the leader last.
+    follower first, then the leader, then those of a version that cannot compare its data.
     """
     found, _, where = cluster_status(nodes)
-    ordered = sorted(found.values(), key=lambda s: (s.leader == s.node, -s.applied, s.node))
-    return [where[status.node] for status in ordered]
+    ordered = sorted(
+        found.values(), key=lambda s: (not s.integrity, s.leader == s.node, -s.applied, s.node)
+    )
+    return {status.node: where[status.node] for status in ordered}
 
 
-def _download(candidates: list[str], part: Path) -> None:
+def _download(candidates: dict[int, str], part: Path) -> tuple[bool, str]:
     """Download a backup into the temporary file `part`, trying the HTTP addresses in `candidates`
-    in order.
+    in order.  Return `BackupSummary.confirmed` and `BackupSummary.comparison`.
+
+    The members compare their data after the copy, and also before it, because a client may
+    overwrite a wrong value in between.
 
     Raises BackupFailed if no node sends a backup, and OSError if `part` cannot be written.
     """
     deadline_s, retry = time.monotonic() + RETRY_TIMEOUT_S, True
+    before: dict[int, Integrity | str] = {}
     while retry:
         reasons, retry = [], False
-        for at in candidates:
+        for id, at in candidates.items():
             try:
+                before[id] = before.get(id) or _compared(id, at)
                 with open(part, "wb", opener=_open_private) as file:
                     for chunk in _chunks(at):
                         extend(file, chunk)
                     file.flush()
                     sync(file.fileno())
-                return
+                return _confirmation(id, before.pop(id), at)
             except DownloadFailed as error:
                 reasons.append(f"{at}: {error}")
                 retry = retry or (error.retryable and time.monotonic() < deadline_s)
         time.sleep(RETRY_DELAY_S if retry else 0)
     raise BackupFailed("no backup: " + "\n  ".join(reasons))
+
+
+def _compared(id: int, at: str) -> Integrity | str:
+    """Compare the members, and return the report of member `id`, or why it has none.
+
+    Raises DownloadFailed if its data may be wrong.
+    """
+    try:
+        report = compare_at(at)
+    except NotVerified as error:
+        return str(error)
+    assert report.contents is not None
+    for service, result in report.contents.services.items():
+        if result.differing and (result.verdict == "disputed" or id not in result.agreeing):
+            raise DownloadFailed(describe(service, result))
+    for damage in report.contents.damaged:
+        raise DownloadFailed(f"its data of {damage.service} are damaged: {damage.reason}")
+    return report
+
+
+def _confirmation(id: int, before: Integrity | str, at: str) -> tuple[bool, str]:
+    """Compare again after the copy of member `id`.  Raises DownloadFailed."""
+    after = before if isinstance(before, str) else _compared(id, at)
+    if isinstance(before, str) or isinstance(after, str):
+        # An unconfirmed backup is better than none, as when the disks take no writes.
+        return False, f"NOT CONFIRMED: the data of n{id} were not compared: {after}"
+    assert before.contents is not None and after.contents is not None
+    if (before.files.run, before.contents.repaired) != (after.files.run, after.contents.repaired):
+        raise DownloadFailed("it has restarted, so the comparison is of other data", retryable=True)
+    results = [*before.contents.services.values(), *after.contents.services.values()]
+    if not results or any(r.verdict == "unconfirmed" or id not in r.agreeing for r in results):
+        return False, f"NOT CONFIRMED: too few members have compared their data with n{id}"
+    others = {member for each in results for member in each.agreeing} - {id}
+    if not others:
+        return True, f"copied from n{id}, the only voter"
+    return True, f"copied from n{id}, and compared with {node_names(others)}"
 
 
 def _open_private(path: str, flags: int) -> int:

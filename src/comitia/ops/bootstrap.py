@@ -229,6 +229,8 @@ class Bootstrap:
         for host in self._hosts.values():
             if host.failure.done():
                 host.failure.result()
+            for damage in host.repair.damaged.values():
+                raise BootstrapError(damage.reason)
             if host.storage.full or host.storage.low is not None:
                 raise BootstrapError(host.storage.stuck or host.storage.low)
 

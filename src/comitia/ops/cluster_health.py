@@ -10,6 +10,7 @@ from comitia.kernel.cluster_time import AGREE_MS, agreement
 from comitia.node.admin.fault_tolerance import silent, spare
 from comitia.node.admin.service_summary import ServiceSummary, services
 from comitia.node.admin.status import NodeStatus
+from comitia.ops.agreement import Agreement, agreement_of, repair_notes
 
 SLOW_SYNC_MS = 50.0
 """A disk counts as slow if at least one sync in ten takes longer than this."""
@@ -34,6 +35,7 @@ class ClusterHealth:
     notes: list[str]
     """One line for each problem that needs an operator's attention."""
     services: list[ServiceSummary] = field(default_factory=list)
+    data: Agreement = field(default_factory=Agreement)
 
     @property
     def alarms(self) -> set[str]:
@@ -45,16 +47,16 @@ class ClusterHealth:
         """The overall state: HEALTHY, NO SPARE (no member may fail), DEGRADED or NOT SERVING."""
         if not self.serves:
             return "NOT SERVING"
-        if self.troubles or self.alarms:
+        if self.troubles or self.alarms or self.data.disputes:
             return "DEGRADED"
         return "HEALTHY" if self.tolerates > 0 else "NO SPARE"
 
     @property
     def healthy(self) -> bool:
-        """Whether the cluster serves clients, no member has a problem, and `stale_nodes`
-        is empty.
+        """Whether the cluster serves clients, no member has a problem, no data differ, and
+        `stale_nodes` is empty.
         """
-        return self.serves and not self.troubles and not self.stale_nodes
+        return self.serves and not self.troubles and not (self.stale_nodes or self.data.disputes)
 
 
 def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) -> ClusterHealth:
@@ -70,9 +72,12 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
         tolerates = min(tolerates, reference.tolerates)
     stale_nodes = sorted({each for status in found.values() for each in status.revenants})
     served = services(found, reference)
+    data = agreement_of(found, reference)
     notes = [
+        *data.disputes,
         *_alarms(served),
         *(_line(id, reason) for id, reason in sorted(troubles.items())),
+        *repair_notes(found),
         *_non_members(members, troubles, found),
         *_warnings(reference, troubles, found),
         *_budgets(found),
@@ -85,7 +90,7 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
     ]
     serves = _serves(reference, found)
     return ClusterHealth(
-        reference, members, troubles, tolerates, serves, stale_nodes, notes, served
+        reference, members, troubles, tolerates, serves, stale_nodes, notes, served, data
     )
 
 

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from comitia.machines.file_owner import FileError, FileOwner
+from comitia.machines.file_owner import FileDamaged, FileError, FileOwner
 from comitia.machines.multiplexer import services_of
 from comitia.machines.state_machine import StateMachine
-from comitia.node.application_files import ApplicationFiles, HostControls
+from comitia.node.application_files import ApplicationFiles, CheckInterrupted, HostControls
 
 
 def _raise_damage(reason: str) -> None:
@@ -51,6 +51,7 @@ class MachineFiles(ApplicationFiles):
         self.services = {owner.directory_name: name for name, owner in owners.items()}
         assert "" not in self._owners, "a FileOwner needs a directory_name"
         self.directories = tuple(self._owners)
+        self._machine = machine
         self._pausing: set[str] = set()
         self._lock = threading.Lock()
 
@@ -91,6 +92,22 @@ class MachineFiles(ApplicationFiles):
         for owner in self._owners.values():
             owner.adopt_files()
 
+    def checks(self) -> dict[str, Iterator[int]]:
+        return {self.services[name]: _steps(self._owners[name].check_files) for name in self.sizes}
+
+    def check_checkpoint(self, directory: Path) -> Iterator[int]:
+        assert isinstance(self._machine, FileOwner)
+        return _steps(partial(self._machine.check_checkpoint, str(directory)))
+
     def digest(self) -> Callable[[], bytes]:
         parts = [self._owners[name].file_digest() for name in sorted(self._owners)]
         return lambda: b"".join([part() for part in parts if part is not None])
+
+
+def _steps(check: Callable[[], Iterator[int]]) -> Iterator[int]:
+    try:
+        yield from check()
+    except FileDamaged:
+        raise
+    except (FileError, OSError) as error:
+        raise CheckInterrupted(str(error)) from error

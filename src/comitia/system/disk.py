@@ -42,3 +42,10 @@ def free_bytes(directory: Path) -> int:
     if seams.simulator is not None:
         return seams.simulator.free_bytes()
     return shutil.disk_usage(directory).free
+
+
+def drop_cached(path: Path) -> None:
+    """Ask Linux to take the next read of a file from the disk, and not from the page cache."""
+    if sys.platform == "linux":
+        with path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)

@@ -18,7 +18,7 @@ from zlib import crc32
 
 import msgspec
 
-from comitia.machines.file_owner import FileError
+from comitia.machines.file_owner import FileDamaged
 from comitia.machines.redis.types.value_base import KINDS, Container
 from comitia.machines.snapshot_chunks import as_chunk
 
@@ -86,11 +86,11 @@ def indexed(name: bytes) -> tuple[int, bytes]:
 
 
 def decode(decoder: msgspec.msgpack.Decoder[T], data: bytes) -> T:
-    """Decode a row with `ROWS` or `HEADS`.  Raises FileError."""
+    """Decode a row with `ROWS` or `HEADS`.  Raises FileDamaged."""
     try:
         return decoder.decode(data)
     except msgspec.DecodeError as error:
-        raise FileError(f"the store of Redis keys has a damaged row: {error}") from error
+        raise FileDamaged(f"the store of Redis keys has a damaged row: {error}") from error
 
 
 def pack(container: Container, most: int) -> tuple[str, list[msgspec.Raw]] | None:

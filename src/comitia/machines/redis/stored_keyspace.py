@@ -19,12 +19,14 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from sortedcontainers import SortedList
 
+from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.redis import snapshot_chunks
 from comitia.machines.redis import store_layout as layout
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
 from comitia.machines.redis.keyspace import C, Keyspace
 from comitia.machines.redis.snapshot_chunks import Deadlines, KeyChunk, ValuePart, Values
 from comitia.machines.redis.store_layout import CURSORS, EARLIEST, KEY_AT, address_of
+from comitia.machines.redis.stored_contents import stored_contents
 from comitia.machines.redis.types.value_base import Container, Value
 from comitia.machines.redis.value_cache import Entry, ValueCache
 from comitia.machines.snapshot_chunks import as_chunk
@@ -287,6 +289,13 @@ class StoredKeyspace(Keyspace):
         large, _ = self._large()
         parts = _parts(self._cache.store.view(), self.prefix, large)
         return snapshot_chunks.encode_parts(parts, self.number, CHUNK_BYTES)
+
+    def contents(self, query: ContentQuery) -> Contents:
+        if not self._count:
+            return iter(())
+        large, _ = self._large()
+        view, counts = self._cache.store.view(), (self._count, self._volatile)
+        return stored_contents(view, self.prefix, large, self.number, counts, query.part)
 
     def restore(self, part: KeyChunk) -> None:
         for key, held in part.values.items():

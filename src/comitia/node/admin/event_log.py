@@ -20,6 +20,7 @@ import msgspec
 from comitia import __version__
 from comitia.kernel.cluster_time import AGREE_MS
 from comitia.node.admin.fault_tolerance import troubles_of
+from comitia.node.admin.integrity import content_facts
 from comitia.node.host import Host
 from comitia.system.io_thread import IOThread
 from comitia.system.periodic import PeriodicTimer
@@ -41,7 +42,9 @@ class NodeEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     node: int
     """The reporting node."""
     kind: str
-    """start, stop, leader, members, peer, disk, clock, alarm, state, or the name of a service."""
+    """A service, or start, stop, leader, members, peer, disk, clock, alarm, state, contents or
+    files.
+    """
     text: str
 
 
@@ -65,6 +68,7 @@ class EventLog:
     def start(self) -> None:
         """Log that the node has started, and begin to poll the node's state for changes to log."""
         self._note("start", f"started, version {__version__}")
+        self._host.file_checks.on_event = partial(self._note, "files")
         self._timer.start()
         self._check()
 
@@ -114,6 +118,7 @@ class EventLog:
         for name, reporter in host.application.reporters.items():
             alarms = ", ".join(reporter.summary().alarms)
             yield f"alarm {name}", alarms and f"{name} has the alarm {alarms}"
+        yield from content_facts(host)
         troubles = [each for each in troubles_of(host) if not each.startswith("the disk")]
         yield "state", troubles[0] if troubles else ""
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from comitia.kernel import NodeId
 from comitia.kernel.message import Record
+from comitia.node.admin.integrity import damage_of, damaged_services
 from comitia.node.tls.certificates import expiry_advice, has_expired
 
 if TYPE_CHECKING:
@@ -74,6 +75,7 @@ def troubles_of(host: Host) -> Iterator[str]:
         yield reason
     if (reason := host.storage.stuck or host.storage.low) is not None:
         yield f"the disk takes no writes: {reason}"
+    yield from damage_of(host)
 
 
 def full_disk(host: Host) -> NodeId | None:
@@ -128,6 +130,8 @@ def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
         yield reason
     if report.disk is not None:
         yield f"the disk takes no writes: {report.disk}"
+    if report.damaged:
+        yield damaged_services(report.damaged)
     if not host.handover.kept_up(report):
         yield f"n{id} is catching up"
 

@@ -26,10 +26,12 @@ from comitia.kernel import Replica, replace
 from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.admin.event_log import EventLog, NodeEvent
 from comitia.node.admin.fault_tolerance import health
+from comitia.node.admin.integrity import repair_events
 from comitia.node.admin.json_http import error_response, json_response, read_body, reject_cross_site
 from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
 from comitia.node.admin.profiling import sample_stacks, set_log_level
 from comitia.node.admin.status import status, unready
+from comitia.node.admin.verification import Verifications, VerifyRequest
 from comitia.node.application_files import whole_digest
 from comitia.node.clocks import wall_ms
 from comitia.node.host import Host
@@ -113,6 +115,7 @@ class AdminApi:
         self._metrics = Metrics(host)
         self._digesting: asyncio.Task[dict[str, object]] | None = None
         self._profiling = False
+        self.verifications = Verifications(host)
         self.events: EventLog | None = None
         """The recorded events of the node, if there are any."""
 
@@ -135,6 +138,7 @@ class AdminApi:
                 Route("/members", self.members, methods=["POST"]),
                 Route("/leader", self.leader, methods=["POST"]),
                 Route("/number", self.number, methods=["POST"]),
+                Route("/verify", self.verify, methods=["POST"]),
                 Route("/backup", self.backup, methods=["POST"]),
                 Route("/{service}/{path:path}", self.service, methods=["GET", "POST"]),
             ],
@@ -177,6 +181,9 @@ class AdminApi:
         events = [] if self.events is None else list(self.events.kept)
         for name, reporter in self._host.application.reporters.items():
             events += (NodeEvent(at, self._host.id, name, text) for at, text in reporter.events())
+        events += (
+            NodeEvent(at, self._host.id, "contents", t) for at, t in repair_events(self._host)
+        )
         return json_response(sorted(events, key=lambda event: event.at_ms))
 
     async def service(self, request: Request) -> Response:
@@ -296,6 +303,20 @@ class AdminApi:
 
         return await self._operation(request, act)
 
+    async def verify(self, request: Request) -> Response:
+        """Check this member's files, or compare the members; see `verification.py`."""
+        body = self._refusal(request) or await read_body(request, BODY_BYTES)
+        if isinstance(body, Response):
+            return body
+        try:
+            asked = msgspec.json.decode(body, type=VerifyRequest)
+        except msgspec.MsgspecError as error:
+            return error_response(400, str(error))
+        if (reason := self._host.waiting) is not None:
+            return error_response(503, reason)
+        answer = await self.verifications.answer(asked)
+        return error_response(409, answer) if isinstance(answer, str) else json_response(answer)
+
     async def backup(self, request: Request) -> Response:
         """Stream a backup that includes all acknowledged writes; see
         `comitia.node.storage.backup_file`.
@@ -313,7 +334,7 @@ class AdminApi:
             pieces = backup_file.stream(self._host)
             head = await anext(pieces)
         except SnapshotBusy as error:
-            return error_response(409, str(error), again=True)
+            return error_response(409, str(error), again=not self._host.repair.doubt)
         except TimeoutError:
             return error_response(504, "no quorum answers: a copy might lack what was acknowledged")
         return StreamingResponse(_joined(head, pieces), media_type="application/octet-stream")
@@ -469,6 +490,7 @@ class HttpServer:
         remaining connections are aborted.
         """
         self._server.stop()
+        self._api.verifications.close()
         for end in (self._api.give_up, self._cut_off, self._task.cancel):
             await asyncio.wait([self._task], timeout=CLOSING_S)
             if self._task.done():

@@ -20,6 +20,7 @@ from prometheus_client.core import (
 from comitia import __version__
 from comitia.node.admin.fault_tolerance import health
 from comitia.node.admin.status import unready
+from comitia.node.content_report import ContentReport
 from comitia.node.host import Host
 from comitia.system.latency_histogram import BOUNDS_S, Durations
 from comitia.system.memory_limit import memory_limit
@@ -113,6 +114,7 @@ class Metrics:
         yield from self._by_peer()
         yield from self._by_service()
         yield from self._by_resource()
+        yield from self._integrity()
         for name in ("comitia_wal_sync_duration_seconds", "etcd_disk_wal_fsync_duration_seconds"):
             yield histogram(name, "Time to make a record durable", storage.syncs)
 
@@ -138,6 +140,48 @@ class Metrics:
             yield from reporter.metrics()
         yield from families.values()
         yield alarms
+
+    def _integrity(self) -> Iterator[Metric]:
+        checks = self._host.file_checks
+        report = self._host.application.content_report() or ContentReport()
+        results = report.services.items()
+        for name, text, values in (
+            (
+                "agreed_seconds",
+                "When the members last agreed, in seconds since 1970; 0 if not since the start",
+                {service: each.agreed_ms / 1000 for service, each in results},
+            ),
+            (
+                "disputed",
+                "Whether the members differ, and no majority agrees",
+                {service: float(each.verdict == "disputed") for service, each in results},
+            ),
+            (
+                "damaged",
+                "Whether this member's data are wrong, and await repair",
+                dict.fromkeys(report.services, 0.0) | {d.service: 1.0 for d in report.damaged},
+            ),
+            (
+                "repaired_seconds",
+                "When this member last repaired its data, in seconds since 1970",
+                {each.service: each.repaired_ms / 1000 for each in report.repaired},
+            ),
+        ):
+            family = GaugeMetricFamily(f"comitia_contents_{name}", text, labels=["service"])
+            for service, value in values.items():
+                family.add_metric([service], value)
+            yield family
+        yield GaugeMetricFamily(
+            "comitia_files_checked_seconds",
+            "When all files were last read, in seconds since 1970; 0 if not since the start",
+            checks.report.checked_ms / 1000,
+        )
+        yield GaugeMetricFamily(
+            "comitia_files_damaged", "Damaged files of the node itself", len(checks.unrepaired)
+        )
+        yield CounterMetricFamily(
+            "comitia_files_repaired", "Files written again from memory", checks.report.repairs
+        )
 
     def _by_resource(self) -> Iterator[Metric]:
         labels = ["resource"]

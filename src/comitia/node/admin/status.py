@@ -11,6 +11,7 @@ import msgspec
 from comitia import __version__, extension
 from comitia.kernel import Replica
 from comitia.node.admin.fault_tolerance import health, outside
+from comitia.node.admin.integrity import Integrity, damaged_services, integrity
 from comitia.node.admin.password_consistency import difference
 from comitia.node.tls.certificates import expiry_advice
 from comitia.system.operator_statistics import Summary, Usage
@@ -112,6 +113,8 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     """The use of each resource that all clients share."""
     settings: dict[str, str] = {}
     """The settings, options and library versions in force; empty from an earlier version."""
+    integrity: Integrity | None = None
+    """The results of comparisons and of checks of files; None from an earlier version."""
 
 
 def status(host: Host, doors: dict[str, str]) -> NodeStatus:
@@ -170,6 +173,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         free=1 + max(host.id, *_numbers(host)),
         troubles={f"n{id}": reason for id, reason in members.troubles},
         quorum=view.quorum,
+        integrity=integrity(host).without_keys(),
         settings={} if links.settings is None else links.settings.values(),
         budget=dict(host.application.budget_usage()),
         level=host.application.supported_level,
@@ -220,6 +224,8 @@ def unready(host: Host) -> list[str]:
         reasons.append(f"n{host.id} is catching up")
     if not isinstance(host.node, Replica) and health(host).tolerates < 0:
         reasons.append("too many members are in trouble: no quorum answers")
+    if host.repair.damaged:
+        reasons.append(damaged_services(host.repair.damaged))
     if host.no_writes is not None:
         reasons.append(f"the disk takes no writes: {host.no_writes}")
     return reasons

@@ -186,6 +186,10 @@ class Compaction:
         self._newest = 0, 0  # the slots of the last two snapshots
         self.durable: Slot = 0
         """The slot of the snapshot with which the log on disk starts."""
+        self.damaged: Slot = 0
+        """The slot of a snapshot whose files are damaged, until another replaces it."""
+        self.with_directory: set[Slot] = set()
+        """The slots of the checkpoints that have files of their own."""
         self.taken = self._attempts = 0
         self.last_s = 0.0
 
@@ -228,7 +232,7 @@ class Compaction:
         if not isinstance(host.node, Replica):
             # There is no application state to save: the node's own state is simply written again.
             self._due_bytes = written + 2 * self.log_bytes
-            self._again()
+            self.rewrite_log()
         elif host.node.keeps or self._is_needed():
             return  # the node decides when, or does not want it yet
         elif host.applied > host.snapshot_slot and time.monotonic() >= self._not_before_s:
@@ -445,7 +449,14 @@ class Compaction:
         try:
             async for some in slices:
                 await run_async(partial(effort.of, writer.add_all, some))
-            await run_async(writer.finish)
+            repairs = slot == self.damaged
+            await run_async(partial(writer.finish, repairs))
+            if repairs:
+                self.damaged = 0
+            if files is None:
+                self.with_directory.discard(slot)
+            elif await run_async(partial(snapshots.has_directory, self._directory, slot)):
+                self.with_directory.add(slot)
         except BaseException:
             self.io_thread.submit(writer.abandon)
             raise
@@ -458,11 +469,12 @@ class Compaction:
         Call this only after the truncation of the log up to `slot` has reached the disk.
         """
         self.durable = slot
+        self.with_directory = {each for each in self.with_directory if each >= slot}
         self._forget(slot)
         self.io_thread.submit(
             trim_heap
         )  # at once: a growing state cannot use the memory of entries
-        self._again()
+        self.rewrite_log()
 
     def _forget(self, slot: Slot, but: Collection[Slot] = ()) -> None:
         """Delete the snapshot files older than `slot`, in the background.
@@ -478,7 +490,8 @@ class Compaction:
 
         self.io_thread.submit(forget)
 
-    def _again(self) -> None:
+    def rewrite_log(self) -> None:
+        """Write the node's state to the log again, so that older segments can be removed."""
         if self._closed:
             return
         self._host.storage.rewrite()

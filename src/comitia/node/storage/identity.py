@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable
+from functools import partial
 from pathlib import Path
 
 import google_crc32c
@@ -362,6 +363,19 @@ class AdmissionGate:
                 log.error("identity not saved", error=str(error))
                 return f"{self._directory / datadir.IDENTITY}: {error.strerror}"
         return None
+
+    async def check_file(self) -> int:
+        """Verify the identity file, and return its size.  Raises SnapshotError and OSError."""
+        path = self._directory / datadir.IDENTITY
+        found = await self.io_thread.run_async(lambda: read(self._directory))
+        if found is not None and found.disk != self._saved.disk and not self.renumbered.is_set():
+            raise SnapshotError(f"{path} is that of another disk")
+        return (await self.io_thread.run_async(path.stat)).st_size
+
+    async def rewrite_file(self) -> None:
+        """Write the identity file again, as it was last saved.  Raises OSError."""
+        if not self.renumbered.is_set():
+            await self.io_thread.run_async(partial(write, self._directory, self._saved))
 
     def save_later(self) -> None:
         """Write the identity file of this node's data directory in the background.

@@ -119,14 +119,17 @@ class SnapshotWriter:
         for chunk in chunks:
             self.add(chunk)
 
-    def finish(self) -> None:
-        """Make the snapshot durable under its name.  Raises OSError."""
+    def finish(self, repairs: bool = False) -> None:
+        """Make the snapshot durable under its name.  Raises OSError.
+
+        If it `repairs` a damaged checkpoint of the same slot, it replaces that one.
+        """
         self._write(framed(b"", self._crc)[0])
         self.digest = b"" if self._tree is None else self._tree.finish()
         self._sync()
         self._close()
         path = snapshot_path(self._directory, self.slot)
-        if self._files is not None and path.exists() and is_checkpoint(path):
+        if self._files is not None and not repairs and path.exists() and is_checkpoint(path):
             self.abandon()  # it has the same state, and two renames could not replace it atomically
         else:
             if self._files is not None:
@@ -197,6 +200,11 @@ def is_checkpoint(path: Path) -> bool:
     """Return whether the snapshot at `path` refers to other files.  Raises SnapshotError."""
     with _open(path) as file:
         return file.read(len(MAGIC)) == CHECKPOINT_MAGIC
+
+
+def has_directory(directory: Path, slot: Slot) -> bool:
+    """Return whether the snapshot of `slot` is a checkpoint with files of its own."""
+    return files_path(directory, slot).exists() and is_checkpoint(snapshot_path(directory, slot))
 
 
 def _open(path: Path) -> BinaryIO:

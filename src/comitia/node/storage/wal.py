@@ -69,7 +69,10 @@ class Wal:
         self._sizes: dict[int, int] = {}  # the size of all segments
         self._frames = 0  # appended to this segment
         self._large = False  # see LARGE_BYTES
+        self._ended = 0  # a segment that takes no further frame
         self.oldest = 1
+        self.needed_from = 1
+        """The segments before this one are removed, or are being removed."""
         self.torn = False
         """Whether `recover` dropped a frame that a crash had cut short."""
         self.steps = 0
@@ -212,6 +215,35 @@ class Wal:
         self._begin(self.segment + 1, room, previous_end=self.end)
         self._frames = 0
 
+    def end_segment(self) -> int:
+        """Let the next append start a new segment, and return the id of the current one."""
+        self._ended = self.segment
+        return self._ended
+
+    def checks(self, mark: int) -> dict[int, Iterator[int]]:
+        """Return, for each segment, an iterator that verifies its frames before `mark`.
+
+        It yields their sizes, may run beside `append`, and raises CorruptLog and OSError.
+        """
+        last, end = divmod(mark, 1 << 40)
+        ids = range(self.oldest, last + 1)
+        return {id: self._check(id, end if id == last else None) for id in ids}
+
+    def _check(self, id: int, end: int | None) -> Iterator[int]:
+        path, begin = self.path(id), FIRST
+        try:
+            if end is None:  # appends to the newest segment need its cached pages
+                disk.drop_cached(path)
+                end = self._checked_header(id + 1).previous_end
+            self._checked_header(id)
+        except ValueError as error:
+            raise CorruptLog(path, 0, "a segment of another node") from error
+        with path.open("rb") as file:
+            data = file.read(end)
+        for _, after in read_frames(path, data, Framing(self._identity, id), end):
+            yield after - begin
+            begin = after
+
     def append(self, items: list[Item]) -> int:
         """Append `items` to the log as one frame, and sync it; return the frame's size in bytes.
 
@@ -229,7 +261,7 @@ class Wal:
 
     def _append(self, items: list[Item], leaving: int) -> int:
         frame = self._framing.frame(items, self.end)
-        if self.end + len(frame) + leaving > self._size:
+        if self.end + len(frame) + leaving > self._size or self.segment == self._ended:
             self.roll(len(frame) + leaving)
             frame = self._framing.frame(items, self.end)
         self._write(frame, self.end)
@@ -254,12 +286,14 @@ class Wal:
 
         Raises OSError; the next call then removes the remaining files.
         """
-        while self.oldest < min(segment, self.segment):
+        self.needed_from = min(segment, self.segment)
+        while self.oldest < self.needed_from:
             path = self.path(self.oldest)
-            if not self._forgotten.exists() and path.stat().st_size == self._segment_bytes:
+            reusable = self.oldest > self._ended and not self._forgotten.exists()
+            if reusable and path.stat().st_size == self._segment_bytes:
                 path.rename(self._forgotten)
             else:
-                path.unlink()
+                path.unlink(missing_ok=True)
             del self._sizes[self.oldest]
             self.oldest += 1
         while self._stale:

@@ -59,8 +59,9 @@ class AddressBook:
         self._places: dict[NodeId, AddressEntry] = {}
         self.on_change: Callable[[], None] = lambda: None
         self.io_thread = IOThread("address book")
-        if path.exists():
-            self._places = {place.id: place for place in decode(path.read_bytes())}
+        self._stored = path.read_bytes() if path.exists() else None
+        if self._stored is not None:
+            self._places = {place.id: place for place in decode(self._stored)}
         for place in configured:
             known = self._places.get(place.id)
             if known is None or known.stamp == 0:
@@ -135,6 +136,21 @@ class AddressBook:
         except OSError as error:  # the others know it, too, and repeat it after a restart
             log.warning("address book not kept", error=str(error))
 
+    async def check_file(self) -> int:
+        """Verify the book's file, and return its size.  Raises AddressBookError and OSError."""
+
+        def check() -> int:
+            if self._stored is not None and self._path.read_bytes() != self._stored:
+                raise AddressBookError(f"{self._path} has changed")
+            return len(self._stored or b"")
+
+        return await self.io_thread.run_async(check)
+
+    async def rewrite_file(self) -> None:
+        """Write the book's file again.  Raises OSError."""
+        places = self.places
+        await self.io_thread.run_async(lambda: self._write(places))
+
     def _write(self, places: tuple[AddressEntry, ...]) -> None:
         self._path.parent.mkdir(parents=True, exist_ok=True)
         making = self._path.with_suffix(".making")
@@ -143,6 +159,7 @@ class AddressBook:
             file.flush()
             sync(file.fileno())
         making.rename(self._path)
+        self._stored = encode(places)
         sync_directory(self._path.parent)
 
 

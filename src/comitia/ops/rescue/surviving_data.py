@@ -19,9 +19,10 @@ from comitia.kernel.stable_state import StableCodec
 from comitia.machines.file_owner import FileError
 from comitia.node.application_interface import Application
 from comitia.node.clocks import wall_ms
-from comitia.node.storage import datadir
+from comitia.node.storage import damage_record, datadir
 from comitia.node.storage import identity as identity_file
 from comitia.node.storage.backup_file import Backup, BackupHeader, write
+from comitia.node.storage.compaction import SnapshotBusy
 from comitia.node.storage.durable_state import DirectoryLocked, Storage
 from comitia.node.storage.snapshots import SnapshotError, read_chunks, snapshot_path
 from comitia.node.storage.wal import identity_in
@@ -95,6 +96,7 @@ class SurvivingData:
             DirectoryLocked,
             BootstrapError,
             FileError,
+            SnapshotBusy,
             SnapshotError,
             ValueError,
             OSError,
@@ -141,6 +143,7 @@ class SurvivingData:
             id: Admission(id, identity.cluster, _read_identity(directory) or DiskIdentity(b""))
             for id, (directory, identity) in identities.items()
         }
+        self._directories = {id: directory for id, (directory, _) in identities.items()}
         nodes = asyncio.run(self._load_copies(identities))
         if not nodes:
             raise ValueError("; ".join(self.unreadable))
@@ -219,6 +222,7 @@ class SurvivingData:
         The resulting state is written to a backup file, which is opened as `self.backup`.
         """
         newest = merge_logs(self.protocol, nodes)
+        _refuse_damaged(self._directories[newest.id])
         self.overwritten = {
             other: count
             for other, node in nodes.items()
@@ -362,6 +366,15 @@ def _check_one_cluster(identities: Mapping[NodeId, tuple[Path, Identity]]) -> No
         raise ValueError(
             f"{' and '.join(map(str, found.values()))} are of different clusters: name the "
             "directories of one"
+        )
+
+
+def _refuse_damaged(directory: Path) -> None:
+    """Raise ValueError if the member of `directory` has found its own data wrong."""
+    for damage in damage_record.read(directory).damaged.values():
+        raise ValueError(
+            f"the data of {damage.service} in {directory} are damaged ({damage.reason}): leave "
+            f"that directory out, or accept its data by deleting {directory / datadir.DAMAGE}"
         )
 
 

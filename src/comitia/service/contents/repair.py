@@ -80,7 +80,9 @@ class Repair:
     async def _keep(self, damage: Damage) -> None:
         """Save a wrong copy that is in memory.  Files are moved when the member restarts."""
         machine, thread = services_of(self._machine).get(damage.service), self.transfers.checking
-        if machine is None or (isinstance(machine, FileOwner) and machine.uses_files):
+        if machine is None or (
+            isinstance(machine, FileOwner) and machine.uses_files and machine.files_survive
+        ):
             return
         try:
             kept = await thread.run_async(partial(self._host.repair.make_kept_directory, damage))

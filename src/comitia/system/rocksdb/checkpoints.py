@@ -16,9 +16,11 @@ from zlib import crc32
 
 import msgspec
 
-from comitia.machines.file_owner import FileError
+from comitia.machines.file_owner import FileDamaged, FileError
 from comitia.system.fsync import sync, sync_directory
 
+RECEIPT: Final = "receipt"
+"""A copy of the receipt in the checkpoint, for checks of its files; earlier versions wrote none."""
 _NO_LINKS: Final = (errno.EXDEV, errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP)
 
 
@@ -37,10 +39,29 @@ def save(work: Path, checkpoint: Path) -> bytes:
 
     Compactions may run meanwhile, but nobody may write.  Raises OSError.
     """
+    name, manifest = _link_tables(work, checkpoint)
+    receipt = msgspec.msgpack.encode(Receipt(name, crc32(manifest)))
+    for path, data in ((checkpoint / name, manifest), (checkpoint / RECEIPT, receipt)):
+        with open(path, "wb") as file:
+            file.write(data)
+            file.flush()
+            sync(file.fileno())
+    sync_directory(checkpoint)
+    sync_directory(checkpoint.parent)
+    return receipt
+
+
+def link_current(work: Path, copy: Path) -> None:
+    """Make `copy` a database with the tables that `work` has now.  Raises OSError."""
+    _write_manifest(copy, *_link_tables(work, copy))
+
+
+def _link_tables(work: Path, checkpoint: Path) -> tuple[str, bytes]:
+    """Link the tables of `work` into a new directory, and return the manifest that lists them."""
     while True:
         shutil.rmtree(checkpoint, ignore_errors=True)
         checkpoint.mkdir(parents=True)
-        name, manifest = before = _manifest(work)
+        before = _manifest(work)
         # RocksDB syncs a table before the manifest lists it, and deletes it only after the manifest
         # has dropped it.  So if the manifest stays the same, all of its tables get a link.  Others
         # may get one too, which RocksDB removes when it opens the copy.
@@ -48,14 +69,7 @@ def save(work: Path, checkpoint: Path) -> bytes:
             with contextlib.suppress(FileNotFoundError):
                 _link(table, checkpoint / table.name)
         if _manifest(work) == before:
-            break
-    with open(checkpoint / name, "wb") as file:
-        file.write(manifest)
-        file.flush()
-        sync(file.fileno())
-    sync_directory(checkpoint)
-    sync_directory(checkpoint.parent)
-    return msgspec.msgpack.encode(Receipt(name, crc32(manifest)))
+            return before
 
 
 def _manifest(work: Path) -> tuple[str, bytes]:
@@ -72,16 +86,30 @@ def _manifest(work: Path) -> tuple[str, bytes]:
 def load(checkpoint: Path, receipt: bytes, work: Path) -> None:
     """Fill the empty directory `work` with the database of `checkpoint`, which stays unchanged.
 
-    Raises OSError, and FileError if the manifest is not the one that `receipt` describes.
+    Raises OSError, and FileDamaged if the manifest is not the one that `receipt` describes.
     """
     expected = msgspec.msgpack.decode(receipt, type=Receipt)
     manifest = (checkpoint / expected.manifest).read_bytes()
     if crc32(manifest) != expected.checksum:
-        raise FileError(f"{checkpoint / expected.manifest} is damaged: its checksum is wrong")
+        raise FileDamaged(f"{checkpoint / expected.manifest} is damaged: its checksum is wrong")
     for table in checkpoint.glob("*.sst"):
         _link(table, work / table.name)
-    (work / expected.manifest).write_bytes(manifest)
-    (work / "CURRENT").write_text(f"{expected.manifest}\n")
+    _write_manifest(work, expected.manifest, manifest)
+
+
+def load_without_snapshot(checkpoint: Path, work: Path) -> None:
+    """Do what `load` does, with the receipt in the checkpoint itself."""
+    if (path := checkpoint / RECEIPT).exists():
+        receipt = path.read_bytes()
+    else:
+        path = min(checkpoint.glob("MANIFEST-*"), default=checkpoint / "MANIFEST")
+        receipt = msgspec.msgpack.encode(Receipt(path.name, crc32(path.read_bytes())))
+    load(checkpoint, receipt, work)
+
+
+def _write_manifest(work: Path, name: str, manifest: bytes) -> None:
+    (work / name).write_bytes(manifest)
+    (work / "CURRENT").write_text(f"{name}\n")
 
 
 def _link(source: Path, target: Path) -> None:

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import rocksdict
 
-from comitia.machines.file_owner import FileError
+from comitia.machines.file_owner import FileDamaged, FileError
 from comitia.machines.store import Changes
 
 WRITE_BUFFER_BYTES = 32 << 20
@@ -31,12 +31,18 @@ OPEN_FILES: Final = 256
 """Part of the descriptors that `comitia.service.file_descriptors` keeps from clients."""
 
 _STALL: Final = "Result incomplete"
+_DAMAGE: Final = ("Corruption", "No such file or directory")
 
 
-def _options(create: bool) -> rocksdict.Options:
+def _failure(directory: Path, error: Exception) -> FileError:
+    damaged = any(words in str(error) for words in _DAMAGE)
+    return (FileDamaged if damaged else FileError)(f"{directory}: {error}")
+
+
+def _options(create: bool, readonly: bool = False) -> rocksdict.Options:
     table = rocksdict.BlockBasedOptions()
     table.set_bloom_filter(10, False)  # each write of a new key first looks for an old one
-    table.set_block_cache(rocksdict.Cache(BLOCK_CACHE_BYTES))
+    table.set_block_cache(rocksdict.Cache(1 << 20 if readonly else BLOCK_CACHE_BYTES))
     table.set_cache_index_and_filter_blocks(True)
     table.set_index_type(rocksdict.BlockBasedIndexType.two_level_index_search())
     table.set_partition_filters(True)
@@ -51,7 +57,7 @@ def _options(create: bool) -> rocksdict.Options:
     options.set_target_file_size_multiplier(2)
     # Otherwise the space of deleted keys is freed only when enough new ones are written.
     options.add_compact_on_deletion_collector_factory(0, 0, 0.5)
-    options.set_max_open_files(OPEN_FILES)
+    options.set_max_open_files(20 if readonly else OPEN_FILES)
     options.set_table_cache_num_shard_bits(2)
     options.set_bytes_per_sync(1 << 20)  # one large sync would delay those of the member's log
     options.set_avoid_unnecessary_blocking_io(True)  # a closed iterator deletes no files itself
@@ -65,19 +71,24 @@ def _options(create: bool) -> rocksdict.Options:
 class Database:
     """The RocksDB database in one directory.  Every method raises FileError if it fails."""
 
-    def __init__(self, directory: Path, create: bool) -> None:
-        """Open the database in `directory`; with `create`, make an empty one."""
+    def __init__(self, directory: Path, create: bool, readonly: bool = False) -> None:
+        """Open the database in `directory`; with `create`, make an empty one.
+
+        A `readonly` one is for a single scan, and takes little memory and few descriptors.
+        """
         self.directory = directory
         self._writing = rocksdict.WriteOptions()
         self._writing.disable_wal = True  # type: ignore[assignment, method-assign]
         self._writing.no_slowdown = True
         try:
-            self._db = rocksdict.Rdict(str(directory), _options(create))
+            kinds, options = rocksdict.AccessType, _options(create, readonly)
+            access = kinds.read_only() if readonly else kinds.read_write()
+            self._db = rocksdict.Rdict(str(directory), options, access_type=access)
         except Exception as error:  # the binding raises nothing more specific
             raise self._failure(error) from error
 
     def _failure(self, error: Exception) -> FileError:
-        return FileError(f"{self.directory}: {error}")
+        return _failure(self.directory, error)
 
     def get(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the values of `keys`; other threads run meanwhile."""
@@ -157,4 +168,4 @@ class DatabaseIterator:
         try:
             iterator.status()
         except Exception as error:
-            raise FileError(f"{self._directory}: {error}") from error
+            raise _failure(self._directory, error) from error

@@ -13,7 +13,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
-from comitia.machines.file_owner import FileError, FileHost
+from comitia.machines.file_owner import FileDamaged, FileError, FileHost
 from comitia.machines.store import Checkpoint, Store
 from comitia.system import seams
 from comitia.system.rocksdb import checkpoints
@@ -53,6 +53,10 @@ class RocksDisk:
             work = Path(tempfile.mkdtemp(prefix="work-", dir=directory))
             if checkpoint is not None:
                 checkpoints.load(Path(checkpoint.directory), checkpoint.receipt, work)
+        except FileDamaged:
+            raise
+        except FileNotFoundError as error:
+            raise FileDamaged(f"{error.filename} is missing") from error
         except OSError as error:
             raise FileError(f"{error.filename or directory}: {error.strerror}") from error
         if seams.simulator is not None:

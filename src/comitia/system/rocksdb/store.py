@@ -21,11 +21,11 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from sortedcontainers import SortedDict
 
 from comitia.kernel.coverage_marks import mark
-from comitia.machines.file_owner import FileError, FileHost
+from comitia.machines.file_owner import FileDamaged, FileError, FileHost
 from comitia.machines.store import Changes, DiskSpace, View
 from comitia.system import time
 from comitia.system.io_thread import CLOSING_S, IOJob, IOThread
-from comitia.system.rocksdb import checkpoints
+from comitia.system.rocksdb import checkpoints, verification
 from comitia.system.rocksdb.space import SpaceKeeper
 
 if TYPE_CHECKING:
@@ -163,11 +163,24 @@ class RocksStore:
         try:
             self._database.write({})  # it fails after a flush or a compaction has
             return self._space.check(data_bytes)
-        except OSError as error:
-            self._fail(FileError(f"{self._database.directory}: {error.strerror}"))
         except FileError as error:
             self._fail(error)
+        except OSError as error:
+            kind = FileDamaged if isinstance(error, FileNotFoundError) else FileError
+            self._fail(kind(f"{self._database.directory}: {error.strerror}"))
         return DiskSpace(is_low=True)
+
+    def check_files(self) -> Iterator[int]:
+        self._check()
+        try:
+            yield from verification.check_store(self._database.directory)
+        except FileDamaged as error:
+            if self._closed:
+                raise FileError("a snapshot has replaced the store") from error
+            raise self._fail(error) from None
+
+    def check_checkpoint(self, directory: str) -> Iterator[int]:
+        return verification.check_checkpoint(Path(directory), self._database.directory.parent)
 
     def close(self) -> None:
         if not self._closed:
@@ -178,7 +191,8 @@ class RocksStore:
         self._space.drain(CLOSING_S)
         with contextlib.suppress(FileError):  # closing flushes, but nobody reads these files again
             self._database.close()
-        shutil.rmtree(self._database.directory, ignore_errors=True)
+        if not isinstance(self._failure, FileDamaged):  # the repair keeps it aside
+            shutil.rmtree(self._database.directory, ignore_errors=True)
 
     # -- failures --
 
@@ -202,10 +216,13 @@ class RocksStore:
             raise self._fail(FileError(f"{self._database.directory}: out of memory")) from error
 
     def _fail(self, error: FileError) -> FileError:
-        """Stop the member, even if the caller, such as a timer, loses the returned error."""
+        """Tell the member, even if the caller, such as a timer, loses the returned error."""
         if self._failure is None:
             self._failure = error
-            self._host.fail(error)
+            if not isinstance(error, FileDamaged):
+                self._host.fail(error)
+            elif not self._closed:  # an old view may miss the files of a replaced store
+                self._host.report_damage(str(error))
         return error
 
 

@@ -27,8 +27,9 @@ from comitia.system.operator_statistics import OUTDATED
 def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) -> None:
     """Show every node and service, and how many more nodes may fail.
 
-    The exit code is 0 if the cluster serves, no service has an alarm, and every member is up,
-    admitted by its peers, caught up and has free disk space.  Otherwise it is 1.
+    The exit code is 0 if the cluster serves, no service has an alarm, no data are known to differ,
+    and every member is up, admitted by its peers, caught up and has free disk space.  Otherwise
+    it is 1.
     """
     import msgspec
 
@@ -40,6 +41,7 @@ def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) ->
             "verdict": health.verdict,
             "tolerates": max(0, health.tolerates),
             "nodes": [found[id] for id in sorted(found)],
+            "data": health.data,
             "services": health.services,
             "differences": setting_differences(found),
             "unreachable": {f"n{id}": reason for id, reason in sorted(failed.items())},
@@ -95,7 +97,7 @@ def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int
         )
     _print_aligned(rows)
     _print_aligned([_service_row(service) for service in health.services])
-    for line in (*extension_usage(found), *describe_differences(found)):
+    for line in (health.data.line(), *extension_usage(found), *describe_differences(found)):
         click.echo(line)
     for note in health.notes:
         click.echo(f"! {note}")

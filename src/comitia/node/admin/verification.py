@@ -1,0 +1,72 @@
+"""Serves `POST /verify`.  A check may take hours, so the operator gets a ticket, and polls."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Literal
+
+import msgspec
+
+from comitia.node.admin.integrity import Integrity, integrity
+from comitia.system import random
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
+
+MAX_TICKETS = 64
+WAIT_S = 0.2
+"""A request waits this long for the result, so that a small cluster needs no second one."""
+
+
+class VerifyRequest(msgspec.Struct, forbid_unknown_fields=True):
+    """The body of `POST /verify`."""
+
+    task: Literal["files", "contents"]
+    ticket: str = ""
+    """That of an earlier answer.  With an unknown one, as after a restart, the task begins anew."""
+
+
+class Verification(msgspec.Struct):
+    """The answer to `POST /verify`."""
+
+    ticket: str
+    done: bool
+    """Whether `integrity` has the result of a check that began after the ticket was issued."""
+    integrity: Integrity
+
+
+class Verifications:
+    """The tasks that operators have asked of one member."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._tasks: dict[str, asyncio.Task[Integrity | str]] = {}
+
+    async def answer(self, request: VerifyRequest) -> Verification | str:
+        """Return the state of the task, or why it has failed."""
+        if (ticket := request.ticket) not in self._tasks:
+            if len(self._tasks) >= MAX_TICKETS:
+                self._tasks.pop(next(iter(self._tasks))).cancel()
+            ticket = random.token_hex(8)
+            self._tasks[ticket] = asyncio.create_task(self._run(request.task))
+        await asyncio.wait([task := self._tasks[ticket]], timeout=WAIT_S)
+        if task.cancelled() or not task.done():
+            return Verification(ticket, False, integrity(self._host))
+        result = task.result()
+        return result if isinstance(result, str) else Verification(ticket, True, result)
+
+    async def _run(self, task: str) -> Integrity | str:
+        host = self._host
+        if task == "files":
+            return Integrity(await host.file_checks.check_now(), host.application.content_report())
+        try:
+            if await host.application.compare_contents() is None:
+                return f"the members of this {host.protocol.name} cluster cannot compare their data"
+        except TimeoutError as error:
+            return str(error)
+        return integrity(host)
+
+    def close(self) -> None:
+        """Cancel all tasks."""
+        for task in self._tasks.values():
+            task.cancel()

@@ -1,0 +1,159 @@
+"""Verifies the files that the node writes itself, and writes damaged ones again.
+
+Only a start reads these files, so damage would otherwise show when it is too late.  A running node
+has all their contents in memory, and needs no peer for the repair.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from comitia.kernel import Replica
+from comitia.node.storage import damage_record, datadir, snapshots
+from comitia.node.storage.snapshots import SnapshotError
+from comitia.node.storage.wal_segment import CorruptLog
+from comitia.node.transport.address_book import AddressBookError
+from comitia.system import disk
+from comitia.system.io_thread import IOThread
+
+if TYPE_CHECKING:
+    from comitia.node.delivery import Delivery
+
+STEP_BYTES = 256 << 10
+STEP_ITEMS = 500
+POLL_S = 0.02
+
+FILE_ERRORS = (CorruptLog, SnapshotError, AddressBookError, OSError)
+
+
+class OwnFiles:
+    """Each `check_` method yields the bytes of its steps, and raises one of `FILE_ERRORS`.
+
+    Each `repair_` method returns when the new file is durable, which may be never.
+    """
+
+    def __init__(self, host: Delivery, directory: Path) -> None:
+        self._host, self._directory = host, directory
+        self._snapshots = directory / datadir.SNAPSHOTS
+        self.io_thread = IOThread("file checks")
+
+    async def size(self) -> int:
+        """Return the approximate bytes of the log and the snapshot."""
+        size = self._host.storage.wal.used_bytes
+        path = snapshots.snapshot_path(self._snapshots, self._host.compaction.durable)
+        with suppress(OSError):  # there may be none, and `check_snapshot` knows
+            size += (await self.io_thread.run_async(path.stat)).st_size
+        return size
+
+    async def require_directory(self) -> None:
+        """Raise OSError if the directory itself is gone: a repair might write to another disk."""
+
+        def compare() -> None:
+            (self._directory / datadir.WAL).stat()
+            found = (self._directory / datadir.LOCK).stat()
+            if not os.path.samestat(found, os.fstat(self._host.storage.lock)):
+                raise OSError(f"{self._directory} was replaced")
+
+        await self.io_thread.run_async(compare)
+
+    async def _in_thread(self, sizes: Iterator[int]) -> AsyncIterator[int]:
+        def step() -> int:
+            total = 0
+            for count, size in enumerate(sizes):
+                if (total := total + size) >= STEP_BYTES or count >= STEP_ITEMS:
+                    break
+            return total
+
+        while size := await self.io_thread.run_async(step):
+            yield size
+
+    async def check_identity(self) -> AsyncIterator[int]:
+        """Verify the identity's checksum."""
+        if (gate := self._host.links.gate) is not None:
+            yield await gate.check_file()
+
+    async def repair_identity(self) -> None:
+        """Write the identity again."""
+        assert self._host.links.gate is not None
+        await self._host.links.gate.rewrite_file()
+
+    async def check_address_book(self) -> AsyncIterator[int]:
+        """Compare the address book, which has no checksum, with what was written."""
+        yield await self._host.links.book.check_file()
+
+    async def repair_address_book(self) -> None:
+        """Write the address book again."""
+        await self._host.links.book.rewrite_file()
+
+    async def check_damage_record(self) -> AsyncIterator[int]:
+        """Verify that a start could read the record of damage, if there is one."""
+        await self.io_thread.run_async(lambda: damage_record.read(self._directory))
+        yield 0
+
+    async def repair_damage_record(self) -> None:
+        """Write the record of damage again."""
+        repair = self._host.repair
+        await repair.io_thread.run_async(
+            partial(damage_record.write, self._directory, repair.record)
+        )
+
+    async def check_log(self) -> AsyncIterator[int]:
+        """Verify each record of the write-ahead log that is durable now."""
+        storage = self._host.storage
+        for segment, sizes in storage.wal.checks(storage.mark).items():
+            try:
+                async for size in self._in_thread(sizes):
+                    yield size
+            except FILE_ERRORS:
+                if segment >= storage.wal.needed_from:
+                    raise
+
+    async def repair_log(self) -> None:
+        """Write the node's state to a new segment, which replaces all present ones."""
+        storage = self._host.storage
+        await _until(lambda: storage.values is not None and not storage.rewriting)
+        last = storage.wal.end_segment()
+        self._host.compaction.rewrite_log()
+        await _until(lambda: storage.wal.oldest > last)
+
+    async def check_snapshot(self) -> AsyncIterator[int]:
+        """Verify the snapshot with which the log starts, and the files that belong to it."""
+        compaction = self._host.compaction
+        if not compaction.durable:
+            return
+        await _until(lambda: not compaction.running)  # it may replace the snapshot of its slot
+        slot, taken = compaction.durable, compaction.taken
+        path = snapshots.snapshot_path(self._snapshots, slot)
+        try:
+            await self.io_thread.run_async(lambda: disk.drop_cached(path))
+            async for size in self._in_thread(map(len, snapshots.read_chunks(path))):
+                yield size
+            if slot in compaction.with_directory:
+                directory = snapshots.files_path(self._snapshots, slot)
+                for size in self._host.application.files.check_checkpoint(directory):
+                    yield size
+        except FILE_ERRORS:
+            await _until(lambda: not compaction.running)
+            if (slot, taken) == (compaction.durable, compaction.taken):
+                raise
+
+    async def repair_snapshot(self) -> None:
+        """Take a new snapshot, or wait for the next if the protocol chooses their slots."""
+        host, compaction = self._host, self._host.compaction
+        slot = compaction.damaged = compaction.durable
+        assert isinstance(host.node, Replica)
+        if not host.node.keeps:
+            await _until(lambda: compaction.may_begin)
+            compaction.begin()
+        await _until(lambda: compaction.durable != slot or not compaction.damaged)
+
+
+async def _until(condition: Callable[[], bool]) -> None:
+    while not condition():
+        await asyncio.sleep(POLL_S)

@@ -1,0 +1,91 @@
+"""Tells from the statuses of the nodes when their data last agreed, and what differs now."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from comitia.node.admin.integrity import describe
+from comitia.node.admin.status import NodeStatus
+from comitia.node.content_report import ContentReport, ServiceComparison
+from comitia.ops.cluster_status import node_names
+
+RECENT_MS = 24 * 3_600_000
+"""The status mentions a repair for this long."""
+
+
+class Agreement(msgspec.Struct, frozen=True):
+    """The latest comparisons of all services."""
+
+    compares: bool = False
+    """Whether the cluster has members to compare, and a protocol and a version that can."""
+    agreed_ms: int = 0
+    """The cluster time since which the members have agreed on each service; 0 if not on all."""
+    age_s: int = 0
+    absent: tuple[int, ...] = ()
+    """The members that have missed the latest comparison of some service."""
+    disputes: tuple[str, ...] = ()
+    """The differences that the members cannot repair."""
+
+    def line(self) -> str:
+        """Return a summary for `comitia status`."""
+        if not self.compares:
+            return "data: not compared between members"
+        if not self.agreed_ms:
+            return "data: not known to agree yet; `comitia verify` compares them now"
+        without = f"; the latest comparison lacks {node_names(self.absent)}" if self.absent else ""
+        return f"data: the members last agreed {_duration(self.age_s)} ago{without}"
+
+
+def agreement_of(found: Mapping[int, NodeStatus], reference: NodeStatus) -> Agreement:
+    """Combine the members' reports; each service's latest comparison counts."""
+    reports, members = _reports(found), {*reference.voters, *reference.learners}
+    latest: dict[str, ServiceComparison] = {}
+    agreed: dict[str, int] = {}
+    disputes: dict[str, str] = {}
+    for id in sorted(members & reports.keys()):
+        for name, result in reports[id].services.items():
+            latest[name] = max(latest.get(name, result), result, key=lambda each: each.slot)
+            agreed[name] = max(agreed.get(name, 0), result.agreed_ms)
+            if result.verdict == "disputed":
+                disputes.setdefault(name, f"{describe(name, result)}: see docs/integrity.md")
+    present = members.intersection(*(each.agreeing + each.differing for each in latest.values()))
+    agreed_ms = min(agreed.values(), default=0)
+    now_ms = reference.now_ms - reference.clocks.get(f"n{reference.node}", 0)
+    return Agreement(
+        bool(reports) and len(members) > 1,
+        agreed_ms,
+        agreed_ms and max(0, now_ms - agreed_ms) // 1000,
+        tuple(sorted(members - present)),
+        tuple(disputes.values()),
+    )
+
+
+def repair_notes(found: Mapping[int, NodeStatus]) -> Iterator[str]:
+    """Yield a line for each repair that is in progress or recent."""
+    for id, report in _reports(found).items():
+        for damage in report.damaged:
+            yield f"n{id}: {damage.service}: {damage.reason}; repair: {report.repair}"
+        recent = {
+            d.service for d in report.repaired if found[id].now_ms < d.repaired_ms + RECENT_MS
+        }
+        if recent:
+            yield (
+                f"n{id} has repaired its data of {', '.join(sorted(recent))}: "
+                "see `comitia events`, and check its disk and memory"
+            )
+
+
+def _reports(found: Mapping[int, NodeStatus]) -> dict[int, ContentReport]:
+    return {
+        id: status.integrity.contents
+        for id, status in sorted(found.items())
+        if status.integrity and status.integrity.contents
+    }
+
+
+def _duration(seconds: int) -> str:
+    if seconds < 120:
+        return f"{seconds} s"
+    return f"{seconds // 60} min" if seconds < 7200 else f"{seconds // 3600} h"

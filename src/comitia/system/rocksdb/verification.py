@@ -1,0 +1,74 @@
+"""Reads every block of a store or of a checkpoint, so that RocksDB verifies its checksum.
+
+The running database would answer from its cache, and from open files that were removed.  So the
+check opens a copy of hard links, as a restart would.
+"""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections.abc import Callable, Generator, Iterator
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from comitia.machines.file_owner import FileDamaged
+from comitia.system import seams
+from comitia.system.io_thread import IOThread
+from comitia.system.rocksdb import checkpoints
+
+STEP_BYTES: Final = 256 << 10
+ROW_BYTES: Final = 128
+"""A row counts as at least this large, so that small ones do not take much processor time."""
+_END: Final = b"\xff" * 8  # after every key of a store
+
+
+def check_store(work: Path) -> Iterator[int]:
+    """Verify the flushed part of the running database in `work`; see `FileOwner.check_files`."""
+    return _in_thread(_read(work, work.parent, checkpoints.link_current))
+
+
+def check_checkpoint(checkpoint: Path, scratch: Path) -> Iterator[int]:
+    """Verify a checkpoint, with the copy below `scratch`."""
+    return _in_thread(_read(checkpoint, scratch, checkpoints.load_without_snapshot))
+
+
+def _read(source: Path, scratch: Path, link: Callable[[Path, Path], None]) -> Generator[int]:
+    if seams.simulator is not None:  # its stand-in for RocksDB has no blocks
+        return
+    from comitia.system.rocksdb.database import Database
+
+    scratch.mkdir(exist_ok=True)
+    copy = Path(tempfile.mkdtemp(prefix="work-", dir=scratch))
+    try:
+        link(source, copy)
+        size = 0
+        for key, value in Database(copy, create=False, readonly=True).iterator().scan(b"", _END):
+            if (size := size + max(ROW_BYTES, len(key) + len(value))) >= STEP_BYTES:
+                yield size
+                size = 0
+        yield size
+    except FileNotFoundError as error:
+        raise FileDamaged(f"{error.filename} is missing") from error
+    except (ValueError, msgspec.DecodeError) as error:
+        raise FileDamaged(f"{source}: the name of its manifest is damaged") from error
+    except FileDamaged as error:
+        raise FileDamaged(str(error).replace(str(copy), str(source))) from error
+    finally:
+        shutil.rmtree(copy, ignore_errors=True)
+
+
+def _in_thread(steps: Generator[int]) -> Iterator[int]:
+    thread = IOThread("store checks")
+    try:
+        while True:
+            job = thread.submit(lambda: next(steps, None))
+            while not job.wait(0):
+                yield 0
+            if (size := job.result()) is None:
+                return
+            yield size
+    finally:
+        thread.submit(steps.close)
