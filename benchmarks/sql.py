@@ -23,7 +23,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import repeat
 from pathlib import Path
@@ -97,8 +97,11 @@ class SqlDriver(Driver):
 
 def with_children(pids: Sequence[int]) -> list[int]:
     """Return `pids` and the processes that they have started."""
-    lists = [path for pid in pids for path in Path(f"/proc/{pid}/task").glob("*/children")]
-    return [*pids, *(int(child) for path in lists for child in path.read_text().split())]
+    found = list(pids)
+    for path in [path for pid in pids for path in Path(f"/proc/{pid}/task").glob("*/children")]:
+        with suppress(FileNotFoundError):  # the thread has ended
+            found += map(int, path.read_text().split())
+    return found
 
 
 def report(

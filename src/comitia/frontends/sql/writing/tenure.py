@@ -33,7 +33,9 @@ if TYPE_CHECKING:
     from comitia.frontends.sql.databases import Databases
 
 EARLY_S = 0.03
-"""Early answers stay announced for this long after the last commit that needed them is decided."""
+"""Early answers stay announced for this long after they were last needed, and two more rounds."""
+MAX_ROUND_S = 0.05
+"""A longer round of the log counts as this long, so that one stall causes no further delays."""
 
 
 class _Announcement(Enum):
@@ -60,9 +62,13 @@ class Tenure:
         it.
         """
         self._revealed = 0  # the last commit on which an early answer rests
+        self._awaited = 0  # the last commit for which another answer has had to wait
         self._verdict: Error | None = None  # of the group that has failed
         self._waiters: list[tuple[int, asyncio.Future[None]]] = []
         self._announcement, self._needed_s = _Announcement.NONE, 0.0
+        self._round_s = 0.0
+        self._due = 0  # the group leaves once it has this commit
+        self._gathering: asyncio.Future[None] | None = None
         self._loop = asyncio.get_running_loop()
         self._sender: asyncio.Task[None] | None = self._loop.create_task(self._begin())
 
@@ -96,7 +102,7 @@ class Tenure:
         """
         before = self.published
         try:
-            reply = await request(self._sender is None)
+            reply = await request(self._sender is None and before + 1 >= self._due)
         except HranaError as failed:
             reply = Reply(error=failed.error)
         except asyncio.CancelledError:
@@ -108,13 +114,33 @@ class Tenure:
             unknown = self.sent > before
             raise failure(OUTCOME_UNKNOWN, error.message) if unknown else HranaError(error)
         self.published = max(self.published, reply.commit)
+        if self.published >= self._due:
+            self.hurry()
         if self._sender is None and self.error is None and self.published > self.sent:
             self._sender = self._loop.create_task(self._send_groups(reply.piece))
         return reply
 
+    def hurry(self) -> None:
+        """Let the open group leave without waiting for further commits."""
+        self._due = 0
+        if self._gathering is not None and not self._gathering.done():
+            self._gathering.set_result(None)
+
+    async def _gather(self) -> None:
+        """Give the clients of the last group a round's time to join the next.
+
+        Otherwise clients split into two groups that take turns, and each commit takes two rounds.
+        """
+        self._gathering = self._loop.create_future()
+        timer = self._loop.call_later(self._round_s, self.hurry)
+        await self._gathering
+        timer.cancel()
+
     async def _send_groups(self, piece: EntryPiece | None) -> None:
         try:
             while self.published > self.sent:
+                if piece is None and self.published < self._due:
+                    await self._gather()
                 piece = piece or await self._piece(self.ask(messages.NextPiece(self.id)))
                 while not piece.completes:
                     mark("sql.entry_in_pieces")
@@ -139,13 +165,16 @@ class Tenure:
     async def _send_last(self, piece: EntryPiece) -> None:
         if self.error is not None:  # its clients were told that it has no effect
             raise HranaError(self.error)
-        self.sent = piece.completes
+        self.sent, sent_s = piece.completes, self._loop.time()
         self._on_change()  # the claim's release may follow in the same round
         if (outcome := await self._send(piece)) != OK:
             raise error_for(outcome)
         if self.is_ahead:
             self._needed_s = self._loop.time()
-        self.decided = piece.completes
+        self._round_s = min(self._loop.time() - sent_s, MAX_ROUND_S)
+        if self.answers_early and self._awaited <= self.sent:
+            self._due = self.published + self.sent - self.decided
+        self.decided = self.sent
         self._databases.totals["groups"] += 1
         self._wake()
 
@@ -200,21 +229,29 @@ class Tenure:
         if independent and self.answers_early:
             self._revealed = max(self._revealed, commit)
             return
-        if self._announcement is _Announcement.NONE and not self.claim.released:
-            self._announcement = _Announcement.SENT
-            self._announce(early=True)
+        self._awaited = max(self._awaited, commit)
+        if commit > self.sent:
+            self.hurry()
         try:
             await self.decision(commit)
         except HranaError:
             raise lock_lost() from None
         self._needed_s = self._loop.time()
 
+    def expect_successor(self) -> None:
+        """Announce early answers, because transactions follow each other closely."""
+        self._needed_s = self._loop.time()
+        if self._announcement is _Announcement.NONE and not self.claim.released:
+            self._announcement = _Announcement.SENT
+            self._announce(early=True)
+
     def withdraw_announcement(self) -> None:
         """Let the other members read without waiting, if no early answer has been needed lately."""
-        needed = self.is_ahead or self._loop.time() < self._needed_s + EARLY_S
+        needed = self.is_ahead or self._loop.time() < self._needed_s + EARLY_S + 2 * self._round_s
         if self.answers_early and not needed and not self.claim.released:
             self._announcement = _Announcement.NONE
             self._announce(early=False)
+            self.hurry()
 
     def _announce(self, early: bool) -> None:
         def answered(outcome: object) -> None:

@@ -250,6 +250,8 @@ class Writer:
             is_over = self._last_turn_s <= now_s or self._used_s + KEEP_S <= now_s
             if is_over and tenure.sent >= tenure.published:
                 tenure.claim.release()
+            elif is_over:
+                tenure.hurry()
         elif queue[0].write is not None and not tenure.runs_ahead:
             queue.popleft().succeed(None)
             self.changed()
@@ -259,6 +261,8 @@ class Writer:
             self._batches.add(batch)
             batch.add_done_callback(self._batches.remove)
         elif (future := queue.popleft().future) is not None and not future.done():
+            if tenure.published > tenure.decided:
+                tenure.expect_successor()
             self._lock = LocalLock(tenure)
             future.set_result(self._lock)
         else:  # its task was cancelled
