@@ -4,6 +4,7 @@ outcome.
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -149,7 +150,8 @@ def build(
     sizes = protocol.sizes if settings.nodes is None else (settings.nodes,)
     clients = 0 if idle else settings.clients
     plan = draw_plan(rng, faults, sizes, clients, Rng(seed, "identity"))
-    drawn = {name: rng.choose(values) for name, values in sorted(protocol.stress.items())}
+    stress = _accepted(protocol, protocol.stress)
+    drawn = {name: rng.choose(values) for name, values in sorted(stress.items())}
     if rng.below(2):
         drawn = {}  # half of the seeds test the default options
     voters = tuple(range(1, plan.voters + 1))
@@ -160,14 +162,12 @@ def build(
         makers.update(dict.fromkeys(liars, lying))
         adversary = Adversary(liars)
     rolling = {
-        name: values
-        for name, values in protocol.stress.items()
-        if name not in protocol.equal_options
+        name: values for name, values in stress.items() if name not in protocol.equal_options
     }
     initial = dict.fromkeys(range(1, plan.voters + plan.spares + 1), drawn)
     own = Rng(seed, "options")
     if drawn and own.below(2):
-        rolling |= protocol.mixed
+        rolling |= _accepted(protocol, protocol.mixed)
         free = [name for name in rolling if isinstance(protocol.uniformity.get(name), Free)]
         for id in initial:
             initial[id] = drawn | {name: own.choose(rolling[name]) for name in free}
@@ -199,6 +199,18 @@ def serves(protocol: Protocol, settings: Settings) -> bool:
         type(protocol.make(id, voters, **settings.options)).on_request is not Node.on_request
         for id in voters
     )
+
+
+def _accepted(protocol: Protocol, table: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return `table` without the declared options that `make` does not take.
+
+    A user's variant of a protocol may replace `make` with a function that fixes them.
+    """
+    parameters = inspect.signature(protocol.make).parameters
+    if any(each.kind is each.VAR_KEYWORD for each in parameters.values()):
+        return table
+    fixed = protocol.uniformity.keys() - parameters.keys()
+    return {name: values for name, values in table.items() if name not in fixed}
 
 
 def _make(
