@@ -63,6 +63,7 @@ class MemberChecks:
         self._after(host, "_restore", self._restored)
         self._after(host.storage, "recover", self._recovered)
         self._after(host.repair, "update", self._reported)
+        self._after(host.file_checks, "note_damage", self._found_damage)
         vars(host.storage)["commit"] = partial(self._commit, host.storage.commit)
 
     def _after(self, owner: object, name: str, check: Callable[..., None]) -> None:
@@ -138,6 +139,11 @@ class MemberChecks:
             self._fail("no-alarms", f"reports damage that no fault has caused: {record.damaged}")
         if record.disputed and not history.altered:
             self._fail("no-alarms", f"reports that the members differ: {record.disputed}")
+
+    def _found_damage(self, _: None) -> None:
+        if self._host.id not in self._history.suspect and self._process.alive:
+            found = self._host.file_checks.unrepaired
+            self._fail("no-alarms", f"reports damage that no fault has caused: {found}")
 
     # -- the write-ahead log --
 

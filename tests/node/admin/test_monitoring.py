@@ -177,6 +177,9 @@ def test_nodes_that_all_run_and_serve_nobody_raise_an_alert(tmp_path: Path) -> N
         ("RequestsFail", "comitia_service_failures_total", 'service="etcd"', "0+1x50", "0+50x50"),
         ("MemoryScarce", "process_resident_memory_bytes", "", "70x50", "90x50"),
         ("BudgetNearlyUsed", "comitia_budget_used", 'resource="connections"', "70x50", "90x50"),
+        ("DataDisputed", "comitia_contents_disputed", 'service="sql"', "0x50", "1x50"),
+        ("DataDamaged", "comitia_contents_damaged", 'service="sql"', "0x45 1x5", "1x50"),
+        ("DataRepaired", "comitia_files_repaired_total", "", "3x50", "3x40 4x10"),
         ("ClientsRefused", "comitia_budget_refused_total", "", "3x50", "3x40 4x10"),
     ],
 )

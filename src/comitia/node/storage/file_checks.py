@@ -142,13 +142,17 @@ class FileChecks:
             skipped.append(f"{owner}: {error}")
         return None
 
-    async def _repair(
-        self, finding: FileFinding, repair: Callable[[], Awaitable[None]]
-    ) -> FileFinding:
+    def note_damage(self, finding: FileFinding) -> None:
+        """Record the damage of one of the node's own files, and report it once."""
         if finding.owner not in self.unrepaired:
             log.error("a file is damaged", reason=finding.reason)
             self.on_event(f"the {finding.owner} is damaged: {finding.reason}")
         self.unrepaired[finding.owner] = finding
+
+    async def _repair(
+        self, finding: FileFinding, repair: Callable[[], Awaitable[None]]
+    ) -> FileFinding:
+        self.note_damage(finding)
         try:
             async with asyncio.timeout(REPAIR_TIMEOUT_S):
                 await self._own.require_directory()
