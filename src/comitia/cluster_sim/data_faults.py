@@ -19,7 +19,7 @@ from comitia.node.storage.wal_segment import FIRST, Framing, read_header
 from comitia.service.replicated import ReplicatedService
 
 CHECKSUMMED = re.compile(
-    r"identity|wal/\w+\.wal|snapshots/\w+\.(snapshot|files/.*)|couchdb/.*\.sqlite"
+    r"identity|wal/\w+\.wal|snapshots/\w+\.(snapshot|files/.*)|sql/.*|couchdb/.*\.sqlite"
 )
 """The files in which a member must notice any damage that matters."""
 STRAY_KEY = b"stray key"

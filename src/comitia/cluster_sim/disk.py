@@ -26,8 +26,6 @@ SECTOR_BYTES = 512
 CAPACITY_BYTES = 100 << 30
 LARGE_BYTES = 1 << 20
 """A sync of a file of this size copies only what was written through the seams."""
-UNSEEN_SYNCS = ("sql",)
-"""The subdirectories whose syncs pass no seam, so that a power failure must leave them alone."""
 
 
 class Fullness(Enum):
@@ -177,8 +175,8 @@ class Disk:
             inode.entries = present = (
                 present if rng is None else _mixed(inode.entries, present, rng)
             )
-            for name, each in present.items():
-                self._settle(each, None if name in UNSEEN_SYNCS else rng)
+            for each in present.values():
+                self._settle(each, rng)
         self._image[inode] = present
 
     def files(self) -> dict[str, bytes]:

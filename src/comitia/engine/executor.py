@@ -73,6 +73,11 @@ class BaseExecutor:
         """Advance the database to the last of `commands`, and return a result for each."""
         raise NotImplementedError
 
+    @property
+    def is_acknowledged_early(self) -> bool:
+        """Whether clients get their answers before `apply`; no stale read overtakes it then."""
+        return False
+
     def describe(self) -> bytes:
         """Return what `EngineMachine.adopt_file` needs to know of files that are just opened."""
         return b""

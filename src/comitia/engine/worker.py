@@ -249,6 +249,7 @@ class DatabaseWriter:
     def schedule(self, request: RunningRequest) -> None:
         """Start `request` once all commands that have arrived so far are executed."""
         overtakes = request.kind is Kind.STALE_READ and self.opened and not self.replaying
+        overtakes = overtakes and not self.executor.is_acknowledged_early
         with self._lock:
             if request.kind in (Kind.WRITER, Kind.COPY, *_STEPPED):
                 self._group = None  # later commands must not overtake it

@@ -86,6 +86,8 @@ class Import:
         tip = self._overlay.tip
         if self._plain.file.read(0, len(_MAGIC)) != _MAGIC:
             raise unusable("file is not a database")
+        if self._plain.file.read(_FORMAT_VERSIONS, 2) not in (b"\1\1", b"\2\2"):
+            raise unusable("SQLite cannot write files of its format")
         try:
             with self._plain.connect() as db:
                 db.pragma("ignore_check_constraints", True)

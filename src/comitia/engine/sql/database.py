@@ -245,6 +245,10 @@ class PageExecutor(BaseExecutor):
     def open(cls, host: DatabaseHost) -> Self:
         return cls(SqlDatabase(host))
 
+    @property
+    def is_acknowledged_early(self) -> bool:
+        return not self.database.is_legacy
+
     def describe(self) -> bytes:
         return encode(None if self.database.is_legacy else self.database.version.id)
 
