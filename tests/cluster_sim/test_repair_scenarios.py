@@ -2,14 +2,14 @@
 
 import asyncio
 import contextlib
-from functools import partial
 
 import pytest
-from changed_data import IN_MEMORY, KEY, RIGHT, WRONG, change_redis
+from changed_data import IN_MEMORY, KEY, RIGHT, WRONG, change_redis, request
 from replicated_logs import every_log
-from scenario_helpers import retried, roles, until
+from scenario_helpers import roles, until
 
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused
+from comitia.node import state_repair
 from comitia.node.storage import damage_record
 from comitia.node.storage.compaction import SnapshotBusy
 from comitia.service.contents import check
@@ -28,11 +28,7 @@ def is_repaired(cluster, id):
 
 
 async def call(cluster, case, ids, method, *arguments):
-    client = case.client(cluster.targets(case.service, *ids))
-    try:
-        return await retried(partial(getattr(client, method), *arguments))
-    finally:
-        client.disconnect()
+    return await request(case, cluster.targets(case.service, *ids), method, *arguments)
 
 
 async def prepare(cluster, case=REDIS):
@@ -200,5 +196,62 @@ def test_a_damaged_leader_cannot_make_a_majority_with_its_snapshot(simulated, mo
             assert await call(cluster, REDIS, [lagging], "get", KEY) == RIGHT
             cluster.start(odd)
         await call(cluster, REDIS, (), "put", KEY, RIGHT)
+
+    simulated(scenario, seeds=1)
+
+
+def test_two_members_that_are_damaged_in_different_services_are_both_repaired(simulated):
+    async def scenario(cluster):
+        await prepare(cluster, ETCD)
+        first, second, _ = await prepare(cluster)
+        REDIS.change(service(cluster, first).machine)
+        ETCD.change(service(cluster, second).machine)
+        await until(lambda: is_repaired(cluster, first) and is_repaired(cluster, second))
+        assert await values(cluster) == await values(cluster, ETCD) == [RIGHT] * 3
+
+    simulated(scenario, seeds=1, compare_ms=1000)
+
+
+def test_a_donor_with_unnoticed_damage_sends_nothing(simulated):
+    async def scenario(cluster):
+        _, donor, odd = await prepare(cluster)
+        change_redis(service(cluster, donor).machine)
+        cluster.hosts()[odd].repair.report("redis", "a checksum is wrong")
+        await asyncio.sleep(15)
+        assert "no majority" in service(cluster, odd).content_report().repair
+        await call(cluster, REDIS, [donor], "put", KEY, RIGHT)
+        assert (await verdict(cluster, donor)).verdict == "agreed"
+        await until(lambda: is_repaired(cluster, odd))
+
+    simulated(scenario, seeds=1)
+
+
+def test_a_damaged_member_that_lags_is_repaired_by_the_snapshot_of_the_leader(simulated):
+    async def scenario(cluster):
+        leader, odd, _ = await prepare(cluster)
+        change_redis(service(cluster, odd).machine)
+        with cluster.isolate(odd):
+            cluster.hosts()[odd].repair.report("redis", "a checksum is wrong")
+            await asyncio.sleep(15)
+            while cluster.hosts()[leader].node.log.first < 5:
+                await call(cluster, REDIS, [leader], "put", b"ballast", bytes(500_000))
+        await until(lambda: is_repaired(cluster, odd))
+        assert await values(cluster) == [RIGHT] * 3
+        await until(lambda: not cluster.hosts()[odd].repair.record.source)
+
+    simulated(scenario, seeds=1)
+
+
+def test_damage_that_returns_is_repaired_less_often_and_fills_no_disk(simulated, monkeypatch):
+    monkeypatch.setattr(state_repair, "KEPT_COPIES", 3)
+
+    async def scenario(cluster):
+        _, odd, _ = await prepare(cluster)
+        for count in range(4):
+            cluster.hosts()[odd].repair.report("redis", "a checksum is wrong")
+            await asyncio.sleep(9)
+            assert bool(is_repaired(cluster, odd)) == (count < 3)
+        await until(lambda: is_repaired(cluster, odd))
+        assert len([*(cluster.disk(odd).directory / "damaged").iterdir()]) == 3
 
     simulated(scenario, seeds=1)

@@ -1,15 +1,18 @@
 """For each service: a client that stores values, and a way to change one at a single member."""
 
+import asyncio
 import base64
 from collections.abc import Callable
 from random import Random
 from typing import NamedTuple
 
 from comitia.clients.couchdb import CouchClient
+from comitia.clients.errors import IndeterminateOutcome, RequestRefused, UnexpectedReply
 from comitia.clients.etcd import EtcdClient
 from comitia.clients.redis import RedisClient
 from comitia.clients.sql.async_client import AsyncSqlClient
 from comitia.clients.zookeeper import ZooKeeperClient
+from comitia.system.addresses import Address
 
 KEY, RIGHT, WRONG = b"balance", b"10012345678", b"90012345678"
 
@@ -64,7 +67,9 @@ class Sql(AsyncSqlClient):
 class CouchDb(CouchClient):
     async def put(self, key, value):
         await self.request("PUT", "/bank", expected=(201, 412))
-        await self.request("PUT", f"/bank/{key.decode()}", {"v": value.decode()}, (201, 409))
+        padding = "." * 6000 * (key == KEY)  # a page of its own, which no later write heals
+        document = {"a": padding, "v": value.decode(), "z": padding}
+        await self.request("PUT", f"/bank/{key.decode()}", document, (201, 409))
 
     async def get(self, key):
         return (await self.request("GET", f"/bank/{key.decode()}"))[1]["v"].encode()
@@ -111,3 +116,28 @@ CASES = IN_MEMORY | {
     "sql": Case("sql", Sql),
     "couchdb": Case("couchdb", CouchDb),
 }
+
+
+async def request(case, targets, method, *arguments):
+    """Call `put` or `get` of a new client, until a member answers."""
+    client = case.client(targets)
+    try:
+        async with asyncio.timeout(120):
+            while True:
+                try:
+                    return await getattr(client, method)(*arguments)
+                except UnexpectedReply:
+                    raise
+                except (RequestRefused, IndeterminateOutcome):
+                    await asyncio.sleep(0.1)
+    finally:
+        client.disconnect()
+
+
+def request_at(cluster, case, ids, method, *arguments):
+    """Make a `request` at one of the members `ids` of a `LocalCluster`."""
+    if case.service == "redis":
+        addresses = cluster.addresses(ids)
+    else:
+        addresses = [Address("127.0.0.1", cluster.door(case.service, id)) for id in ids]
+    return asyncio.run(request(case, lambda: addresses, method, *arguments))

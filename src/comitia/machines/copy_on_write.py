@@ -12,32 +12,37 @@ V = TypeVar("V")
 class CopyOnWrite(Generic[K, V]):
     """Tracks the parts of a state, such as its shards, that some reader has yet to read."""
 
-    def __init__(self) -> None:
-        self.frozen: dict[K, V] = {}
-        """A writer must copy a part that it finds here, instead of changing it.
+    def __init__(self, released: V) -> None:
+        """`released` is an empty part, which replaces those that were read."""
+        self._released, self._readers = released, 0
+        self._newest: dict[K, V] = {}
 
-        Only the newest reader's version is listed.  That protects older readers too: whatever they
-        still share with the writer, the newest reader shares as well.
+    def read(self, frozen: dict[K, V]) -> Iterator[tuple[K, V]]:
+        """Yield the items of `frozen`, a new dict of all present parts.
+
+        Until the next call, a writer must copy a part that it finds in that dict.  This protects
+        older readers too: whatever they still share with the writer, the newest shares as well.
         """
-        self._unread: dict[int, dict[K, V]] = {}
-
-    def read(self, parts: dict[K, V]) -> Iterator[tuple[K, V]]:
-        """Freeze `parts` now, and yield them; the iterator consumes that dict."""
-        reader = self._read(parts)
+        reader = self._read(frozen)
         next(reader)  # from here on it cleans up, even if it is dropped unread
         return cast("Iterator[tuple[K, V]]", reader)
 
-    def _read(self, parts: dict[K, V]) -> Iterator[tuple[K, V] | None]:
-        self.frozen.update(parts)
-        self._unread[id(parts)] = parts
+    def _read(self, frozen: dict[K, V]) -> Iterator[tuple[K, V] | None]:
+        self._newest = frozen
+        self._readers += 1
         try:
             yield None
-            for key in [*parts]:
-                yield key, parts[key]
-                del parts[key]
-                if len(self._unread) == 1 or not any(key in o for o in [*self._unread.values()]):
-                    del self.frozen[key]
+            for key, part in frozen.items():
+                yield key, part
+                if self._readers == 1:
+                    self._release(self._newest, key)
+                if frozen is not self._newest:
+                    self._release(frozen, key)
         finally:
-            del self._unread[id(parts)]
-            if not self._unread:
-                self.frozen.clear()
+            self._readers -= 1
+            if not self._readers:
+                self._newest.clear()
+
+    def _release(self, frozen: dict[K, V], key: K) -> None:
+        if key in frozen:
+            frozen[key] = self._released

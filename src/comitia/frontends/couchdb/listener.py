@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from typing import TYPE_CHECKING
 
 from comitia.engine.couchdb.machine import CouchDb
@@ -30,6 +31,13 @@ class CouchListener(Listener["CouchConnection"]):
 
         self._service = self._service or Service(self.backend, self.machine)
         return CouchConnection(self, self._service)
+
+    def unavailable_reply(self, reason: str) -> bytes:
+        body = json.dumps({"error": "service_unavailable", "reason": reason}).encode()
+        return (
+            b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\n"
+            b"Connection: close\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
+        )
 
     def welcome(self, connection: CouchConnection, transport: asyncio.Transport) -> None:
         super().welcome(connection, transport)

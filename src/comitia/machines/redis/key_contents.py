@@ -14,8 +14,6 @@ _ITEM_BYTES = 1 << 20  # part of the format
 
 def shard_contents(name: str, values: Values, deadlines: Deadlines) -> Contents:
     """Yield a shard as the one part `name`."""
-    if not values:
-        return
     keys = sorted(values)
     ordered = [*map(values.__getitem__, keys)]
     yield name, as_chunk((keys, [*map(deadlines.get, keys)] if deadlines else None))

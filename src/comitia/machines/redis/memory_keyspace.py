@@ -43,8 +43,8 @@ class MemoryKeyspace(Keyspace):
     _CONTENTS = ("_shards", "_deadlines", "_by_deadline", "_readers", "_frozen")
 
     def __init__(self, databases: Databases, number: int) -> None:
-        self._readers: CopyOnWrite[int, Values] = CopyOnWrite()
-        self._frozen = self._readers.frozen
+        self._readers: CopyOnWrite[int, Values] = CopyOnWrite(_NOTHING)
+        self._frozen: dict[int, Values] = {}
         super().__init__(databases, number)
 
     def _empty(self) -> None:
@@ -276,29 +276,28 @@ class MemoryKeyspace(Keyspace):
 
     # -- snapshots and digests --
 
-    def _view(self, indexes: Iterable[int]) -> Iterator[tuple[int, Values, Deadlines]]:
-        """Return some shards as they are now, each with its index and its deadlines."""
-        shards = self._readers.read({index: self._shards[index] for index in indexes})
+    def _view(self) -> Iterator[tuple[int, Values, Deadlines]]:
+        """Return the shards as they are now, each with its index and its deadlines."""
+        self._frozen = dict(enumerate(self._shards))
+        shards = self._readers.read(self._frozen)
         deadlines = self._deadlines.copy()
-        return ((index, values, deadlines.get(index, _NONE)) for index, values in shards)
+        return ((index, values, deadlines.get(index, _NONE)) for index, values in shards if values)
 
     def snapshot(self) -> Iterator[bytes]:
         return (
             chunk
-            for _, values, deadlines in self._view(range(SHARDS))
+            for _, values, deadlines in self._view()
             for chunk in snapshot_chunks.encode_shard(values, deadlines, self.number)
         )
 
     def contents(self, query: ContentQuery) -> Contents:
         name = f"db{self.number} shard {{}}".format
-        wanted = [i for i, shard in enumerate(self._shards) if shard]
         return chain.from_iterable(
             key_contents(self.number, values, deadlines)
             if query.part
             else shard_contents(name(index), values, deadlines)
-            for index, values, deadlines in self._view(
-                [i for i in wanted if name(i) == query.part] if query.part else wanted
-            )
+            for index, values, deadlines in self._view()
+            if query.part in ("", name(index))
         )
 
     def restore(self, part: KeyChunk) -> None:

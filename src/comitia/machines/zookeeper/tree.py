@@ -213,8 +213,8 @@ class DataTree:
         # Keyed by the path before the last slash; so the root is the entry "" among its children.
         self._directories: dict[bytes, Directory] = {}
         # directories that a snapshot has yet to read; copied on write
-        self._readers: CopyOnWrite[bytes, Directory] = CopyOnWrite()
-        self._frozen = self._readers.frozen
+        self._readers: CopyOnWrite[bytes, Directory] = CopyOnWrite(_NO_CHILDREN)
+        self._frozen: dict[bytes, Directory] = {}
         self._undo: list[tuple[bytes, bytes, Node | None]] | None = None
         self._expiry_ms: dict[bytes, int] = {}  # expiry times of containers and TTL nodes
         self._queue: SortedList = SortedList()
@@ -541,14 +541,18 @@ class DataTree:
 
     def snapshot(self) -> Iterator[bytes]:
         """Return a copy-on-write snapshot of all nodes, as an iterator of chunks."""
-        return _chunks(self._readers.read(self._directories.copy()))
+        return _chunks(self._view())
+
+    def _view(self) -> Iterator[tuple[bytes, Directory]]:
+        self._frozen = self._directories.copy()
+        return self._readers.read(self._frozen)
 
     def records(self) -> Iterator[tuple[bytes, bytes]]:
         """Return the path and the canonical encoding of each node, as they are now."""
         time_bits = self.time_bits
         return (
             (b"%b/%b" % (above, name), _canonical(node, time_bits))
-            for above, directory in self._readers.read(self._directories.copy())
+            for above, directory in self._view()
             for name, node in directory.items()
         )
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from comitia.kernel import NodeId, Slot
 from comitia.machines.state_machine import StateMachine
-from comitia.node.content_report import ContentReport
+from comitia.node.content_report import ContentReport, Damage
 from comitia.service.availability import ServiceGate
 from comitia.service.contents import messages
 from comitia.service.contents.comparison import Comparison
@@ -55,6 +55,7 @@ class ContentCheck:
         self._repairing: asyncio.Task[None] | None = None
         self._snapshot_wanted_s: dict[NodeId, float] = {}
         self._closed = False
+        self._checked_repair: Damage | None = None
         self._timer = PeriodicTimer(lambda: min(TICK_S, self._interval_s or TICK_S), self._tick)
         self._timer.start()
         host.repair.on_frame = self._repair.transfers.on_frame
@@ -72,6 +73,10 @@ class ContentCheck:
 
     def _tick(self) -> None:
         self._host.repair.update()
+        recent = self._repair.recent_repairs()
+        if recent and recent[-1] != self._checked_repair and self._host.caught_up:
+            self._checked_repair = recent[-1]
+            self.compare_soon()
         if self._interval_s:
             self.comparison.tick(self._interval_s)
 
@@ -101,7 +106,7 @@ class ContentCheck:
             self.comparison.on_message(src, message)
 
     def compare_soon(self) -> None:
-        """Begin a comparison because of a suspicion, and do not wait for it."""
+        """Begin a comparison, and do not wait for it."""
 
         async def compare() -> None:
             with contextlib.suppress(TimeoutError):  # the periodic comparison remains

@@ -184,7 +184,7 @@ class Comparison:
             for name in services
         }
         for name, result in results.items():
-            self._conclude(name, result)
+            self._conclude(name, result, self._confirms(result, round))
         confirmed = all(self._confirms(each, round) for each in results.values())
         host.repair.update(
             disputed={name: r for name, r in self.results.items() if r.verdict == "disputed"},
@@ -201,15 +201,19 @@ class Comparison:
         self._concluded = round.slot
         self.count += 1
 
-    def _conclude(self, service: str, result: ServiceComparison) -> None:
+    def _conclude(self, service: str, result: ServiceComparison, confirmed: bool) -> None:
         host, before = self._host, self.results.get(service)
         sides = {host.id, *before.differing} if before and before.verdict == "disputed" else set()
-        if result.verdict == "unconfirmed" and not sides.isdisjoint(result.absent):
+        decisive = result.differing or (confirmed and result.agreeing)
+        if not decisive and not sides.isdisjoint(result.absent):
             return  # the absence of one side settles nothing
         agreed_ms = before.agreed_ms if before else 0
         self.results[service] = replace(
             result, agreed_ms=host.now_ms() if result.verdict == "agreed" else agreed_ms
         )
+        is_news = not before or (before.verdict, before.agreeing) != ("agreed", result.agreeing)
+        if result.verdict == "agreed" and is_news:
+            log.info("members agree", service=service, agreeing=_named(result.agreeing))
         if result.differing:
             log.error(
                 "members differ",

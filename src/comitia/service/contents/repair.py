@@ -14,6 +14,7 @@ from comitia.kernel import NodeId, Slot
 from comitia.machines.file_owner import FileOwner
 from comitia.machines.multiplexer import services_of
 from comitia.machines.state_machine import StateMachine
+from comitia.node.clocks import wall_ms
 from comitia.node.content_report import Damage
 from comitia.node.storage import datadir, snapshots
 from comitia.node.storage.compaction import paced
@@ -31,6 +32,11 @@ if TYPE_CHECKING:
 
 LONGEST_PAUSE_S = 60.0
 """The pause after a failed attempt doubles up to this, because each may cost a donor a snapshot."""
+RECENT_MS = 3_600_000
+RELAPSE_PAUSES_S = 0, 0, 0, 10, 60, 600
+"""The pause before a repair, by the number of recent ones.  A member with a lasting fault would
+otherwise restart all the time, and disconnect the clients of its sound services.
+"""
 
 log = Logger("comitia.contents")
 
@@ -56,9 +62,17 @@ class Repair:
         self._arrived: Slot = 0
         self._heard_s, self._refusal = 0.0, ""
 
+    def recent_repairs(self) -> list[Damage]:
+        """Return the repairs of the last hour."""
+        repaired = self._host.repair.record.repaired
+        return [each for each in repaired if each.repaired_ms > wall_ms() - RECENT_MS]
+
     async def run(self) -> None:
         """Try one donor after another, until this member is repaired or restarts."""
         host, attempts, pause_s = self._host, itertools.count(), REPEAT_S
+        if relapse_s := RELAPSE_PAUSES_S[: len(self.recent_repairs()) + 1][-1]:
+            self.progress = f"waiting {relapse_s} s, because the damage returns: check the hardware"
+            await asyncio.sleep(relapse_s)
         self.progress = "keeping the wrong copy aside"
         while host.repair.damaged and not host.restart_needed.is_set():
             for damage in host.repair.damaged.values():

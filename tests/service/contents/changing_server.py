@@ -1,0 +1,23 @@
+"""`comitia`, with a member that changes its own data on SIGUSR1.  The first argument says how."""
+
+import asyncio
+import signal
+import sys
+from pathlib import Path
+
+from comitia.cli import main
+from comitia.service.member_process import ServerMember
+
+if __name__ == "__main__":
+    sys.path.append(str(Path(__file__).parents[2] / "support"))
+    from changed_data import CASES
+
+    change, open_member = CASES[sys.argv.pop(1)].change, ServerMember.open
+
+    async def open_with_handler(member):
+        machine = member.server.application.machine
+        asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, change, machine)
+        await open_member(member)
+
+    ServerMember.open = open_with_handler
+    main()
