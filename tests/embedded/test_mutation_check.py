@@ -12,9 +12,12 @@ import pytest
 import comitia
 from comitia.embedded import mutation_check
 from comitia.embedded.fork_snapshot import CAN_FORK
+from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.proxy import access_to
 from comitia.embedded.serialization import Serializer
+from comitia.machines.contents import SCHEMA, ContentQuery
 from comitia.ops.local_cluster import Ports
+from comitia.service.contents.hashing import ContentHasher
 
 
 class Seen:
@@ -105,3 +108,30 @@ def test_equal_objects_are_equal_bytes_also_where_only_one_was_restored():
     assert values.pack(running) != values.pack(restored)
     assert values.pack(running, by_value=True) == values.pack(restored, by_value=True)
     assert values.unpack(values.pack(restored, by_value=True)) == running
+
+
+def digests_of(instance, entries=1000):
+    machine = ObjectMachine(Seen())
+    machine.object, machine.level, machine.can_fork = instance, 1, CAN_FORK
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("comitia.embedded.machine.MAX_INLINE_ENTRIES", entries)
+        hasher = ContentHasher("object", machine, ContentQuery())
+    while hasher.advance():
+        time.sleep(0.001)
+    return hasher.digests.parts
+
+
+def test_a_forked_child_finds_the_same_digest_and_the_fields_of_the_classes():
+    orders = [Order("chair"), Order("desk"), Order("lamp")]
+    assert digests_of(orders, entries=1) == digests_of(orders) != digests_of(orders[1:])
+    assert f"{SCHEMA}Order" in digests_of(orders)
+
+
+def test_a_repair_that_an_earlier_release_has_logged_is_still_applied():
+    machine, right = ObjectMachine(Seen()), Seen()
+    right.count["a"] = 5
+    pack = machine.serializer.pack
+    see = machine.to_log_command([b".see", pack(("a",)), pack(None)], 0, 1)
+    machine.apply([[b"LEVEL", b"1", b"1", machine.pack_object()], [b"COMPARE"], see])
+    machine.apply([[b"OBJECT", b"2", b"0", b"1", pack(right)]])
+    assert machine.object.count == {"a": 6}

@@ -55,7 +55,8 @@ class ContentSource(Protocol):
         """Return the contents as they are at this call, or None if this member cannot tell now.
 
         The member reads the iterator while `apply` continues, perhaps beside a snapshot or another
-        such iterator, and may drop it at any time.
+        such iterator, and may drop it at any time.  A damaged member also takes a snapshot to keep
+        its copy, perhaps beside another.
         """
 
 
