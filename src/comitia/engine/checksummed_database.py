@@ -13,10 +13,14 @@ An earlier version, or any program that reads the file of a stopped member, may 
 log to the main file without their checksums.  Every commit changes the page with the file's
 position, so that page shows whether the checksums belong to this state of the file.  If not, they
 are computed anew, and only the comparison of the members vouches for the rows.
+
+The inherited methods of `apsw.VFSFile` hold the interpreter lock.  So whatever may wait for the
+disk goes through `os`, or it would stop all other threads of the engine.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 import struct
 import threading
@@ -29,7 +33,7 @@ import apsw
 from google_crc32c import value as crc32c
 
 from comitia.engine.database import FRAME_HEADER_BYTES, WAL_HEADER_BYTES, Database, pieces
-from comitia.engine.directory import SUFFIX
+from comitia.engine.directory import SUFFIX, WAL_SUFFIX
 from comitia.engine.messages import WINDOW_BYTES
 from comitia.machines.file_owner import FileDamaged
 from comitia.system import disk
@@ -69,15 +73,29 @@ class PageChecksums:
         self.damage: str | None = None
         self._entries = bytearray(self._stored() or b"")
         with ExitStack() as opened:
-            main = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o640)
+            main = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
             opened.callback(os.close, main)
             if self._belong_to(main):
                 self._fd = os.open(self._path, os.O_RDWR | os.O_CLOEXEC)
-                return
-            self._entries.clear()
-            for piece in pieces(main, os.fstat(main).st_size):
-                self._entries += b"".join(_entry(page) for page, _ in _split(piece, PAGE_BYTES, 0))
-            self._fd = self._save()
+            else:
+                self._compute(main)
+                self._fd = self._save()
+            opened.pop_all()
+        self._main_fd = main  # closed after all connections, whose locks would end with it
+
+    def _compute(self, main: int) -> None:
+        self._entries.clear()
+        for piece in pieces(main, os.fstat(main).st_size):
+            self._entries += b"".join(_entry(page) for page, _ in _split(piece, PAGE_BYTES, 0))
+
+    def read(self, size: int, offset: int) -> bytes:
+        """Return bytes of the main file, without verifying them.  Raises apsw.CorruptError."""
+        try:
+            return os.pread(self._main_fd, size, offset)
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            raise self.damaged(f"the disk cannot read offset {offset}") from error
 
     def _stored(self) -> bytes | None:
         try:
@@ -122,9 +140,15 @@ class PageChecksums:
         os.ftruncate(self._fd, len(self._entries))
 
     def sync(self) -> None:
-        """Make the checksums of the main file durable."""
+        """Make the main file and its checksums durable."""
+        sync(self._main_fd)
         with self.lock:
             sync(self._fd)
+
+    def sync_wal(self) -> None:
+        """Make the write-ahead log durable."""
+        with self._main.with_suffix(WAL_SUFFIX).open("rb") as wal:  # SQLite has no lock on it
+            sync(wal.fileno())
 
     @property
     def file_bytes(self) -> int:
@@ -149,8 +173,9 @@ class PageChecksums:
         return apsw.CorruptError(reason)
 
     def close(self) -> None:
-        """Close the file."""
+        """Close the files."""
         os.close(self._fd)
+        os.close(self._main_fd)
 
 
 class _File(apsw.VFSFile):
@@ -165,7 +190,7 @@ class _MainFile(_File):
         return super().xDeviceCharacteristics() & ~apsw.SQLITE_IOCAP_SUBPAGE_READ
 
     def xRead(self, amount: int, offset: int) -> bytes:
-        data = super().xRead(amount, offset)
+        data = self._checksums.read(amount, offset)
         if amount == PAGE_BYTES:  # SQLite reads no page that a checkpoint may be writing
             self._checksums.verify(data, offset)
         elif amount >= 512:  # the smallest page; less is a part of the header
@@ -183,7 +208,6 @@ class _MainFile(_File):
             self._checksums.truncate(newsize)
 
     def xSync(self, flags: int) -> None:
-        super().xSync(flags)
         self._checksums.sync()
 
 
@@ -198,6 +222,10 @@ class _WalFile(_File):
         super().xWrite(data, offset)
         if len(data) == PAGE_BYTES:
             self._checksums.in_wal[offset] = crc32c(bytes(data))
+
+    def xSync(self, flags: int) -> None:
+        self._checksums.sync_wal()
+        super().xSync(flags)  # little is left to do, but the first call syncs the directory too
 
 
 class _Vfs(apsw.VFS):
@@ -241,7 +269,7 @@ class ChecksummedDatabase(Database):
         size = max(os.fstat(self._fd).st_size, checksums.file_bytes)
         for at in range(0, size, WINDOW_BYTES):
             with checksums.lock:
-                piece = os.pread(self._fd, wanted := min(WINDOW_BYTES, size - at), at)
+                piece = checksums.read(wanted := min(WINDOW_BYTES, size - at), at)
                 for page, offset in _split(piece.ljust(wanted, b"\0"), PAGE_BYTES, at):
                     checksums.verify(page, offset)
             yield piece

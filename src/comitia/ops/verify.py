@@ -74,7 +74,7 @@ class MemberCheck:
         if code == 503 and time.monotonic() < self._heard_s + UNREACHABLE_S:
             return None
         if code != 200:
-            raise NotVerified(OLD_VERSION if code == 404 else body.get("error", code))
+            raise NotVerified(OLD_VERSION if code in (307, 404) else body.get("error", code))
         answer = msgspec.convert(body, Verification)
         self._ticket, self._heard_s, self.seen = answer.ticket, now_s, answer.integrity
         files = answer.integrity.files
@@ -176,6 +176,7 @@ def _compare(able: Mapping[int, str], members: Sequence[int], progress: Progress
         else:
             if report is not None and report.services:
                 return [*content_findings(report, members)]
+            reason = "the services of this cluster have no comparison"
     return [Finding("unverified", tuple(members), "", f"data not compared: {reason}")]
 
 

@@ -13,6 +13,8 @@ from comitia.system import random
 if TYPE_CHECKING:
     from comitia.node.host import Host
 
+COMPARING_LEVEL = 4
+"""The feature level of the first version that compares contents."""
 MAX_TICKETS = 64
 WAIT_S = 0.2
 """A request waits this long for the result, so that a small cluster needs no second one."""
@@ -59,6 +61,9 @@ class Verifications:
         host = self._host
         if task == "files":
             return Integrity(await host.file_checks.check_now(), host.application.content_report())
+        leader = host.links.reports.get(host.view.leader or 0)
+        if leader and leader.knows < COMPARING_LEVEL <= host.application.supported_level:
+            return "the leader's version cannot begin a comparison: upgrade it"
         try:
             if await host.application.compare_contents() is None:
                 return f"the members of this {host.protocol.name} cluster cannot compare their data"

@@ -142,6 +142,8 @@ class OwnFiles:
             await _until(lambda: not compaction.running)
             if (slot, taken) == (compaction.durable, compaction.taken):
                 raise
+            async for size in self.check_snapshot():  # another may have taken its place
+                yield size
 
     async def repair_snapshot(self) -> None:
         """Take a new snapshot, or wait for the next if the protocol chooses their slots."""
