@@ -128,3 +128,19 @@ def test_a_member_that_starts_alone_refuses_with_an_error_after_which_clients_tr
         cluster.start(3)
 
     simulated(scenario, nodes=3)
+
+
+@pytest.mark.slow
+@every_log
+def test_a_voter_that_loses_its_disk_right_after_joining_is_refused(simulated, protocol) -> None:
+    async def scenario(cluster) -> None:
+        await cluster.replace((await roles(cluster))[-1])
+        *old, new = cluster.ids
+        cluster.kill(new)
+        cluster.disk(new).replace()
+        cluster.start(new)
+        await asyncio.sleep(1)
+        assert all(new in cluster.hosts()[id].links.refusals for id in old)
+        await cluster.replace(new)
+
+    simulated(scenario, protocol=protocol, seeds=1)

@@ -181,6 +181,8 @@ class Admission:
         """Voters and learners, as far as this member knows."""
         self._founders = frozenset(founders) if not identity.cluster else frozenset()
         self._dialled: dict[NodeId, bytes] = {}  # the disk of each initial member that was dialled
+        self.strangers: dict[NodeId, Disk] = {}
+        """The admitted peers whose disks are not remembered, because they were no members yet."""
         self._heard: dict[NodeId, Introduction] = {}
         self._found()
 
@@ -301,6 +303,18 @@ class Admission:
             itself = [(peer, intro.disk)] if peer in self.members or self._knows(peer) else []
             self._remember([*itself, *intro.known], intro.after)
             self._settle()
+        if self.identity.cluster and not intro.founding and not self._knows(peer):
+            self.strangers[peer] = intro.disk
+
+    def note_members(self, members: Collection[NodeId]) -> bool:
+        """Remember the disks of the `strangers` that are now `members`; return whether any is.
+
+        This cannot wait for their next introduction: they may vote and lose their disks before it.
+        """
+        joined = [(id, self.strangers.pop(id)) for id in members if id in self.strangers]
+        if joined:
+            self._remember(joined)
+        return bool(joined)
 
     def outdated(self, intro: Introduction) -> None:
         """Record that this member's disk is an outdated copy, as a peer's handshake has shown.

@@ -565,6 +565,10 @@ class Host(Delivery):
             turn.hold(self.compaction.done, slot)
         check_attribute_types(self.node)
         self._note_leader()
+        if (gate := self.links.gate) is not None and gate.admission.strangers:
+            view = self.view
+            if gate.admission.note_members((*view.voters, *view.learners)):
+                gate.save()
         self.links.flush()  # early messages overtake the disk
         self._commit(turn)
 
