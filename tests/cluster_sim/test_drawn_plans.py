@@ -19,7 +19,7 @@ from comitia.service import replicated
 from comitia.sim.run import Outcome
 from comitia.sim.seed_summary import Tally
 
-DRAWN = {*member_settings.PER_MEMBER, *member_settings.VISIBLE}
+DRAWN = {*member_settings.PER_MEMBER, *member_settings.VISIBLE, *member_settings.KEPT_LOG}
 
 
 def test_every_setting_in_which_members_may_differ_is_drawn():

@@ -130,7 +130,6 @@ def test_a_member_that_starts_alone_refuses_with_an_error_after_which_clients_tr
     simulated(scenario, nodes=3)
 
 
-@pytest.mark.slow
 @every_log
 def test_a_voter_that_loses_its_disk_right_after_joining_is_refused(simulated, protocol) -> None:
     async def scenario(cluster) -> None:

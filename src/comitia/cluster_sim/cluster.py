@@ -41,7 +41,8 @@ POLL_S = 0.05
 RECOVERY_TIMEOUT_S = 60.0
 """A cluster without faults must be healthy within this time."""
 ADMIN_TIMEOUT_S = 20.0
-COMPARISON_S = 3.0
+OPERATOR_WAIT_S = 3.0
+"""How long an operator waits for a comparison or a change of members, before asking again."""
 RESTART_S = 0.5
 """A member that a disk error has stopped is started again after this time, as by systemd."""
 
@@ -354,7 +355,7 @@ class SimulatedCluster:
 
         self._lives.append(process.create_task(compare()))
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(done.wait(), COMPARISON_S)
+            await asyncio.wait_for(done.wait(), OPERATOR_WAIT_S)
 
     def relax(self) -> None:
         """Let the logs grow from now on, so that they outlast the transfer of any snapshot."""
@@ -390,7 +391,7 @@ class SimulatedCluster:
                 wanted = (view.voters, [new]) if as_learner else (voters, [])
                 body = {"voters": sorted(wanted[0]), "learners": wanted[1], "places": places}
                 try:
-                    await self.admin(leader, "/members", body)
+                    await asyncio.wait_for(self.admin(leader, "/members", body), OPERATOR_WAIT_S)
                 except OSError as error:
                     self.world.note("operator", str(error) or "no answer in time")
                     as_learner = as_learner and "no learners" not in str(error)

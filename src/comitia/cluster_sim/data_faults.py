@@ -7,7 +7,6 @@ import re
 from pathlib import Path
 from random import Random
 
-from comitia.cluster_sim.aiming import strike_at_event
 from comitia.cluster_sim.backups import restore_backup, take_backup
 from comitia.cluster_sim.cluster import RECOVERY_TIMEOUT_S
 from comitia.cluster_sim.disk import SECTOR_BYTES
@@ -79,10 +78,9 @@ class DataInjection(Injection):
         while await self._execute_alone(b"EXISTS", STRAY_KEY):
             if cluster.world.now > deadline_s:
                 cluster.world.fail("recovery", f"n{id} keeps a key that no other member has")
-            comparing = asyncio.create_task(cluster.compare_contents(self._rng.choice(cluster.ids)))
-            if await strike_at_event(cluster, [id], self._rng, cluster.lose_power):
-                await self._down([id], self._kill)
-            await comparing
+            await cluster.compare_contents(self._rng.choice(cluster.ids))
+            if self._rng.random() < 0.5:
+                await self._interrupt_recovery()
             await cluster.wait_until_healthy()
         cluster.history.altered.remove(id)
         mark("member.change-undone")

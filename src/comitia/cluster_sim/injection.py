@@ -122,6 +122,9 @@ class Injection:
         for id in ids:
             members[id].holds -= 1
             if not members[id].holds:
+                machine = members[id].machine
+                if not machine.powered and self._rng.random() < 0.9:  # as TCP keep-alives would
+                    machine.world.clients.disconnect(machine)
                 self._cluster.start(id)
             await asyncio.sleep(self._rng.uniform(0, 0.3))
 
@@ -131,10 +134,13 @@ class Injection:
     async def _crash(self, end: Callable[[int], None]) -> None:
         await self._strike(end)
         await self._down([self._victim], self._kill)
-        if self._rng.random() < REPEATED and await strike_at_event(
-            self._cluster, [self._victim], self._rng, self._cluster.lose_power
-        ):
-            mark("member.crashed-again")
+        if self._rng.random() < REPEATED:
+            await self._interrupt_recovery()
+
+    async def _interrupt_recovery(self) -> None:
+        cluster = self._cluster
+        if await strike_at_event(cluster, [self._victim], self._rng, cluster.lose_power):
+            mark("member.recovery-interrupted")
             await self._down([self._victim], self._kill)
 
     async def crash(self) -> None:

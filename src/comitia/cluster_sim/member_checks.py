@@ -133,6 +133,8 @@ class MemberChecks:
                 text = f"has other data in {part} after {occasion} slot {slot} than {whose}"
                 self._fail("equal-replicas", text)
 
+    # -- reports of damage --
+
     def _reported(self, _: None) -> None:
         record, history = self._host.repair.record, self._history
         if record.damaged and self._host.id not in history.suspect:

@@ -33,11 +33,12 @@ PER_MEMBER: Table = {
     **_options("max_inflight_bytes max_uncommitted_bytes window_bytes", 1024, 16384),
     **_options("max_uncommitted max_waiting", 4, 32),
     **_options("trailing_entries trailing_txns trailing_ops trailing_slots", 0, 2, 8),
-    **_options("trailing_bytes", 0, 256, 1024),
 }
 UNIFORM: Table = {
     "store": ("disk", "disk", "memory") if is_installed() else ("memory",),
 }
+KEPT_LOG = _options("trailing_bytes", 0, 256, 1024, 4096)
+"""Drawn whenever anything is: the log behind a snapshot must be smaller than the log's limit."""
 VISIBLE: Table = {
     "etcd_auto_compaction_retention": ("1s", "0"),
     "etcd_max_request_bytes": (2048,),
@@ -55,6 +56,7 @@ VISIBLE: Table = {
 def draw_settings(seed: int, share: float, nodes: int, visible: bool) -> tuple[Threshold, ...]:
     """Change each setting with the probability `share`."""
     drawn = draw(seed, share, nodes, PER_MEMBER, UNIFORM)
+    drawn += draw(seed, bool(share), nodes, {}, KEPT_LOG)
     return drawn + draw(seed, share / 2, nodes, VISIBLE, {}) if visible else drawn
 
 

@@ -25,6 +25,7 @@ from typing import cast
 
 import msgspec
 
+from comitia.kernel.coverage_marks import mark
 from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.file_owner import FileDamaged, FileError, FileHost, FileOwner
 from comitia.machines.redis.databases import Databases, SnapshotHeader, read_header
@@ -302,6 +303,7 @@ class StoredRedis(Redis, FileOwner):
             raise FileError("the Redis keys belong on disk, but there is no directory for them")
         checkpoint, record = None, CheckpointRecord(0, [])
         if directory is not None:
+            mark("store.checkpoint-restored")
             checkpoint = Checkpoint(directory, next(chunks))
             record = msgspec.msgpack.decode(next(chunks), type=CheckpointRecord)
         cache = ValueCache(self._disk.open(checkpoint), self._disk.cache_bytes)

@@ -23,6 +23,7 @@ from typing import BinaryIO
 import google_crc32c
 
 from comitia.kernel import Slot
+from comitia.kernel.coverage_marks import mark
 from comitia.kernel.message import Record
 from comitia.node.storage import datadir
 from comitia.node.storage.merkle import MerkleTree
@@ -135,6 +136,7 @@ class SnapshotWriter:
             if self._files is not None:
                 self._keep_files(self._files)
             self._path.rename(path)
+            mark("snapshot.renamed")
         sync_directory(self._directory)
 
     def _keep_files(self, temporary: Path) -> None:
@@ -145,6 +147,7 @@ class SnapshotWriter:
         if temporary.exists():
             sync_directory(temporary)
             temporary.rename(final)
+            mark("snapshot.files-renamed")
             sync_directory(self._directory)
 
     def _close(self) -> None:
@@ -159,6 +162,7 @@ class SnapshotWriter:
         write-ahead log may refer to a snapshot of that name.
         """
         self._close()
+        mark("snapshot.abandoned")
         self._path.unlink(missing_ok=True)
         if self._files is not None:
             # The application may still be writing there; `forget_before` removes what remains.

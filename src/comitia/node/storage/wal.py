@@ -19,6 +19,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+from comitia.kernel.coverage_marks import mark
 from comitia.node.storage import datadir
 from comitia.node.storage.wal_segment import (
     FIRST,
@@ -119,6 +120,8 @@ class Wal:
                 yield id, items
                 begin, end = end, next_end
         self.torn = Framing(self._identity, ids[-1]).starts(data, end)
+        if self.torn:
+            mark("wal.torn-frame")
         self._open(ids[-1], end, len(data))
         self._write(data[begin:end], begin)
         sync(self._fd)
@@ -180,6 +183,7 @@ class Wal:
                 # segment.
                 sync_directory(self.directory)
                 self._forgotten.rename(self.spare)
+                mark("wal.segment-recycled")
                 return
             making = self.directory / f"{datadir.SPARE}.making"
             self._make(making, self._next_bytes)
@@ -196,6 +200,7 @@ class Wal:
         if not making.exists() or (size := making.stat().st_size) < FIRST + room:
             making, size = self.directory / f"{datadir.SPARE}.large", FIRST + room
             self._make(making, size)
+            mark("wal.oversized-segment")
         header = SegmentHeader(FORMAT, self._identity, id, size, previous_end)
         fd = os.open(making, os.O_RDWR | os.O_CLOEXEC)
         try:
@@ -273,6 +278,7 @@ class Wal:
     def _write(self, data: bytes, offset: int) -> None:
         for start in range(0, len(data), PART_BYTES):
             if start:
+                mark("wal.frame-in-parts")
                 _sync(self._fd)
                 self.steps += 1
             rest = memoryview(data)[start : start + PART_BYTES]
@@ -296,6 +302,7 @@ class Wal:
                 path.unlink(missing_ok=True)
             del self._sizes[self.oldest]
             self.oldest += 1
+            mark("wal.segment-removed")
         while self._stale:
             self._stale.pop().unlink(missing_ok=True)
 
