@@ -98,6 +98,10 @@ class Replica(Sections):
         """
         return False
 
+    def leased_read_index(self, now: Micros) -> Slot | None:
+        """Return the answer to a `Read` at `now`, if a lease allows one without any step."""
+        return None
+
     def on_request(self, request: Request, out: Out) -> None:
         match request:
             case Propose():

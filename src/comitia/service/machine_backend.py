@@ -17,7 +17,8 @@ from comitia.service.auth import Authenticator
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
 from comitia.service.quota import Quota, QuotaManager
 from comitia.service.replicated import ReplicatedService
-from comitia.system import operator_statistics
+from comitia.system import operator_statistics, time
+from comitia.kernel import Replica
 
 OUTDATED = NotExecuted(
     Reason.OUTDATED,
@@ -171,6 +172,14 @@ class MachineBackend:
         This is a read barrier; `done` gets no replies.
         """
         self.service.sync(done)
+
+    @property
+    def is_synced(self) -> bool:
+        """Whether the leader's lease makes `sync` unnecessary now.  Do not ask during a batch."""
+        host = self.service.host
+        assert isinstance(host.node, Replica)
+        index = host.node.leased_read_index(time.since_boot_ns() // 1000)
+        return index is not None and index <= host.applied
 
     @property
     def level(self) -> int:

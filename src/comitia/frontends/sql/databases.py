@@ -67,8 +67,10 @@ class Databases:
         """Return the cluster's time."""
         return self.backend.service.host.now_ms()
 
-    def sync(self) -> asyncio.Future[None]:
+    async def sync(self) -> None:
         """Wait until requests to the engine see every write that was acknowledged so far."""
+        if self.backend.is_synced:
+            return
         synced: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         def done(refusal: object) -> None:
@@ -80,7 +82,7 @@ class Databases:
                 synced.set_exception(error_for(refusal))
 
         self.engine.sync(done)
-        return synced
+        await synced
 
     def ask(self, database: str, request: messages.TenureRequest) -> asyncio.Future[Reply]:
         """Return the engine's reply to `request`, which has an error if the engine has stopped."""

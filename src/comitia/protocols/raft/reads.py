@@ -44,7 +44,7 @@ class Reads(Section):
         round.
         """
         read_index = max(self.commit_index, self.term_start)
-        if self.knows_commits and self.has_lease(out.now):
+        if self.leased_read_index(out.now) is not None:
             self.serve(question, read_index, out)
         else:
             # Only a round that begins after this moment confirms the read.  One round, at the end
@@ -117,6 +117,10 @@ class Reads(Section):
         """
         if self.options.reads == "lease":
             self.track_round(self.round, out)
+
+    def leased_read_index(self, now: Micros) -> int | None:
+        leased = self.role == LEADER and self.knows_commits and self.has_lease(now)
+        return self.commit_index if leased else None
 
     def has_lease(self, now: Micros) -> bool:
         """Does this leader hold a read lease at `now`, on its own clock?"""
