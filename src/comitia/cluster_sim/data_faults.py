@@ -75,11 +75,12 @@ class DataInjection(Injection):
         if self._rng.random() < 0.5:
             self._compact([id])  # then no restart undoes the change
         deadline_s = cluster.world.now + RECOVERY_TIMEOUT_S
+        crashes = self._rng.randrange(2)
         while await self._execute_alone(b"EXISTS", STRAY_KEY):
             if cluster.world.now > deadline_s:
                 cluster.world.fail("recovery", f"n{id} keeps a key that no other member has")
             await cluster.compare_contents(self._rng.choice(cluster.ids))
-            if self._rng.random() < 0.5:
+            if (crashes := crashes - 1) >= 0:
                 await self._interrupt_recovery()
             await cluster.wait_until_healthy()
         cluster.history.altered.remove(id)

@@ -142,9 +142,8 @@ class MemberChecks:
         if record.disputed and not history.altered:
             self._fail("no-alarms", f"reports that the members differ: {record.disputed}")
 
-    def _found_damage(self, _: None) -> None:
-        if self._host.id not in self._history.suspect and self._process.alive:
-            found = self._host.file_checks.unrepaired
+    def _found_damage(self, _: None, found: object) -> None:
+        if self._host.id not in self._history.suspect:
             self._fail("no-alarms", f"reports damage that no fault has caused: {found}")
 
     # -- the write-ahead log --

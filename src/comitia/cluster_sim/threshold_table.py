@@ -66,7 +66,7 @@ PER_MEMBER: dict[str, tuple[float, ...]] = {
     "machines.redis.value_cache:MAX_DIRTY_BYTES": (1024, 16384),
     "machines.redis.value_cache:MAX_PREFETCH": (1, 4),
     "machines.redis.value_cache:WRITE_STEP": (1, 4),
-    "node.delivery:RESTORED_BYTES": (0, 16384, 65536),
+    "node.delivery:RESTORED_BYTES": (0, 65536, 262144),
     "node.effect_queue:SLICE_S": (1e-05, 0.0002),
     "node.flow_control:INITIAL_IN_FLIGHT_BYTES": (4096,),
     "node.host:BACKLOG": (2, 16),
