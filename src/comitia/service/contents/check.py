@@ -118,7 +118,7 @@ class ContentCheck:
     def may_send_snapshot(self, peer: NodeId) -> bool:
         """Before a transfer to `peer` begins, compare with the other members, if there are any."""
         host, now_s, lagging = self._host, time.monotonic(), self.comparison.lagging
-        if peer not in host.reachable:
+        if peer not in host.links.connected:
             return False
         last_s, self._snapshot_wanted_s[peer] = self._snapshot_wanted_s.get(peer), now_s
         is_new = last_s is None or now_s > last_s + TRANSFER_GAP_S
