@@ -16,7 +16,7 @@ from comitia.kernel.handler_mixins import Sections
 from comitia.kernel.invariant import Broken, Invariant
 from comitia.kernel.map import Map
 from comitia.kernel.message import Message, Record
-from comitia.kernel.node import Node, NodeId, Out, Slot
+from comitia.kernel.node import Micros, Node, NodeId, Out, Slot
 from comitia.kernel.request import Compact, Propose, Read, Reconfigure, Request, Transfer
 
 BYTES_A_MS: Final = 4 << 10

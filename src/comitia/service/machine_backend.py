@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from comitia._deprecated.members import old_members
 from comitia.extension import USED, native
+from comitia.kernel import Replica
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.node.config import Config
@@ -18,7 +19,6 @@ from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCa
 from comitia.service.quota import Quota, QuotaManager
 from comitia.service.replicated import ReplicatedService
 from comitia.system import operator_statistics, time
-from comitia.kernel import Replica
 
 OUTDATED = NotExecuted(
     Reason.OUTDATED,

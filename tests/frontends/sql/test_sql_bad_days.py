@@ -159,3 +159,17 @@ async def test_a_member_that_restarts_without_a_majority_serves_stale_reads(tmp_
         await cluster.start(2)
         await eventually(lambda: not cluster.listener().backend.outdated)
         assert await cluster.client().value("UPDATE t SET x = x + 1 RETURNING x") == 8
+
+
+async def test_a_writer_in_the_queue_of_a_member_that_is_cut_off_is_sent_elsewhere(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with sql_cluster(tmp_path) as cluster:
+        await cluster.client(3).execute("BEGIN IMMEDIATE")
+        waiting = asyncio.create_task(cluster.client(1).fails("BEGIN IMMEDIATE"))
+        await eventually(lambda: len(cluster.listener(1).machine.locks) == 2)
+        say_no_goodbye(cluster, 3)
+        await asyncio.gather(cluster.stop(2), cluster.stop(3))
+        monkeypatch.setattr(writer, "LEASE_MS", 0)
+        cluster.listener(1).backend.intake.deadline_ms = 100
+        assert (await waiting).code == "UNAVAILABLE"

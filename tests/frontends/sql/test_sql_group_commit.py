@@ -183,6 +183,19 @@ async def test_a_successor_neither_delays_nor_undoes_earlier_commits(
     assert await cluster.client().value("SELECT group_concat(key) FROM w") == "a,b,c"
 
 
+async def test_a_commit_that_sqlite_refuses_spares_its_group(
+    cluster: SqlCluster, log: SlowLog
+) -> None:
+    await log.commit("INSERT INTO w VALUES ('b')")
+    await log.commit("INSERT INTO w VALUES ('c')")
+    await (db := cluster.client()).script("PRAGMA foreign_keys = ON; BEGIN")
+    await db.script("PRAGMA defer_foreign_keys = ON; INSERT INTO child VALUES (9)")
+    refusal = await log.held(db.fails("COMMIT"))
+    assert await log.decide() == ["ok", "ok"]
+    assert (await refusal).code == "SQLITE_CONSTRAINT_FOREIGNKEY"
+    await db.script("INSERT INTO t VALUES (9, 9); COMMIT")
+
+
 async def test_a_transaction_whose_reads_have_changed_succeeds_at_its_next_attempt(
     cluster: SqlCluster, log: SlowLog
 ) -> None:

@@ -14,7 +14,7 @@ from typing import Final
 
 import apsw
 
-from comitia.engine.sql.connection import STATEMENT_ERRORS, Connection
+from comitia.engine.sql.connection import REQUEST_ERRORS, STATEMENT_ERRORS, Connection, explain
 from comitia.engine.sql.groups import Groups
 from comitia.engine.sql.messages import Outcome, Receipt, Reply, Write, WriteBatch
 from comitia.engine.sql.pool import ConnectionPool
@@ -35,9 +35,14 @@ class BatchRunner:
         self._checks = 0
 
     def run(self) -> Reply:
-        """Execute and publish the writes.  Raises `REQUEST_ERRORS`, and then the tenure must
-        end.
-        """
+        """Execute and publish the writes.  After an error, some of them may be published."""
+        try:
+            self._run()
+        except REQUEST_ERRORS as error:
+            self._reply.error = explain(error)
+        return self._reply
+
+    def _run(self) -> None:
         for profile, neighbours in groupby(self._batch.writes, lambda write: write.profile):
             writes, connection = list(neighbours), self._pool.take(profile)
             connection.caller, connection.should_stop = self._refuse_call, self._should_stop
@@ -50,7 +55,6 @@ class BatchRunner:
                 self._pool.give_back(connection)
         if self._batch.seals:
             self._reply.piece = self._groups.next_piece(self._batch.tenure)
-        return self._reply
 
     def _should_stop(self) -> bool:
         self._checks += 1

@@ -104,7 +104,11 @@ class Transaction:
             if isinstance(operation, messages.Change):  # 'now' is not the time before the wait
                 operation.statement.time_ms = self._databases.now_ms()
         self._has_written, self._needs_space = True, self._needs_space or not frees_space
-        return await self._ask(operation)
+        self.lost_commit = isinstance(operation, messages.Change) and operation.implicit
+        reply = await self._ask(operation)
+        if reply.error is not None and reply.error != lock_lost().error:
+            self.lost_commit = False
+        return reply
 
     async def _ask(self, operation: Operation) -> Reply:
         phase: Phase = "read" if self._lock is None else "write"
@@ -189,17 +193,20 @@ class Transaction:
             if refusal is None or self.over:
                 self.rollback()
         if refusal is not None:
-            self._idle_since_s = self._loop.time()
-            self._start_timer()
+            if not self.over:
+                self._idle_since_s = self._loop.time()
+                self._start_timer()
             raise HranaError(refusal)
 
     async def _replicate(self, lock: LocalLock, large: bool) -> Error | None:
         """Return SQLite's refusal, or None once the commit is decided.  Raises HranaError."""
         tenure, session, self.lost_commit = lock.tenure, self._session, True
+        if large:
+            await tenure.clearance(tenure.published)
         reply = await self._publish(tenure, LARGE_BYTES)
         if reply.error is not None:
-            self.lost_commit = False
             await tenure.clearance(reply.commit)
+            self.lost_commit, self.over = False, self.over or reply.phase != "write"
             return reply.error
         if reply.phase == "write":
             large, needed = True, (1 + self._needs_space) * reply.written_bytes

@@ -44,7 +44,7 @@ class Reads(Section):
         round.
         """
         read_index = max(self.commit_index, self.term_start)
-        if self.leased_read_index(out.now) is not None:
+        if self.knows_commits and self.has_lease(out.now):
             self.serve(question, read_index, out)
         else:
             # Only a round that begins after this moment confirms the read.  One round, at the end

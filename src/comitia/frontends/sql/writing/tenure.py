@@ -108,8 +108,9 @@ class Tenure:
         except asyncio.CancelledError:
             self.end(lock_lost().error)
             raise
-        # Only SQLite's own refusal of a COMMIT shows that the open group is as it was.
-        if (error := reply.error) is not None and reply.phase != "write":
+        if (error := reply.error) is not None:
+            if reply.commit <= before and error.code != UNAVAILABLE and error != lock_lost().error:
+                return reply  # SQLite has refused it, and the open group is as it was
             self.end(error if error.code == UNAVAILABLE else lock_lost().error)
             unknown = self.sent > before
             raise failure(OUTCOME_UNKNOWN, error.message) if unknown else HranaError(error)

@@ -18,12 +18,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from comitia.engine.sql.errors import failure, lock_lost
-from comitia.engine.sql.messages import Write, WriteBatch, encode
+from comitia.engine.sql.messages import Reply, Write, WriteBatch, encode
 from comitia.frontends.sql.writing.claim import Claim
 from comitia.frontends.sql.writing.forwarding import Forwarder
 from comitia.frontends.sql.writing.notes import Forward, Note, decode_note
 from comitia.frontends.sql.writing.tenure import Tenure
 from comitia.frontends.sql.writing.waiter import Waiter
+from comitia.machines.sql.write_locks import LEASE_MS
 from comitia.wire.hrana import UNAVAILABLE, Error, HranaError
 
 if TYPE_CHECKING:
@@ -62,6 +63,7 @@ class Writer:
         self._last_turn_s = math.inf  # who has come later waits for the next tenure
         self._serials: dict[bytes, int] = {}  # of the last `Forward` of each sender
         self._used_s = self._refusal_s = 0.0
+        self._progress_s = 0.0  # when the queue has last moved, or has waited for a transaction
         self._groups = 0  # counts those in the log, of any member
         self._readers: deque[tuple[int, Waiter]] = deque()  # each with the group that it awaits
         self._timer: asyncio.TimerHandle | None = None
@@ -117,6 +119,7 @@ class Writer:
     def receive_notes(self, notes: Sequence[bytes]) -> None:
         """Handle the end of a group, or a refusal, that the log has accepted from the holder."""
         note = decode_note(notes[0]) if notes else Note()
+        self._progress_s = self._loop.time()
         self._forwarder.receive(note.receipts)
         if not note.refused:
             self._groups += 1
@@ -203,6 +206,7 @@ class Writer:
         )
         limit_s = self._loop.time() - PATIENCE_S
         if urgent or any(each is not None and each.since_s < limit_s for each in oldest):
+            self._progress_s = self._loop.time()
             self._claim = Claim(self._databases.engine, self._locks, self._database, self.changed)
         elif queue and self._forwarder.target() not in (None, backend.service.member):
             while queue:
@@ -211,6 +215,7 @@ class Writer:
     def _tick(self) -> None:
         self._timer = None
         self._advance()
+        self._give_up_if_stalled()
         claim, tenure = self._claim, self._tenure
         if tenure is not None:
             tenure.claim.renew()
@@ -221,7 +226,17 @@ class Writer:
         elif claim is not None and not self._databases.uses_statements(self._database):
             claim.evict_dead_holder()
         elif claim is not None and claim.queued:  # such a claim is never merely kept
+            self._progress_s = self._loop.time()
             self._time_out()
+
+    def _give_up_if_stalled(self) -> None:
+        """Send the clients elsewhere if this member is cut off, or its engine hangs."""
+        now_s, limit_ms = self._loop.time(), self._databases.backend.intake.deadline_ms + LEASE_MS
+        if self._lock is not None or not (self._has_clients or self._executing):
+            self._progress_s = now_s
+        elif self._claim and now_s > max(self._progress_s, self._used_s) + limit_ms / 1000:
+            self._fail_all(failure(UNAVAILABLE, "the write lock does not move; try again").error)
+            self._drop_claim(self._claim)
 
     def _refuse_other_members(self, tenure: Tenure) -> None:
         _, *others = self._locks.claims(self._database) or [b""]
@@ -285,11 +300,13 @@ class Writer:
                 lambda seals: tenure.ask(WriteBatch(tenure.id, writes, seals))
             )
         except HranaError as failed:
-            self._retry_or_fail(waiters, failed.error)
-            return
+            reply = Reply(error=failed.error)
         finally:
             self._executing, self._used_s = False, self._loop.time()
             self.changed()
+        if reply.error is not None:
+            self._retry_or_fail(waiters, reply.error)
+            return
         for waiter, (commit, outcome) in zip(waiters, reply.outcomes, strict=True):
             try:
                 if commit > tenure.decided:
