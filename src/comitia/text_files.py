@@ -39,16 +39,17 @@ def text_in(data: bytes, errors: Errors = "strict") -> str:
     return text.replace(f"\n{_MARK}", "\n")  # files that were joined have a mark each
 
 
-def lines_in(file: IO[bytes]) -> Iterator[str]:
+def lines_in(file: IO[bytes], newline: str | None = None) -> Iterator[str]:
     """Yield the lines of a file or pipe as they are read, decoded as by `text_in`.
 
-    Raises TextError.
+    As with `open`, an empty `newline` leaves the line ends unchanged.  Raises TextError.
     """
     head = file.read(4)
     mark, encoding = _encoding(head)
     rest = io.BufferedReader(_Prefixed(head[len(mark) :], file))
+    lines = io.TextIOWrapper(rest, encoding, "surrogateescape", newline)
     try:
-        for number, line in enumerate(io.TextIOWrapper(rest, encoding, "surrogateescape"), 1):
+        for number, line in enumerate(lines, 1):
             if not line.isascii() and (why := undecoded(line)):
                 raise TextError(f"line {number}: {why}")
             yield line.removeprefix(_MARK)

@@ -1,4 +1,4 @@
-"""The clients of libSQL and rqlite, and the ORMs above them.  `.ci/nightly sql` installs them."""
+"""The clients of libSQL and rqlite, and the ORMs above them.  `.ci/nightly orms` installs them."""
 
 from __future__ import annotations
 
@@ -86,6 +86,24 @@ console.log(JSON.stringify(found));
 def test_drizzle(node) -> None:
     printed = node(example("drizzle(") + DRIZZLE)
     assert printed == 'Rollback\n[{"id":1,"text":"kept"},{"id":2,"text":"b"}]\n'
+
+
+DRIZZLE_SCHEMA = """
+import { integer, sqliteTable, text } from "drizzle-orm/sqlite-core";
+export const notes = sqliteTable("notes", { id: integer().primaryKey(), %s });
+"""
+
+
+def test_drizzle_kit_pushes_a_schema_and_its_changes(node, member: SqlMembers, db) -> None:
+    def push(columns: str) -> str:
+        options = "--dialect=turso", "--schema=main.mjs", f"--url=http://{member.address()}"
+        return node(DRIZZLE_SCHEMA % columns, "node_modules/drizzle-kit/bin.cjs", "push", *options)
+
+    push("text: text().unique()")
+    db.execute("INSERT INTO notes VALUES (1, 'kept')")
+    assert "No changes detected" in push("text: text().unique()")
+    push("text: text().unique(), stars: integer().default(3)")
+    assert db.execute("SELECT * FROM notes").fetchall() == [(1, "kept", 3)]
 
 
 PRISMA_SCHEMA = """

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import subprocess
@@ -14,6 +15,7 @@ import sqlalchemy as sa
 from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
 from alembic.operations import Operations
+from sqlalchemy.ext.asyncio import create_async_engine
 
 import comitia.sqlite
 from comitia.clients.sql.url import parse_url
@@ -43,7 +45,7 @@ def test_the_dialect_passes_hosts_login_and_options_to_the_driver() -> None:
     assert arguments == {"check_same_thread": False, "timeout": 3.0}
 
 
-def test_reflection_and_alembic_do_not_see_the_service_s_tables(engine: sa.Engine) -> None:
+def test_reflection_and_alembic_work_as_on_a_file(engine: sa.Engine) -> None:
     models = sa.MetaData()
     notes = sa.Table("notes", models, sa.Column("id", sa.Integer, primary_key=True))
     models.create_all(engine)
@@ -57,6 +59,35 @@ def test_reflection_and_alembic_do_not_see_the_service_s_tables(engine: sa.Engin
     with engine.connect() as connection:
         matching = sa.select(notes.c.id).where(sa.column("text", sa.Text).regexp_match("^n.w$"))
         assert connection.execute(matching).all() == [(1,)]
+
+
+def test_the_same_url_gives_an_async_engine_whose_waits_leave_the_loop_free(url: str, db) -> None:
+    db.executescript("CREATE TABLE t (a UNIQUE); INSERT INTO t VALUES (0), ('text')")
+    engine = create_async_engine(f"sqlite+{url}")
+
+    async def increment(then) -> None:
+        async with engine.begin() as connection:
+            await connection.execute(sa.text("UPDATE t SET a = a + 1 WHERE rowid = 1"))
+            await then()  # with the write lock
+
+    async def cancel() -> None:
+        asyncio.current_task().cancel()
+        await asyncio.Future()
+
+    async def use() -> None:
+        await asyncio.wait([asyncio.create_task(increment(cancel))])
+        await asyncio.gather(*(increment(lambda: asyncio.sleep(0.01)) for _ in range(4)))
+        async with engine.execution_options(isolation_level="AUTOCOMMIT").connect() as connection:
+            with pytest.raises(sa.exc.IntegrityError):
+                await connection.execute(sa.text("INSERT INTO t VALUES (4)"))
+            rows = await connection.stream(sa.text("SELECT a FROM t WHERE a || '' REGEXP '^t'"))
+            assert [row async for row in rows] == [("text",)]
+            await connection.execute(sa.text("DELETE FROM t WHERE a = 'text'"))
+        await engine.dispose()
+
+    asyncio.run(use())
+    assert db.execute("SELECT * FROM t").fetchall() == [(4,)]
+    assert engine.dialect.server_version_info == comitia.sqlite.sqlite_version_info
 
 
 SETTINGS = """

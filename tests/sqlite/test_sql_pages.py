@@ -52,7 +52,8 @@ def test_first_steps(blocks, member: SqlMembers, capsys) -> None:
 
 
 def test_sqlalchemy(blocks, capsys) -> None:
-    run_python(*blocks("sql-sqlalchemy.md", "python"), capsys)
+    for example in blocks("sql-sqlalchemy.md", "python"):
+        run_python(example, capsys)
 
 
 @pytest.mark.slow

@@ -12,7 +12,6 @@ from timeouts import steady_variables
 
 import comitia.sqlite
 from comitia.ops.local_cluster import LocalCluster, Ports
-from comitia.sqlite.copies import USER_SCHEMA
 from comitia.system.ports import free_block
 from comitia.wire.sql_text import quote
 
@@ -94,7 +93,7 @@ def writing(url: str) -> Iterator[None]:
 def drop_everything(url: str) -> None:
     """Remove all tables and views of a database."""
     with contextlib.closing(comitia.sqlite.connect(url, isolation_level=None)) as db:
-        found = f"SELECT type, name FROM {USER_SCHEMA} WHERE type IN ('table', 'view')"
+        found = "SELECT type, name FROM sqlite_master WHERE type IN ('table', 'view')"
         for kind, name in db.execute(found).fetchall():
             if not name.startswith("sqlite_"):
                 db.execute(f"DROP {kind} IF EXISTS {quote(name)}")

@@ -314,7 +314,7 @@ class Connection:
                 copies.copy_file(path, target, pages=pages, progress=progress, sleep=sleep)
             else:
                 with path.open("rb") as file:
-                    copies.upload(target._session, file)
+                    copies.upload(target, file)
 
     def serialize(self, *, name: str = "main") -> bytes:
         """Return the committed state of the database as the bytes of a SQLite file."""
@@ -337,7 +337,7 @@ class Connection:
 
     def setlimit(self, category: int, limit: int, /) -> NoReturn:
         """Raise NotSupportedError."""
-        _unsupported("setlimit", "all members must execute a statement alike")
+        _unsupported("setlimit", "clients share the connections of a member")
 
     def set_authorizer(self, authorizer_callback: object) -> None:
         """Raise NotSupportedError, unless the callback is None."""

@@ -14,17 +14,13 @@ from comitia.clients.sql.client import SqlClient
 from comitia.sqlite.cursor import Cursor
 from comitia.sqlite.session import Session
 from comitia.sqlite.values import Parameters
-from comitia.wire.hrana import INTERNAL_PREFIX
 
 if TYPE_CHECKING:
     from comitia.sqlite.connection import Connection
 
-USER_SCHEMA = f"(SELECT * FROM sqlite_master WHERE tbl_name NOT GLOB '{INTERNAL_PREFIX}*')"
-"""A subquery that stands for `sqlite_master` without the service's own tables."""
-
 
 class _DumpSource:
-    """Stands in for a connection and its cursor, and shows a dump only the user's objects."""
+    """Stands in for a connection and its cursor, and shows a dump only the objects that match."""
 
     def __init__(self, connection: Connection, pattern: str | None) -> None:
         self._connection, self._pattern = connection, pattern
@@ -33,10 +29,8 @@ class _DumpSource:
         return self
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
-        if 'FROM "sqlite_master"' in sql and self._pattern is None:
-            sql = sql.replace('"sqlite_master"', USER_SCHEMA)
-        elif 'FROM "sqlite_master"' in sql:
-            sql = sql.replace('"sqlite_master"', f"(SELECT * FROM {USER_SCHEMA} WHERE name LIKE ?)")
+        if 'FROM "sqlite_master"' in sql and self._pattern is not None:
+            sql = sql.replace('"sqlite_master"', "(SELECT * FROM sqlite_master WHERE name LIKE ?)")
             parameters = (self._pattern,)
         return Cursor(self._connection).execute(sql, parameters)
 
@@ -63,9 +57,9 @@ def copy_file(path: Path, target: sqlite3.Connection, **options: Any) -> None:
         source.backup(target, **options)
 
 
-def upload(session: Session, file: BinaryIO) -> None:
-    """Replace the database of `session` by the SQLite file `file`."""
-    with session:
+def upload(connection: Connection, file: BinaryIO, replace: bool = True) -> None:
+    """Make the SQLite file `file` the database, which must be empty unless `replace` is set."""
+    with connection._session as session:
         if session.client.in_transaction:
             raise sqlite3.OperationalError("target is in transaction")
-        session.client.upload(file, True, lambda done, size: None)
+        session.client.upload(file, replace, lambda done, size: None)

@@ -18,10 +18,9 @@ import comitia.sqlite
 from comitia import __version__
 from comitia.clients.sql.url import DEFAULT_PORT, SCHEME
 from comitia.system.addresses import Address
-from comitia.wire.hrana import INTERNAL_PREFIX
 
 if TYPE_CHECKING:
-    from sqlalchemy.engine import URL, Connection
+    from sqlalchemy.engine import URL
 
 _ARGUMENTS: dict[str, type] = {
     "timeout": float,
@@ -42,6 +41,12 @@ class ComitiaDialect(SQLiteDialect_pysqlite):
     @classmethod
     def import_dbapi(cls) -> Any:
         return comitia.sqlite
+
+    @classmethod
+    def get_async_dialect_cls(cls, url: URL) -> type[ComitiaDialect]:
+        from comitia.sqlite.sqlalchemy_asyncio import AsyncComitiaDialect
+
+        return AsyncComitiaDialect
 
     @classmethod
     def get_pool_class(cls, url: URL) -> type[pool.Pool]:
@@ -67,10 +72,3 @@ class ComitiaDialect(SQLiteDialect_pysqlite):
         login = ":".join(quote(str(each or ""), safe="") for each in (url.username, url.password))
         location = f"{SCHEME}{login}@{','.join(hosts)}/{url.database or ''}?{urlencode(options)}"
         return [location], arguments
-
-    def get_table_names(
-        self, connection: Connection, schema: str | None = None, *args: Any, **options: Any
-    ) -> list[str]:
-        """Return the user's tables.  Alembic would offer to drop the service's own ones."""
-        names = super().get_table_names(connection, schema, *args, **options)  # type: ignore[no-untyped-call]
-        return [name for name in names if not name.startswith(INTERNAL_PREFIX)]

@@ -38,6 +38,11 @@ def keyword(sql: str) -> str:
 
 def statements(script: str) -> Iterator[str]:
     """Yield the statements of `script`, without their semicolons and the comments before them."""
+    return (script[start:end] for start, end in spans(script))
+
+
+def spans(script: str) -> Iterator[tuple[int, int]]:
+    """Yield where each of the `statements` of `script` begins and ends."""
     start = _skip(_GAP, script, 0)
     while start < len(script):
         end = _skip(_UP_TO_SEMICOLON, script, start)
@@ -46,7 +51,7 @@ def statements(script: str) -> Iterator[str]:
                 end = _skip(_UP_TO_SEMICOLON, script, end + 1)
             if end < len(script) and last:
                 end = last.end()
-        yield script[start:end]
+        yield start, end
         start = _skip(_GAP, script, end)
 
 

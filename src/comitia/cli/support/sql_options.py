@@ -58,7 +58,7 @@ def sql_target(url: str | None, defaults: Options) -> SqlTarget:
 def import_database(
     file: Path, url: str | None, addresses: Sequence[str], replace: bool, output: str
 ) -> None:
-    """Run `comitia import` for a SQLite file."""
+    """Run `comitia import` for a SQLite file or dump."""
     with _copying(url, addresses, "the members check and install it") as (client, on_progress):
         copied = import_file(client, file, on_progress, replace=replace)
     database = client.target.options.database

@@ -14,8 +14,10 @@ from typing import Final
 import click
 
 from comitia.cli.support import sql_output
+from comitia.ops.migrate.sqlite_dump import built_file, needs_import
 from comitia.sqlite import Connection, Error, OperationalError, complete_statement
-from comitia.sqlite.copies import USER_SCHEMA
+from comitia.sqlite.copies import upload
+from comitia.sqlite.dump import dump
 from comitia.wire.sql_text import statements, unquote
 
 HISTORY_LINES: Final = 1000
@@ -33,7 +35,7 @@ _LISTS: Final = {
     ".indexes": "SELECT name FROM {} WHERE type = 'index' AND tbl_name LIKE ? ORDER BY 1",
     ".schema": "SELECT sql || ';' FROM {} WHERE sql NOT NULL AND tbl_name LIKE ?",
 }
-_VISIBLE: Final = f"(SELECT * FROM {USER_SCHEMA} WHERE tbl_name NOT GLOB 'sqlite_*')"
+_VISIBLE: Final = "(SELECT * FROM sqlite_master WHERE tbl_name NOT GLOB 'sqlite_*')"
 
 
 class Shell:
@@ -48,6 +50,9 @@ class Shell:
     def run_scripts(self, scripts: Iterable[str]) -> None:
         """Execute `scripts` up to the first error.  Raises the driver's exceptions."""
         for script in scripts:
+            if needs_import(script) and not self._quitting:
+                self._import(script)
+                continue
             pending: list[str] = []
             for line in script.split("\n"):
                 if not self._quitting:
@@ -55,6 +60,15 @@ class Shell:
             self._execute("\n".join(pending))
         if self._connection.in_transaction:
             raise OperationalError("the transaction was rolled back: the input ended before COMMIT")
+
+    def _import(self, script: str) -> None:
+        if self._connection.execute(f"SELECT 1 FROM {_VISIBLE}").fetchone():
+            raise OperationalError(
+                "a dump that sets writable_schema becomes the whole database, and "
+                f"{self._database} is not empty; `comitia import --replace` discards its tables"
+            )
+        with built_file([script], "the dump") as path, path.open("rb") as file:
+            upload(self._connection, file, replace=False)
 
     def interact(self) -> None:
         """Prompt for statements until the user leaves."""
@@ -128,7 +142,7 @@ class Shell:
             query = _LISTS[command].format(_VISIBLE)
             lines = [text for (text,) in connection.execute(query, (pattern,))]
         elif command == ".dump":
-            lines = self._dump(pattern)
+            lines = dump(connection, pattern)
         elif command == ".databases":
             lines = connection.databases()
         elif command == ".help":
@@ -139,14 +153,6 @@ class Shell:
             raise OperationalError(f"there is no command {command}, only {', '.join(COMMANDS)}")
         for line in lines:
             print(sql_output.printable(line) if sys.stdout.isatty() else line)
-
-    def _dump(self, pattern: str) -> Iterator[str]:
-        """Yield the dump from one transaction, so that other clients cannot tear it."""
-        self._connection.execute("SAVEPOINT dump")
-        try:
-            yield from self._connection.iterdump(filter=pattern)
-        finally:
-            self._connection.execute("RELEASE dump")
 
     # -- line editing --
 

@@ -15,7 +15,7 @@ from comitia.frontends.sql.transaction import Transaction
 from comitia.wire.hrana import HranaError, Import, StmtResult
 
 _MAGIC: Final = b"SQLite format 3\0"
-_ANY_TABLE: Final = "SELECT name FROM main.sqlite_schema LIMIT 1"
+_ANY_TABLE: Final = "SELECT name FROM main.sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1"
 
 
 class FileImport:

@@ -1,22 +1,26 @@
-"""Moves a SQLite file into a cluster, and a cluster's database into a file."""
+"""Moves a SQLite file or dump into a cluster, and a cluster's database into a file."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from comitia.ops.migrate.report import MigrationError
+from comitia.ops.migrate.sqlite_dump import built_file
 from comitia.system.fsync import sync, sync_directory
+from comitia.text_files import lines_in
 from comitia.wire.hrana import OUTCOME_UNKNOWN, HranaError
 
 if TYPE_CHECKING:
     from comitia.clients.sql.client import SqlClient
 
 MAGIC: Final = b"SQLite format 3\0"
+STANDARD_INPUT: Final = Path("-")
 BUSY_MS: Final = 10_000
 """How long an import waits for a program that is writing to the file."""
 _COMPANIONS: Final = ("-wal", "-shm", "-journal")
@@ -34,21 +38,33 @@ def is_sqlite_file(path: Path) -> bool:
 
 
 def import_file(client: SqlClient, path: Path, on_progress: OnBytes, *, replace: bool) -> int:
-    """Make the SQLite file `path` the database of `client`, and return the file's size.
+    """Make the SQLite file or dump `path` the database of `client`, and return the database's size.
 
     A program may be using the file.  Raises MigrationError.
     """
+    name = "standard input" if path == STANDARD_INPUT else str(path)
+    source = _consistent(path) if is_sqlite_file(path) else _built_from_dump(path, name)
     try:
-        with _consistent(path) as copy, copy.open("rb") as file:
+        with source as copy, copy.open("rb") as file:
             client.upload(file, replace, on_progress)
             return file.seek(0, os.SEEK_END)
     except HranaError as failure:
         if failure.error.code == OUTCOME_UNKNOWN:
             raise MigrationError(f"{failure}; `comitia sql .tables` shows whether") from failure
         advice = "; --replace discards its tables" if "is not empty" in str(failure) else ""
-        raise MigrationError(f"{path} was not imported: {failure}{advice}") from failure
+        raise MigrationError(f"{name} was not imported: {failure}{advice}") from failure
     except OSError as error:
         raise MigrationError(f"{error.filename or path}: {error.strerror}") from error
+
+
+@contextlib.contextmanager
+def _built_from_dump(path: Path, name: str) -> Iterator[Path]:
+    piped = path == STANDARD_INPUT
+    with (
+        contextlib.nullcontext(sys.stdin.buffer) if piped else path.open("rb") as dump,
+        built_file(lines_in(dump, newline=""), name) as built,
+    ):
+        yield built
 
 
 @contextlib.contextmanager

@@ -10,7 +10,7 @@ from types import TracebackType
 from typing import Any, Final, Self
 
 from django.db.backends.base.client import BaseDatabaseClient
-from django.db.backends.sqlite3 import _functions, base, introspection
+from django.db.backends.sqlite3 import _functions, base
 from django.db.utils import DatabaseErrorWrapper
 from django.utils.asyncio import async_unsafe
 
@@ -19,7 +19,6 @@ from comitia.clients.sql.url import LONGEST_S, is_url
 from comitia.sqlite.django import OutcomeUnknown
 from comitia.sqlite.django.creation import DatabaseCreation
 from comitia.sqlite.values import Parameters
-from comitia.wire.hrana import INTERNAL_PREFIX
 
 MIGRATION_IDLE_S: Final = 600.0
 """How long a migration may compute between two statements."""
@@ -45,14 +44,6 @@ class CursorWrapper(comitia.sqlite.Cursor):
     def _converted(self, sql: str, parameters: Parameters) -> str:
         names = list(parameters) if isinstance(parameters, Mapping) else None
         return str(self.convert_query(sql, param_names=names))
-
-
-class DatabaseIntrospection(introspection.DatabaseIntrospection):
-    """Hides the service's own tables from `inspectdb` and `flush`."""
-
-    def get_table_list(self, cursor: Any) -> list[Any]:
-        tables = super().get_table_list(cursor)
-        return [table for table in tables if not table.name.startswith(INTERNAL_PREFIX)]
 
 
 class DatabaseClient(BaseDatabaseClient):
@@ -94,7 +85,6 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     client_class = DatabaseClient
     creation_class = DatabaseCreation
-    introspection_class = DatabaseIntrospection
 
     @cached_property
     def wrap_database_errors(self) -> ErrorWrapper:

@@ -84,10 +84,10 @@ def _connect(url: str) -> contextlib.closing[comitia.sqlite.Connection]:
 
 def _has_tables(url: str) -> bool:
     with _connect(url) as connection:
-        return connection.execute(f"SELECT 1 FROM {copies.USER_SCHEMA}").fetchone() is not None
+        return connection.execute("SELECT 1 FROM sqlite_master").fetchone() is not None
 
 
 def _erase(url: str) -> None:
     with contextlib.closing(sqlite3.connect(":memory:")) as empty, _connect(url) as connection:
         empty.execute("PRAGMA user_version = 0")  # gives the file its first page
-        copies.upload(connection._session, io.BytesIO(empty.serialize()))
+        copies.upload(connection, io.BytesIO(empty.serialize()))

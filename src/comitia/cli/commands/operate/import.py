@@ -10,7 +10,8 @@ import click
 from comitia.cli.support.migration_options import migrate, source_options
 from comitia.cli.support.node_options import credential_options, output_option
 from comitia.cli.support.sql_options import import_database, url_option
-from comitia.ops.migrate.sqlite import is_sqlite_file
+from comitia.ops.migrate.sqlite import STANDARD_INPUT, is_sqlite_file
+from comitia.ops.migrate.sqlite_dump import is_dump
 
 
 @click.command(epilog="Example: comitia import /var/lib/redis/dump.rdb")
@@ -37,6 +38,7 @@ def command(url: str | None, **options: Any) -> None:
       zookeeper://HOST:PORT[/PATH], a running ZooKeeper
       a file that `etcdctl snapshot save` has written
       a SQLite file, which becomes the database as a whole or not at all
+      a dump of SQLite, likewise; - reads it from standard input
 
     After an interruption run the same command again: it adds only what is missing.
 
@@ -44,9 +46,9 @@ def command(url: str | None, **options: Any) -> None:
     import finds entries that SOURCE lacks.
     """
     source = Path(options["source"])
-    if is_sqlite_file(source):
+    if source == STANDARD_INPUT or is_sqlite_file(source) or is_dump(source):
         import_database(source, url, options["targets"], options["replace"], options["output"])
     elif url is not None:
-        raise click.UsageError(f"--url is for SQL, and {source} is no SQLite file")
+        raise click.UsageError(f"--url is for SQL, and {source} is no SQLite file or dump")
     else:
         migrate(copying=True, **options)
