@@ -118,6 +118,21 @@ def test_stored_texts_descriptions_and_the_endpoints_of_hrana_1(at: str) -> None
     assert (batch["step_errors"][1], batch["step_results"][1]["rows"]) == (None, [[one]])
 
 
+def test_named_arguments_keep_their_prefixes_and_only_rqlite_accepts_a_surplus(at: str) -> None:
+    def bound(parameters: str, *names: str) -> list[str] | str:
+        named = [{"name": name, "value": {"type": "text", "value": name}} for name in names]
+        args = [{"type": "text", "value": "?"}] * parameters.count("?")
+        stmt = {"sql": f"SELECT {parameters}", "named_args": named, "args": args}
+        _, body = call(at, "/v1/execute", {"stmt": stmt})
+        return body.get("message") or [each["value"] for each in body["result"]["rows"][0]]
+
+    assert bound("?, :a, @a, $a, :a", "a", "@a", ":a") == ["?", ":a", "@a", "a", ":a"]
+    assert bound(":a, @a", ":a") == "You did not supply a value for binding parameter @a."
+    assert bound(":a, ':b'", "a", "b") == "the statement has no parameter b"
+    _, body = call(at, "/db/query", [["SELECT :a, @a", {"a": 1, "b": 2}]])
+    assert body["results"][0]["values"] == [[1, 1]]
+
+
 def test_a_cursor_streams_all_pages_of_a_large_result(at: str) -> None:
     query = (
         "WITH n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n LIMIT 900) SELECT zeroblob(999) FROM n"

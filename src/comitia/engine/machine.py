@@ -70,7 +70,7 @@ class EngineMachine(FileOwner):
         self._loop: asyncio.AbstractEventLoop | None = None
         self._client: EngineClient | None = None
         self._opened: set[str] = set()
-        self._removed: set[str] = set()
+        self.removed: set[str] = set()
         self._unpacked_bytes = 0  # nonzero if the files come from a complete snapshot
         self._paused = False
 
@@ -126,7 +126,7 @@ class EngineMachine(FileOwner):
         """
         self.submit(database, payload)
         del self.databases[database]
-        self._removed.add(database)
+        self.removed.add(database)
 
     def result(self, number: int, done: Callable[[Any], None]) -> None:
         """Pass the result of the command `number` to `done`, once the command is committed.
@@ -301,7 +301,7 @@ class EngineMachine(FileOwner):
 
     def _snapshot(self, kind: Kind) -> Iterator[bytes]:
         readers = [snapshots.FileReader(self._open(name), name, kind) for name in self.databases]
-        for name in sorted(self._removed & self._opened):  # a crash must not bring its files back
+        for name in sorted(self.removed & self._opened):  # a crash must not bring its files back
             readers.append(snapshots.FileReader(self._open(name), name, Kind.SYNC))
         chunks = snapshots.chunks_of(self._header(), readers)
         for reader in readers:  # an abandoned copy would let SQLite's log grow for ever

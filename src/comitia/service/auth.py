@@ -13,9 +13,10 @@ import os
 from collections.abc import Callable, Sequence
 from enum import IntEnum
 from hmac import compare_digest
-from typing import Final, Protocol
+from typing import Final, Protocol, runtime_checkable
 
 from comitia.node.config import DOORS, ConfigError, invisible_in, passwords_in
+from comitia.service.database_rights import DatabaseRight
 from comitia.system.logging import Logger
 from comitia.system.login_throttle import LoginThrottle
 from comitia.system.periodic import aligned_delay
@@ -54,6 +55,13 @@ class UserSource(Protocol):
     def verifies(self, user: str, password: str, source: str) -> bool: ...
 
     def sasl_keys(self, user: str) -> Sequence[bytes]: ...
+
+
+@runtime_checkable
+class DatabaseRightSource(Protocol):
+    """A `UserSource` whose users can have different rights to different SQL databases."""
+
+    def database_right(self, user: str, database: str | None) -> DatabaseRight: ...
 
 
 class OperatorsOnly:
@@ -98,6 +106,7 @@ class Authenticator:
         self.services: tuple[str, ...] = DOORS
         """The names of the services to which a user can be given access."""
         self._source: UserSource = OperatorsOnly()
+        self._rights: DatabaseRightSource | None = None
         self._passwords: Sequence[str] = ()
         self._callbacks: list[Callable[[], None]] = []
 
@@ -106,6 +115,7 @@ class Authenticator:
         change.
         """
         self._source = source
+        self._rights = source if isinstance(source, DatabaseRightSource) else None
         if self._passwords:
             source.set_passwords(self._passwords)
 
@@ -124,6 +134,12 @@ class Authenticator:
         in.
         """
         return self._source.right(service, user)
+
+    def database_right(self, user: str, database: str | None) -> DatabaseRight:
+        """Return what `user` may do with a SQL database; for None, at most with any of them."""
+        if self._rights is not None:
+            return self._rights.database_right(user, database)
+        return DatabaseRight.WRITE if self.right("sql", user) else DatabaseRight.NONE
 
     def verifies(self, user: str, password: str, source: str = "") -> bool:
         """Return whether `user` has this password.

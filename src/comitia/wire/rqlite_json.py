@@ -19,7 +19,7 @@ from comitia.wire.hrana import (
     Value,
 )
 from comitia.wire.hrana_json import Row, array_pieces, encode, json_float
-from comitia.wire.sql_text import split
+from comitia.wire.sql_text import parameter_names, split
 
 _BLOB_LITERAL = re.compile(r"[xX]'((?:[0-9a-fA-F]{2})*)'")
 _TYPE_NAMES = {int: "integer", float: "real", str: "text", bytes: "blob"}
@@ -51,6 +51,9 @@ def _statement(parts: list[Any]) -> Stmt:
         raise ValueError("invalid request: a statement begins with its text")
     args = [_value(each) for each in parts[1:] if not isinstance(each, dict)]
     named = {k: _value(v) for each in parts[1:] if isinstance(each, dict) for k, v in each.items()}
+    if named:  # unlike Hrana, this API accepts any prefix, and surplus names
+        wanted = {name[1:] for name in parameter_names(parts[0]) if name}
+        named = {bare: v for k, v in named.items() if (bare := k.lstrip(":@$?")) in wanted}
     return Stmt(parts[0], args, named)
 
 

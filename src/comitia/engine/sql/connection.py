@@ -187,6 +187,14 @@ class Connection:
             result.cols = self.describe(sql, mode).cols
         return result
 
+    def failed_counts(self, statement: Statement) -> StmtResult | None:
+        """Return what `statement` has done to the counters before it violated a constraint."""
+        if statement.many or not statement.dml:
+            return None
+        result = StmtResult(affected_row_count=self.db.changes())
+        self._counters.count(result, dml=True)
+        return result
+
     def query(self, statement: Statement) -> Rows:
         """Begin to execute a read.  Raises `REQUEST_ERRORS`."""
         self._set_context(statement)

@@ -88,6 +88,8 @@ class Outcome(_Record):
     error: Error | None = None
     own_commit: bool = False
     """Whether the write has changed the file in a commit that it shares with no other."""
+    failed_counts: StmtResult | None = None
+    """See `Connection.failed_counts`."""
 
 
 class Receipt(_Record):
@@ -265,6 +267,8 @@ class Reply(_Record):
     outcomes: list[tuple[int, Outcome | None]] = []
     """Those of a `WriteBatch`, each after the number of its commit; for None, see `Receipt`."""
     functions: list[Function] = []
+    failed_counts: StmtResult | None = None
+    """See `Connection.failed_counts`."""
 
 
 class Notice(_Record):

@@ -136,7 +136,7 @@ class Session:
                     self._noted.digest.update(encode(self._rows.cols))
                 reply.result = self._fetch(paged, want_rows)
             case messages.Change() as change:
-                reply.result = self._change(connection, change)
+                reply.result = self._change(connection, change, reply)
             case messages.Commit() as commit:
                 self._publish(connection, request.tenure, commit, reply)
             case messages.NextPage():
@@ -199,12 +199,13 @@ class Session:
                 "read; repeat it, or begin it with BEGIN IMMEDIATE",
             )
 
-    def _change(self, connection: Connection, change: messages.Change) -> StmtResult:
+    def _change(self, connection: Connection, change: messages.Change, reply: Reply) -> StmtResult:
         connection.reusable = connection.reusable and not change.temporary
         try:
             result = connection.execute(change.statement)
         except apsw.ConstraintError:
             self._committed = change.implicit  # OR FAIL keeps the rows before the conflict
+            reply.failed_counts = connection.failed_counts(change.statement)
             raise
         self._committed = change.implicit
         return result

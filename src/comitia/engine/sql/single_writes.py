@@ -95,6 +95,8 @@ class BatchRunner:
         except STATEMENT_ERRORS as error:
             outcome.error = connection.explain(error)
             stays = isinstance(error, apsw.ConstraintError) and not write.atomic  # for OR FAIL
+            if stays:
+                outcome.failed_counts = connection.failed_counts(write.statements[0])
         too_large = connection.pages.written_bytes > MAX_WRITTEN_BYTES or (
             outcome.error is not None and outcome.error.errno == apsw.SQLITE_TOOBIG
         )

@@ -14,6 +14,7 @@ from comitia.machines.redis.acl import Users
 from comitia.machines.redis.databases import COUNT
 from comitia.service.auth import AccessLevel, Authenticator
 from comitia.service.backend import DEFAULT_SETTINGS
+from comitia.service.database_rights import DatabaseRight, right_to
 from comitia.service.leaderless_backend import LeaderlessBackend, RegisterAdapter
 from comitia.service.quota import QuotaManager
 from comitia.service.replicated import ReplicatedService
@@ -64,6 +65,14 @@ class AclUsers:
         if found.everything:
             return AccessLevel.OPERATOR
         return AccessLevel.SERVICE if found.uses(service) else AccessLevel.NONE
+
+    def database_right(self, user: str, database: str | None) -> DatabaseRight:
+        found = self._access.all_users.get(user.encode())
+        if found is None or not found.on:
+            return DatabaseRight.NONE
+        if found.everything:
+            return DatabaseRight.WRITE
+        return max(right_to(database, rules.commands) for rules in found.each)
 
     def verifies(self, user: str, password: str, source: str) -> bool:
         return self._access.authenticate(user.encode(), password.encode(), source) is not None

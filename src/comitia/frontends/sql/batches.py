@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from comitia.engine.sql.errors import failure
 from comitia.engine.sql.messages import MAX_RESULT
+from comitia.frontends.sql.arguments import arguments
 from comitia.frontends.sql.classification import Classification, Kind
-from comitia.frontends.sql.settings import arguments
 from comitia.frontends.sql.statements import StatementRunner
 from comitia.wire import hrana
 from comitia.wire.hrana import BatchResult, BatchStep, CondNot, CondOk, HranaError, Stmt, StmtResult
@@ -36,7 +36,9 @@ async def execute_batch(
                 text = classify(Stmt("BEGIN IMMEDIATE"))
             if text.kind is Kind.READ and runner.session.received - received > MAX_RESULT:
                 raise failure("SQLITE_TOOBIG", f"a batch may return {MAX_RESULT >> 20} MB")
-            outcome = await runner.execute(text, arguments(stmt), want_rows=stmt.want_rows)
+            outcome = await runner.execute(
+                text, arguments(text.sql, stmt), want_rows=stmt.want_rows
+            )
             result.step_results[index] = outcome
         except HranaError as error:
             if error.error.code in (hrana.OUTCOME_UNKNOWN, hrana.UNAVAILABLE):
@@ -77,7 +79,7 @@ async def _execute_in_one_round(
     try:
         runner.check_writable()
         statements = [
-            runner.settings.statement(text, arguments(step.stmt))
+            runner.settings.statement(text, arguments(text.sql, step.stmt))
             for text, step in zip(writes, steps[1:], strict=False)
         ]
     except HranaError:

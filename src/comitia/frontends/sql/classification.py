@@ -29,6 +29,7 @@ class Kind(Enum):
     READ = auto()
     WRITE = auto()
     VACUUM = auto()
+    DROP_DATABASE = auto()
     PRAGMA = auto()
     BEGIN = auto()
     COMMIT = auto()
@@ -46,7 +47,7 @@ class Classification:
     sql: str
     """The text without the comments and semicolons around it."""
     name: str = ""
-    """In lower case: the PRAGMA, the savepoint, or the mode of BEGIN."""
+    """In lower case: the PRAGMA, the savepoint, the database, or the mode of BEGIN."""
     value: str | None = None
     """The argument of a PRAGMA."""
     dml: bool = False
@@ -76,6 +77,7 @@ _CONTROLS: Final = [  # they match a statement's tokens, joined by zero characte
         (Kind.VACUUM, r"vacuum(?:\0[\"'`\[]?main[\"'`\]]?)?"),
     )
 ]
+_DROP_DATABASE: Final = re.compile(rf"drop\0database(?:\0if\0exists)?\0{_NAME}")
 _PRAGMA: Final = re.compile(
     rf"pragma\0(?:[^\0]+\0\.\0)?{_NAME}(?:\0=\0(?P<value>.+)|\0\(\0(?P<argument>.+)\0\))?"
 )
@@ -98,11 +100,13 @@ def _classify(text: str) -> Classification:
         return Classification(Kind.EMPTY, "")
     sql = found[0]
     keyword = sql_text.keyword(sql)
+    if keyword == "DROP" and (dropped := _DROP_DATABASE.fullmatch(_head(sql))):
+        return Classification(Kind.DROP_DATABASE, sql, sql_text.unquote(dropped["name"]))
     if keyword in _DML or keyword in _DEFINITIONS:
         return _write(sql, keyword)
     if keyword == "WITH" and _DML_AFTER_WITH.search(sql_text.without_quoted(sql)):
         return _write(sql, keyword)
-    tokens = "\0".join(islice(sql_text.tokens(sql), 12)).lower()
+    tokens = _head(sql)
     if pragma := _PRAGMA.fullmatch(tokens):
         value = pragma["value"] or pragma["argument"]
         value = value and sql_text.unquote(value.replace("\0", ""))
@@ -119,6 +123,10 @@ def _classify(text: str) -> Classification:
 
 
 _cached: Final = lru_cache(1024)(_classify)
+
+
+def _head(sql: str) -> str:
+    return "\0".join(islice(sql_text.tokens(sql), 12)).lower()
 
 
 def _write(sql: str, keyword: str) -> Classification:

@@ -54,7 +54,7 @@ class Databases:
         if database in self.machine.databases or database in self._named:
             return
         # Even a read creates a file and a thread in the engine.
-        unused = self._named - self.machine.databases.keys()
+        unused = self._named - self.machine.databases.keys() - self.machine.removed
         if not self.machine.accepts(database) or len(unused) >= MAX_DATABASES:
             raise failure(
                 "SQLITE_CANTOPEN",

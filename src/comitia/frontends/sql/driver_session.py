@@ -93,9 +93,9 @@ class DriverSession:
             )
             raise failure(PROTOCOL_ERROR, text)
         self._listener.log_in(self._connection, hello.user, hello.password)
-        self._stream = self._listener.open_stream(hello.options, self._call_back)
+        self._stream = self._listener.open_stream(hello.options, self._call_back, hello.user)
         self._stream.set_counters(hello.last_insert_rowid, hello.changes, hello.total_changes)
-        self._respond(Response(self._listener.describe_cluster()))
+        self._respond(Response(self._listener.describe_cluster(hello.user)))
 
     def _call_back(self, call: hrana.Call) -> asyncio.Future[hrana.Return]:
         self._unwanted_returns += self._call is not None

@@ -137,7 +137,7 @@ class HranaApi:
     # -- streams and batons --
 
     async def _open(self, user: str, database: str) -> _OpenStream:
-        stream = self._listener.open_stream(hrana.Options(database))
+        stream = self._listener.open_stream(hrana.Options(database), user=user)
         try:
             await stream.handle(_LIBSQL_DEFAULTS)
         except HranaError:

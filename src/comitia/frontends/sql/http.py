@@ -65,7 +65,7 @@ class HttpSession(HttpResponder):
         try:
             user = self._authenticate(request)
             if api == "db":
-                return await rqlite_api.serve(self._listener, request, database, endpoint)
+                return await rqlite_api.serve(self._listener, request, user, database, endpoint)
             return await self._hrana.serve(request, user, database, endpoint)
         except HranaError as failure:
             return error_response(failure.error)

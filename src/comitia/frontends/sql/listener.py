@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from comitia.engine.sql.machine import Sql
-from comitia.service.auth import AccessLevel
+from comitia.service.database_rights import DatabaseRight
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.login_throttle import TooManyAttempts
@@ -35,7 +35,7 @@ class SqlListener(Listener["SqlConnection"]):
         self.backend, self.machine = backend, machine
         self.http_state: Any = None
         """What the HTTP handlers share between connections; it has a method `close`."""
-        self._streams: dict[Stream, None] = {}
+        self._streams: dict[Stream, tuple[str, Options]] = {}  # each with its user
         self._converter: Converter | None = None
         backend.guard.follow_users(self._review_users)
         backend.service.sql_queries.answer = self._answer_member
@@ -101,19 +101,32 @@ class SqlListener(Listener["SqlConnection"]):
 
     def may_use(self, user: str) -> bool:
         """Return whether `user` exists and has access to SQL."""
-        return self.backend.guard.right(SERVICE, user) > AccessLevel.NONE
+        return self.backend.guard.database_right(user, None) > DatabaseRight.NONE
+
+    def _right(self, user: str, database: str) -> DatabaseRight:
+        guard, user = self.backend.guard, user or "default"
+        if user == "default" and not guard.protected and not self.may_use(user):
+            return DatabaseRight.WRITE  # without a password, only a rule for SQL restricts it
+        return guard.database_right(user, database)
 
     def _review_users(self) -> None:
         for connection in self.connections.values():
             if connection.user is not None and not self.may_use(connection.user):
                 connection.close()
+        for stream, (user, options) in self._streams.items():
+            needed = DatabaseRight.READ if options.readonly else DatabaseRight.WRITE
+            if self._right(user, options.database) < needed:
+                asyncio.get_running_loop().call_soon(stream.close)  # after this batch of the log
 
     # -- streams --
 
     def open_stream(
-        self, options: Options | None = None, callback: Callback | None = None
+        self, options: Options | None = None, callback: Callback | None = None, user: str = ""
     ) -> Stream:
-        """Return a new stream, which calls `callback` for its functions.  Raises HranaError."""
+        """Return a new stream with the rights of the authenticated `user`.  Raises HranaError.
+
+        The stream calls `callback` for its functions.
+        """
         from comitia.engine.sql.errors import failure
         from comitia.frontends.sql.engine_session import EngineSession
         from comitia.frontends.sql.settings import MAX_SECONDS
@@ -121,7 +134,11 @@ class SqlListener(Listener["SqlConnection"]):
         from comitia.wire.hrana import UNAVAILABLE, Options
 
         options = options or Options()
-        options = msgspec.structs.replace(options, database=options.database.lower())
+        database = options.database.lower()
+        if (right := self._right(user, database)) is DatabaseRight.NONE:
+            raise failure("UNAUTHORIZED", f"this user may not use the database {database[:80]!r}")
+        readonly = options.readonly or right is DatabaseRight.READ
+        options = msgspec.structs.replace(options, database=database, readonly=readonly)
         limits = options.idle_timeout, options.time_limit
         if not (options.timeout >= 0 and all(0 < each <= MAX_SECONDS for each in limits)):
             text = f"timeout, idle_timeout and time_limit must be between 0 and {MAX_SECONDS} s"
@@ -131,19 +148,19 @@ class SqlListener(Listener["SqlConnection"]):
             raise failure(UNAVAILABLE, f"this member has {MAX_STREAMS:,} open streams already")
         self.databases.check_name(options.database, options.stale)
         session = EngineSession(self.databases, options, callback)
-        stream = Stream(session, self.describe_cluster, self._streams.pop)
-        self._streams[stream] = None
+        stream = Stream(session, partial(self.describe_cluster, user), self._streams.pop)
+        self._streams[stream] = user, options
         return stream
 
-    def describe_cluster(self) -> ClusterResult:
-        """Return the members that serve SQL, as far as this one knows."""
+    def describe_cluster(self, user: str) -> ClusterResult:
+        """Return the members that serve SQL, and the databases of `user`."""
         from comitia.frontends.sql.databases import sqlite_version
         from comitia.wire.hrana import ClusterResult, Member
 
         cluster = self.cluster
         leader, addresses = cluster.view.leader, cluster.client_addresses(SERVICE)
         members = [Member(id, at.host, at.port, id == leader) for id, at in addresses.items() if at]
-        databases = sorted(self.machine.databases)
+        databases = sorted(name for name in self.machine.databases if self._right(user, name))
         return ClusterResult(cluster.id, members, sqlite_version(), databases, cluster.unique_id)
 
     def _answer_member(self, question: bytes) -> bytes:

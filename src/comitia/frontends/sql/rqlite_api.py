@@ -24,7 +24,7 @@ _LEFT_OPEN: Final = Error(
 
 
 async def serve(
-    listener: SqlListener, request: HttpRequest, database: str, endpoint: str
+    listener: SqlListener, request: HttpRequest, user: str, database: str, endpoint: str
 ) -> HttpResponse:
     """Answer a request to /db/`endpoint`.  Raises HranaError."""
     query = request.query
@@ -38,7 +38,7 @@ async def serve(
     stale = level == "none" and "freshness" not in query
     options = hrana.Options(database, stale=stale, readonly=endpoint == "query")
     plan = rqlite_json.Plan(statements, "transaction" in query)
-    with contextlib.closing(listener.open_stream(options)) as stream:
+    with contextlib.closing(listener.open_stream(options, user=user)) as stream:
         request.on_disconnect = stream.interrupt
         batch = await stream.handle(hrana.Batch(plan.steps))
         request.on_disconnect = None

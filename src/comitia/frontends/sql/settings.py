@@ -11,7 +11,7 @@ from comitia.engine.sql.errors import failure
 from comitia.engine.sql.messages import PRAGMA_SETTINGS, Counters, Profile, Statement
 from comitia.frontends.sql.classification import Classification
 from comitia.frontends.sql.engine_session import VALUE_TYPES, EngineSession
-from comitia.wire.hrana import Col, Function, Stmt, StmtResult, Value
+from comitia.wire.hrana import Col, Function, StmtResult, Value
 
 MAX_FUNCTIONS: Final = 1000
 MAX_SECONDS: Final = 86_400
@@ -135,22 +135,6 @@ class StreamSettings:
         elif not (name in _IGNORED or (name in _FILE_FORMAT and number is not None)):
             return None
         return StmtResult()
-
-
-def arguments(stmt: Stmt) -> list[Value] | dict[str, Value]:
-    """Return the arguments of `stmt` in the form that the engine binds."""
-    if not stmt.named_args:
-        return stmt.args
-    if stmt.args:
-        raise failure(
-            "SQLITE_RANGE", "a statement takes arguments by position or by name, not both"
-        )
-    return without_prefixes(stmt.named_args)
-
-
-def without_prefixes(named: dict[str, Value]) -> dict[str, Value]:
-    """Return the arguments `named` by their bare names."""
-    return {name[name.startswith((":", "@", "$", "?")) :]: each for name, each in named.items()}
 
 
 def single_value(name: str, value: Value) -> StmtResult:

@@ -23,6 +23,7 @@ from comitia.frontends.sql.classification import Classification, Kind
 from comitia.frontends.sql.databases import sqlite_version
 from comitia.frontends.sql.engine_session import EngineSession
 from comitia.frontends.sql.free_space import own_free_space, require
+from comitia.frontends.sql.removal import remove_database
 from comitia.frontends.sql.settings import MAX_SECONDS, StreamSettings, single_value
 from comitia.frontends.sql.transaction import Transaction
 from comitia.wire.hrana import UNAVAILABLE, HranaError, StmtResult
@@ -74,6 +75,11 @@ class StatementRunner:
             return await self._pragma(text, paged)
         if text.kind is Kind.VACUUM:
             await self._vacuum(text)
+        elif text.kind is Kind.DROP_DATABASE:
+            self.check_writable()
+            if self.transaction is not None:
+                raise failure("SQLITE_ERROR", "cannot DROP DATABASE from within a transaction")
+            await remove_database(self.session, text.name)
         elif text.kind is Kind.BEGIN:
             await self.begin(text.name)
         elif text.kind is not Kind.EMPTY:
@@ -144,6 +150,8 @@ class StatementRunner:
             batched = await self.write_in_batch([text], [statement], atomic=statement.many)
             outcome = batched or await self._write_alone(text, statement)
             self.settings.flags &= ~messages.DEFER_FOREIGN_KEYS
+        if outcome.failed_counts is not None:
+            self.settings.count(text, outcome.failed_counts)
         if outcome.error is not None:
             raise HranaError(outcome.error)
         self.settings.count(text, outcome.results[0])
@@ -280,4 +288,5 @@ def _result(reply: Reply) -> StmtResult:
 
 
 def _outcome(reply: Reply) -> Outcome:
-    return Outcome([] if reply.error else [_result(reply)], reply.error)
+    results = [] if reply.error else [_result(reply)]
+    return Outcome(results, reply.error, failed_counts=reply.failed_counts)

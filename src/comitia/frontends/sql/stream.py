@@ -9,11 +9,11 @@ from typing import Final
 from comitia.engine.sql import messages
 from comitia.engine.sql.errors import failure
 from comitia.frontends.sql import free_space
+from comitia.frontends.sql.arguments import arguments, by_position
 from comitia.frontends.sql.batches import execute_batch
 from comitia.frontends.sql.classification import Classification, Kind, classify
 from comitia.frontends.sql.engine_session import EngineSession
 from comitia.frontends.sql.file_import import FileImport
-from comitia.frontends.sql.settings import arguments, without_prefixes
 from comitia.frontends.sql.statements import StatementRunner
 from comitia.wire import hrana, sql_text
 from comitia.wire.hrana import OUTCOME_UNKNOWN, PROTOCOL_ERROR, UNAVAILABLE, HranaError
@@ -31,7 +31,7 @@ class Stream:
         self,
         session: EngineSession,
         describe_cluster: Callable[[], hrana.ClusterResult],
-        on_close: Callable[[Stream], None],
+        on_close: Callable[[Stream], object],
     ) -> None:
         self._session, self._describe_cluster, self._on_close = session, describe_cluster, on_close
         self._runner = StatementRunner(session)
@@ -66,6 +66,8 @@ class Stream:
         totals, commits = self._session.databases.totals, self._session.commits
         totals["requests"] += 1
         try:
+            if self._runner.closed and not isinstance(request, hrana.Close):
+                raise failure(UNAVAILABLE, "the stream was closed")
             if not self._prepared:
                 await self._prepare()
             if not isinstance(request, hrana.Fetch):
@@ -77,7 +79,7 @@ class Stream:
                 if request.begin is not None:
                     await self._begin(request.begin)
                 return await self._runner.execute(
-                    text, arguments(stmt), request.paged, stmt.want_rows
+                    text, arguments(text.sql, stmt), request.paged, stmt.want_rows
                 )
             return await self._handle(request)
         except HranaError as error:
@@ -155,7 +157,8 @@ class Stream:
     async def _execute_many(self, request: hrana.ExecuteMany) -> hrana.StmtResult:
         if (text := classify(request.sql)).kind is not Kind.WRITE:
             raise failure("SQLITE_MISUSE", "executemany() can only execute DML statements.")
-        rows = [without_prefixes(row) if isinstance(row, dict) else row for row in request.rows]
+        names = sql_text.parameter_names(text.sql)
+        rows = [by_position(names, row) if isinstance(row, dict) else row for row in request.rows]
         statement = self._runner.settings.statement(text, rows, many=True)
         if request.begin is not None:
             await self._begin(request.begin)
@@ -169,7 +172,9 @@ class Stream:
             return described
         if text.kind is Kind.PRAGMA and text.value is None and text.name != "comitia_digest":
             return hrana.DescribeResult([], (await self._runner.execute(text)).cols, False, True)
-        return hrana.DescribeResult([], [], False, text.kind is not Kind.VACUUM)
+        return hrana.DescribeResult(
+            [], [], False, text.kind not in (Kind.VACUUM, Kind.DROP_DATABASE)
+        )
 
     # -- stored texts --
 

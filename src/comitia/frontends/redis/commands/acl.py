@@ -21,6 +21,7 @@ from comitia.machines.redis.acl import (
 from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import TOO_NEW, Command, CommandTable, text_of
 from comitia.machines.reply import OK, Failure, Reply
+from comitia.service import database_rights
 from comitia.service.replicated import ReplicatedService
 from comitia.system import random, time
 from comitia.wire.zookeeper.sasl import keys_of
@@ -78,8 +79,9 @@ def setuser(connection: ClientState, args: Args) -> Action:
     except CommandError as refusal:
         return refusal.failure
     last = {rule[2:].lower(): rule[:2] for rule in rules if rule[:2] in (b"+@", b"-@")}
-    for service in access.services:
-        if last.get(service.encode()) == b"+@" and not (user.everything or user.uses(service)):
+    for service in (name.decode() for name, sign in last.items() if sign == b"+@"):
+        kept = user.everything or user.uses(service)
+        if service.partition(":")[0] in access.services and not kept:
             return Failure(f"ERR +@{service} has no effect beside +@all: write (+@{service})")
     if (user.everything or user.uses("zookeeper")) and connection.server.allows(3):
         for password in (rule[1:] for rule in args[3:] if rule[:1] == b">"):
@@ -103,7 +105,7 @@ def _check(table: CommandTable, services: Sequence[str], rule: bytes, said: byte
         raise CommandError(
             Failure(f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Syntax error")
         )
-    if rule[:1] not in (b"+", b"-"):
+    if rule[:1] not in (b"+", b"-") or database_rights.RULE.fullmatch(rule.lower()):
         return
     name = rule[1:].lower()
     known = (
