@@ -96,7 +96,7 @@ class Claim:
         member = self._locks.claims(self.database)[owner].origin
         deposed = owner.startswith(_BY_LEADER) and host.view.leader not in (member, None)
         if deposed or member not in host.reachable:
-            mark("sql.holder_evicted")
+            mark("sql.holder-evicted")
             self._watched_s = self._now()
             command = [b"unlock", self.database.encode(), owner]
             self._engine.backend.write_anyway([command], 32, ignore_replies)

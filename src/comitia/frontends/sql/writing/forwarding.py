@@ -73,7 +73,7 @@ class Forwarder:
             self.give_up("this member has skipped the part of the log that has its outcome")
         if is_open or not self.pending:
             return []
-        mark("sql.forwarded_write_repeated")
+        mark("sql.forwarded-write-repeated")
         waiters, self.pending = list(self.pending.values()), {}
         return waiters
 

@@ -87,7 +87,7 @@ class Tenure:
         """Give up the claim, and all commits that were not sent."""
         if self.error is None:
             if self.published > self.sent:
-                mark("sql.undecided_commits_dropped")
+                mark("sql.undecided-commits-dropped")
             self.error = error
             self.claim.release()
             self.ask(messages.EndTenure(self.id))
@@ -144,7 +144,7 @@ class Tenure:
                     await self._gather()
                 piece = piece or await self._piece(self.ask(messages.NextPiece(self.id)))
                 while not piece.completes:
-                    mark("sql.entry_in_pieces")
+                    mark("sql.entry-in-pieces")
                     following = self.ask(messages.NextPiece(self.id))
                     if (outcome := await self._send(piece)) != OK:
                         raise error_without_effect(outcome)
@@ -259,7 +259,7 @@ class Tenure:
             if outcome != OK:
                 self.end(lock_lost().error)
             elif early:
-                mark("sql.answers_early")
+                mark("sql.answers-early")
                 self._announcement, self._needed_s = _Announcement.DECIDED, self._loop.time()
 
         command = self.claim.command(b"early", b"%d" % early)
