@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 
-from comitia.kernel import Broken, Node
+from comitia.kernel import Broken, Node, Protocol
 from comitia.sim.mutants import Mutant
 
 DIES = (AssertionError, Broken, LookupError, ValueError, pytest.fail.Exception)
 """What a broken protocol may end with; anything else is a mistake of the test."""
+
+
+def uniform(protocol: Protocol) -> Protocol:
+    """Return `protocol` with equal timeouts on all members, for mutants of other rules."""
+    return replace(protocol, mixed={})
 
 
 def dies_by(

@@ -20,7 +20,7 @@ REFINEMENT = "Refinement"
 def alone(protocol: Protocol) -> Protocol:
     """Return `protocol` with no invariant but its specification."""
     refined = refining(protocol)
-    return replace(refined, invariants=refined.invariants[-1:])
+    return replace(refined, invariants=refined.invariants[-1:], mixed={})
 
 
 def explored(protocol: Protocol, model: Model, states: int) -> Report:

@@ -245,15 +245,19 @@ def test_older_members_are_safe_unless_one_leads_with_a_longer_timeout(log):
 ROLLING = Settings(faults=("upgrade", "partition", "pause", "transfer"), nodes=3, liveness=False)
 
 
+def drawing(log, **values):
+    return replace(log, stress=values, mixed=values)
+
+
 @pytest.mark.slow
 def test_the_simulator_kills_a_leader_that_uses_its_own_timeout(log):
     seed = {"raft": 84, "multipaxos": 80, "viewstamped": 68, "zab": 252}[log.name]
-    unequal = replace(log, stress={"timeout": (SHORT, LONG)})
+    unequal = drawing(log, timeout=(SHORT, LONG))
     failure = kill(unequal, OWN_TIMEOUT, 1000, ROLLING, first=seed)
     assert "read" in failure.text
 
 
 @pytest.mark.slow
 def test_upgrades_and_downgrades_with_equal_timeouts_survive_all_faults(log):
-    mixed = replace(log, stress={"older": (False, True)})
+    mixed = drawing(log, older=(False, True))
     assert [failure for seed in range(12) if (failure := simulate(mixed, seed).failure)] == []

@@ -106,7 +106,8 @@ class Protocol:
     mixed: Mapping[str, tuple[Any, ...]] = field(default_factory=dict)
     """Values of `Free` options that matter when members differ in them, such as timeouts.
 
-    In half of the runs that use `stress`, each member draws its own free options from both tables.
+    If there are any, each member draws its own free options from both tables in half of the runs
+    that use `stress`.
     """
 
     @property

@@ -166,7 +166,7 @@ def build(
     }
     initial = dict.fromkeys(range(1, plan.voters + plan.spares + 1), drawn)
     own = Rng(seed, "options")
-    if drawn and own.below(2):
+    if drawn and protocol.mixed and own.below(2):
         rolling |= _accepted(protocol, protocol.mixed)
         free = [name for name in rolling if isinstance(protocol.uniformity.get(name), Free)]
         for id in initial:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from campaign_seeds import campaign_seeds
+from mutants_by_rule import uniform
 
 from comitia.check import breadth_first, space_of
 from comitia.kernel import Model
@@ -193,7 +194,7 @@ def test_every_mutant_is_killed(
     mutant: Mutant, settings: Settings, request: pytest.FixtureRequest
 ) -> None:
     first = known("multipaxos", mutant, request)
-    failure = kill(PROTOCOL, mutant, seeds=300, settings=settings, first=first)
+    failure = kill(uniform(PROTOCOL), mutant, seeds=300, settings=settings, first=first)
     print(failure)
     tell("multipaxos", [case[0] for case in BY_SIMULATION], mutant, settings, failure, request)
 

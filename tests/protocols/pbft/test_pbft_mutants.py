@@ -13,7 +13,7 @@ import test_pbft_membership as members
 import test_pbft_read_only as reads
 import test_pbft_rules as rules
 import test_pbft_tentative as tentative
-from mutants_by_rule import dies_by
+from mutants_by_rule import dies_by, uniform
 
 from comitia.protocols.pbft import PROTOCOL, PbftReplica
 from comitia.protocols.pbft.messages import Commit, Prepare, S
@@ -216,7 +216,7 @@ def test_every_mutant_is_killed(
     mutant: Mutant, settings: Settings, request: pytest.FixtureRequest
 ) -> None:
     first = known("pbft", mutant, request)
-    failure = kill(PROTOCOL, mutant, seeds=1000, settings=settings, first=first)
+    failure = kill(uniform(PROTOCOL), mutant, seeds=1000, settings=settings, first=first)
     print(failure)
     tell("pbft", [case[0] for case in CASES], mutant, settings, failure, request)
 

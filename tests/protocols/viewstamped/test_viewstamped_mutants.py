@@ -16,7 +16,7 @@ import test_viewstamped_reads as reads
 import test_viewstamped_recovery as recovery
 import test_viewstamped_state_transfer as state_transfer
 import test_viewstamped_view_change as view_change
-from mutants_by_rule import dies_by
+from mutants_by_rule import dies_by, uniform
 from test_viewstamped_normal import STALE
 
 from comitia.kernel import Message
@@ -178,7 +178,7 @@ def test_every_mutant_is_killed(
     mutant: Mutant, settings: Settings, request: pytest.FixtureRequest
 ) -> None:
     first = known("viewstamped", mutant, request)
-    failure = kill(PROTOCOL, mutant, seeds=3000, settings=settings, first=first)
+    failure = kill(uniform(PROTOCOL), mutant, seeds=3000, settings=settings, first=first)
     print(failure)
     tell("viewstamped", [case[0] for case in CASES], mutant, settings, failure, request)
 

@@ -12,7 +12,7 @@ import test_zab_election as election
 import test_zab_membership as membership
 import test_zab_reads as reads
 import test_zab_synchronisation as synchronisation
-from mutants_by_rule import dies_by
+from mutants_by_rule import dies_by, uniform
 
 from comitia.kernel import Out, Propose
 from comitia.protocols.zab import PROTOCOL, ZabServer
@@ -152,7 +152,7 @@ def test_the_simulator_kills_the_mutant(
     mutant: Mutant, settings: Settings, promise: str, request: pytest.FixtureRequest
 ) -> None:
     first = known("zab", mutant, request)
-    failure = kill(PROTOCOL, mutant, seeds=3000, settings=settings, first=first)
+    failure = kill(uniform(PROTOCOL), mutant, seeds=3000, settings=settings, first=first)
     print(failure)
     assert failure.promise == promise, failure
     mutants = [case[0] for case in BY_SIMULATION]

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 import zookeeper_bugs as bugs
+from mutants_by_rule import uniform
 from zab_world import World
 
 from comitia.kernel import Broken, Protocol
@@ -253,7 +254,7 @@ def test_the_simulator_finds_it_too(
         faults=parse_faults(faults), steps=1500, nodes=3, liveness=False, options={"ping_ms": 60}
     )
     first = known("zookeeper", ticket(bug), request)
-    failure = kill(PROTOCOL, ticket(bug), seeds=300, settings=settings, first=first)
+    failure = kill(uniform(PROTOCOL), ticket(bug), seeds=300, settings=settings, first=first)
     print(f"{bug.__name__}: {failure}")
     assert broken in str(failure)
     tickets = [ticket(found) for found, _, _ in FOUND_BY_SIMULATION]

@@ -42,6 +42,7 @@ PROTOCOL = Protocol(
     ),
     verbs=("read", "write", "delete"),
     stress={"retry_ms": ((100, 200), (200, 400))},
+    mixed={"retry_ms": ((100, 200), (200, 400), (400, 800))},
     models=(models.writers,),
     specification=SPECIFICATION,
     uniformity={
