@@ -49,6 +49,12 @@ class FileHost(Protocol):
     def request_checkpoint(self) -> None:
         """Take a checkpoint soon, for example so that a restart has less of the log to replay."""
 
+    def suggest_checkpoint(self) -> None:
+        """Say that bulk data are passing through the log, which is in memory until a checkpoint.
+
+        The member then takes checkpoints more often, if they are small.
+        """
+
     def at_work(self) -> None:
         """Tell the peers that this member is alive, while `apply` or `read` waits for the disk."""
 

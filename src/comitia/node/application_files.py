@@ -30,6 +30,7 @@ class HostControls(NamedTuple):
     """Takes a service and the evidence that its data are wrong; any thread may call it.  Without
     it, damage is a reason to `fail`.
     """
+    suggest_checkpoint: Callable[[], None] = lambda: None
 
 
 class ApplicationFiles:

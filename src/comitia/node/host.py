@@ -165,6 +165,7 @@ class Host(Delivery):
             self.file_snapshots.request_checkpoint,
             self._at_work_in_loop,
             self.repair.report,
+            self.file_snapshots.suggest_checkpoint,
         )
         self.application.files.open(self._snapshots.parent, controls)
         # In a thread: meanwhile, clients and operators can learn why they wait.

@@ -27,6 +27,7 @@ class MemberFiles(NamedTuple):
     request_checkpoint: Callable[[], None]
     at_work: Callable[[], None]
     report_damage: Callable[[str], None] = _raise_damage
+    suggest_checkpoint: Callable[[], None] = lambda: None
 
 
 def _raise(error: BaseException) -> None:
@@ -61,7 +62,7 @@ class MachineFiles(ApplicationFiles):
             directory = str(data.absolute() / name)
             report = partial(self._report_damage, controls, name)
             shared = controls._replace(pause_delivery=pause)[:4]
-            owner.open_files(MemberFiles(directory, *shared, report))
+            owner.open_files(MemberFiles(directory, *shared, report, controls.suggest_checkpoint))
 
     def _report_damage(self, controls: HostControls, name: str, reason: str) -> None:
         if controls.report_damage is None:

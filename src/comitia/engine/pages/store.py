@@ -86,7 +86,7 @@ class PageStore:
                 self.files.sync_names()
         for journal in self._journals:
             if journal.file.size() > journal.end:
-                mark("pages.torn_journal")
+                mark("pages.torn-journal")
                 journal.file.truncate(journal.end)
                 journal.file.sync()
         self._match_main_file()
@@ -153,7 +153,7 @@ class PageStore:
         else:
             journal.append(State(position, base.version, digest), frames)
             journal.file.pace()
-            mark("pages.piece_staged")
+            mark("pages.piece-staged")
         self._applied_s = time.monotonic()
 
     def _checksum(self, number: int) -> int:
@@ -236,7 +236,7 @@ class PageStore:
             old_images.save(range(first, first + len(images)))
             main.write(first, images)
         old_images.save_from(page_count(version.size))
-        mark("pages.written_back_unsynced")
+        mark("pages.written-back-unsynced")
         main.finish(version.size)
 
     def _readers_before(self, version: Version) -> list[Snapshot]:

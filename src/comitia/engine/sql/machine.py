@@ -177,6 +177,8 @@ class Sql(EngineMachine):
             self.on_entry(database, notes)
         else:
             pages.unfinished[database] = UnfinishedEntry(header.id, header.index + 1, owner)
+            assert self._host is not None
+            self._host.suggest_checkpoint()
         return OK
 
     def _settle(self, database: str, version: int) -> None:

@@ -209,6 +209,12 @@ class Compaction:
         return self._host.storage.written_bytes - self._begun_bytes
 
     @property
+    def is_worthwhile(self) -> bool:
+        """Whether a snapshot would now free much more memory than the last one had bytes."""
+        frees = not (self._busy or self._taken or self.laggards.behind)
+        return frees and self.applied_bytes > max(REST_BYTES, self._size / CHEAP)
+
+    @property
     def kept_bytes(self) -> int:
         """How far the log may grow while a member catches up."""
         return int(min(KEPT * max(self.log_bytes, self._size), self.room * 3 / 4))

@@ -79,6 +79,11 @@ class FileSnapshots:
         """Take a checkpoint as soon as no other snapshot is being taken."""
         self._checkpoint_due = self.active = True
 
+    def suggest_checkpoint(self) -> None:
+        """Request a checkpoint if it frees much more of the log than it writes."""
+        if self._host.compaction.is_worthwhile:
+            self.request_checkpoint()
+
     def note_snapshot(self, slot: Slot, complete: bool) -> None:
         """Record the newest snapshot, which was taken or restored while files were in use."""
         self._taking_for = None
