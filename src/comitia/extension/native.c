@@ -13,6 +13,7 @@
 
 #include "etcd.h"
 #include "grpc.h"
+#include "pages.h"
 #include "zookeeper.h"
 
 #define LONGEST_PORTION (1 << 20) /* bytes: below every limit on the size of a command */
@@ -217,7 +218,7 @@ static PyObject *misses(PyObject *Py_UNUSED(module), PyObject *replies)
     return PyLong_FromSsize_t(count);
 }
 
-/* -- ZooKeeper and etcd -- */
+/* -- ZooKeeper, etcd and SQL -- */
 
 /* Defines the function `name` of the module, whose result is `call`. */
 #define FUNCTION(name, arguments, call)                                                           \
@@ -237,6 +238,7 @@ FUNCTION(whole_stream, 1, split_stream(args[0]))
 FUNCTION(key_request, 2, translate_request(args[0], args[1]))
 FUNCTION(response, 5, make_response(args))
 FUNCTION(next_record, 4, record_after(args[0], args[1], args[2], args[3]))
+FUNCTION(difference, 3, changed_runs(args[0], args[1], args[2]))
 
 /* -- The module -- */
 
@@ -257,6 +259,7 @@ static PyModuleDef definition = {
         FAST(key_request),
         FAST(response),
         FAST(next_record),
+        FAST(difference),
         {0}},
 };
 

@@ -123,3 +123,6 @@ def response(
 
 def next_record(before: bytes, mod: int, lease: int, value: bytes, /) -> bytes | None:
     """Return the record that replaces `before` when its etcd key is put again."""
+
+def difference(old: bytes, new: bytes, gap: bytes, /) -> list[tuple[int, bytes]] | None:
+    """Return the changed runs of `new`, with their offsets; `len(gap)` equal bytes end a run."""

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections import deque
 from pathlib import Path
 from random import Random
+from unittest import mock
 
 import apsw
 import pytest
 from page_replicas import Replica, fill
 
-from comitia.engine.pages import files
+from comitia.engine.pages import files, page
 from comitia.engine.pages.errors import Overtaken
 from comitia.engine.pages.page import PAGE_BYTES, difference, patched
 from comitia.system import disk
@@ -19,15 +20,17 @@ ROWS = "SELECT rowid, * FROM t ORDER BY rowid"
 COUNT = "SELECT count(*) FROM t"
 
 
-def test_runs_restore_any_page() -> None:
+def test_runs_restore_any_page_and_do_not_depend_on_the_extension() -> None:
     rng = Random(1)
     for _ in range(300):
         new = bytearray(old := rng.randbytes(PAGE_BYTES))
-        for _ in range(rng.randrange(6)):
+        for _ in range(rng.choice([0, 1, 5, 100])):
             at = rng.choice([0, 255, PAGE_BYTES - 1, rng.randrange(PAGE_BYTES)])
-            size = min(rng.choice([1, 2, 30, 5000]), PAGE_BYTES - at)
+            size = min(rng.choice([1, 2, 30] * 20 + [5000]), PAGE_BYTES - at)
             new[at : at + size] = rng.randbytes(size)
         runs = difference(old, bytes(new))
+        with mock.patch.object(page, "USED", False):
+            assert difference(old, bytes(new)) == runs
         assert patched(old, runs) == new
         assert all(run[0] != old[at] and run[-1] != old[at + len(run) - 1] for at, run in runs)
 

@@ -7,6 +7,8 @@ from typing import Final, TypeAlias
 
 import google_crc32c
 
+from comitia.extension import USED, native
+
 PAGE_BYTES: Final = 4096
 ZEROS: Final = bytes(PAGE_BYTES)
 
@@ -29,6 +31,8 @@ def page_count(size: int) -> int:
 
 def difference(old: bytes, new: bytes) -> Runs:
     """Return the runs that turn the image `old` into `new`."""
+    if USED and (found := native.difference(old, new, _GAP)) is not None:
+        return found
     runs: Runs = []
     start = 0  # of the present sequence of differing blocks
     for at in range(0, PAGE_BYTES + 1, _BLOCK_BYTES):  # the last block is empty, and so equal
