@@ -103,3 +103,37 @@ def test_sqlite_is_upgraded_member_by_member_while_clients_write(
             members.serve(id)
             execute(members.url("main", id), "INSERT INTO log VALUES (0)")
         assert execute(members.url(), "PRAGMA comitia_sqlite_version") == [("3.99.0",)]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("patience")
+def test_a_damaged_row_reaches_no_client_and_its_member_repairs_itself(tmp_path: Path) -> None:
+    with sql_members(tmp_path, 3) as members:
+        execute(members.url(), "CREATE TABLE t AS SELECT 'pay ' || 100 AS x")
+        id = members.leader() % 3 + 1
+        path = tmp_path / f"n{id}" / "sql" / "main.sqlite"
+        wait(lambda: path.exists() and not Path(f"{path}-redo.1").exists(), "the write-back")
+        intact = path.read_bytes()
+        with path.open("r+b") as file:
+            file.write(intact.replace(b"pay 100", b"pay 900"))
+
+        def is_repaired() -> bool:
+            with contextlib.suppress(comitia.sqlite.OperationalError, FileNotFoundError):
+                assert execute(local_url(members, id), "SELECT x FROM t") == [("pay 100",)]
+                return path.read_bytes() == intact
+            return False
+
+        wait(is_repaired, "the repair", 200)
+        assert members.processes[id].poll() is None
+
+
+@pytest.mark.campaign
+@pytest.mark.timeout(3000)
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads the memory from /proc")
+def test_large_jobs_need_little_memory_and_cause_no_election(tmp_path: Path) -> None:
+    from sql_large_jobs import measure
+
+    # The file grows beyond 1 GiB, where SQLite leaves out a page.  A lagging member can make the
+    # leader keep 256 MB of its log.
+    for result in measure(tmp_path, rows=2_000_000, megabytes=1000):
+        assert result.memory_mb < 500 and not result.elections, result

@@ -23,7 +23,7 @@ from comitia.engine.pages.page import PAGE_BYTES, ZEROS, checksum_of, page_count
 from comitia.engine.pages.page_set import PageIndex, union
 from comitia.engine.pages.snapshot import OldImages, Snapshot
 from comitia.kernel.coverage_marks import mark
-from comitia.system import time
+from comitia.system import fsync, time
 
 JOURNAL_BYTES = 32 << 20
 """A journal of this size is written back."""
@@ -52,6 +52,7 @@ class PageStore:
         self._appending = threading.Lock()
         self._snapshots: weakref.WeakSet[Snapshot] = weakref.WeakSet()
         self._applied_s, self._size = time.monotonic(), 0
+        self._synced: list[tuple[int, int]] = []
         self._journals = _intact_journals(files)
         self._main = MainFile(files, create=False) if files.named(CHECKSUMS).exists() else None
         self._publish()
@@ -186,7 +187,7 @@ class PageStore:
         for journal in self._journals:
             journal.file.path.unlink()
             self.files.sync_names()
-        self._journals = ()
+        self._journals, self._synced = (), []
         self._publish()
 
     def _begin_entry(self) -> None:
@@ -248,9 +249,15 @@ class PageStore:
 
     def sync(self) -> None:
         """Make all commands so far durable."""
-        for journal in self._journals:
-            journal.file.sync()
-        self.files.sync_names()
+        journals = self._journals
+        ends = [(each.serial, each.end) for each in journals]
+        if ends != self._synced:  # every checkpoint asks, also for idle and removed databases
+            for journal in journals:
+                journal.file.sync()
+            self.files.sync_names()
+            if not self._synced:
+                fsync.sync_directory(self.files.path.parent.parent)
+            self._synced = ends
 
     def size(self) -> int:
         """Return the bytes of the files, without waiting.  Raises DamagedPage if one is gone."""

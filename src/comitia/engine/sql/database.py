@@ -26,7 +26,6 @@ from comitia.engine.pages.store import PageStore
 from comitia.engine.pages.vfs import PageVfs
 from comitia.engine.sql import clock, commands, copies
 from comitia.machines.file_owner import FileDamaged
-from comitia.system.fsync import sync_directory
 
 if TYPE_CHECKING:
     from comitia.engine.sql.legacy.database import LegacyDatabase
@@ -194,7 +193,6 @@ class SqlDatabase:
             if self._legacy is not None:
                 self._legacy.file.sync()
         self._store.sync()
-        sync_directory(self.path.parent.parent)
 
     def copy(self) -> Generator[tuple[str, bytes]]:
         parts = self._store.copy()

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from comitia.engine.executor import Call
+from comitia.engine.messages import EngineCommand
 from comitia.engine.sql import messages
 from comitia.engine.sql.connection import REQUEST_ERRORS, explain
 from comitia.engine.sql.database import PageExecutor, SqlDatabase
@@ -23,6 +24,13 @@ class SqlExecutor(PageExecutor):
         super().__init__(database)
         self._pool, self._groups = ConnectionPool(database.connect), Groups(database)
         self._sessions: dict[int, Session] = {}
+
+    def apply(self, commands: Sequence[EngineCommand]) -> list[Any]:
+        generation = self.database.overlay.decided.generation
+        results = super().apply(commands)
+        if generation != self.database.overlay.decided.generation:
+            self._pool.close()  # they would keep their caches, and the space of a removed file
+        return results
 
     def read(self, request: Any, call: Call) -> Iterator[Any]:
         if not isinstance(request, bytes):

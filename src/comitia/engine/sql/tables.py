@@ -1,4 +1,4 @@
-"""The columns and keys of the tables that store rows, for changesets, digests and imports."""
+"""The columns of the tables that store rows, for digests and imports."""
 
 from __future__ import annotations
 
@@ -19,8 +19,6 @@ class Table:
     """The name by which SQL reaches the rowid; None if there is no rowid, or columns hide it."""
     columns: list[str]
     """The rowid, and the quoted names of the columns that are not generated."""
-    key: dict[int, str]
-    """In a table WITHOUT ROWID, the quoted columns of the primary key by their position."""
 
     @property
     def quoted(self) -> str:
@@ -44,6 +42,5 @@ def stored_tables(db: apsw.Connection) -> dict[str, Table]:
         free = [each for each in ("_rowid_", "rowid", "oid") if each not in taken]
         rowid = free[0] if free and not without_rowid else None
         columns = [quote(column) for _, column, *_, hidden in info if not hidden]
-        key = {at: quote(column) for at, column, *_, in_key, _ in info if in_key and without_rowid}
-        tables[name] = Table(name, rowid, [rowid, *columns] if rowid else columns, key)
+        tables[name] = Table(name, rowid, [rowid, *columns] if rowid else columns)
     return tables
