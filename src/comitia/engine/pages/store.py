@@ -23,7 +23,7 @@ from comitia.engine.pages.page import PAGE_BYTES, ZEROS, checksum_of, page_count
 from comitia.engine.pages.page_set import PageIndex, union
 from comitia.engine.pages.snapshot import OldImages, Snapshot
 from comitia.kernel.coverage_marks import mark
-from comitia.system import time
+from comitia.system import fsync, time
 
 JOURNAL_BYTES = 32 << 20
 """A journal of this size is written back."""
@@ -52,6 +52,7 @@ class PageStore:
         self._appending = threading.Lock()
         self._snapshots: weakref.WeakSet[Snapshot] = weakref.WeakSet()
         self._applied_s, self._size = time.monotonic(), 0
+        self._synced: list[tuple[int, int]] = []
         self._journals = _intact_journals(files)
         self._main = MainFile(files, create=False) if files.named(CHECKSUMS).exists() else None
         self._publish()
@@ -86,7 +87,7 @@ class PageStore:
                 self.files.sync_names()
         for journal in self._journals:
             if journal.file.size() > journal.end:
-                mark("pages.torn_journal")
+                mark("pages.torn-journal")
                 journal.file.truncate(journal.end)
                 journal.file.sync()
         self._match_main_file()
@@ -153,7 +154,7 @@ class PageStore:
         else:
             journal.append(State(position, base.version, digest), frames)
             journal.file.pace()
-            mark("pages.piece_staged")
+            mark("pages.piece-staged")
         self._applied_s = time.monotonic()
 
     def _checksum(self, number: int) -> int:
@@ -186,7 +187,7 @@ class PageStore:
         for journal in self._journals:
             journal.file.path.unlink()
             self.files.sync_names()
-        self._journals = ()
+        self._journals, self._synced = (), []
         self._publish()
 
     def _begin_entry(self) -> None:
@@ -236,7 +237,7 @@ class PageStore:
             old_images.save(range(first, first + len(images)))
             main.write(first, images)
         old_images.save_from(page_count(version.size))
-        mark("pages.written_back_unsynced")
+        mark("pages.written-back-unsynced")
         main.finish(version.size)
 
     def _readers_before(self, version: Version) -> list[Snapshot]:
@@ -248,9 +249,15 @@ class PageStore:
 
     def sync(self) -> None:
         """Make all commands so far durable."""
-        for journal in self._journals:
-            journal.file.sync()
-        self.files.sync_names()
+        journals = self._journals
+        ends = [(each.serial, each.end) for each in journals]
+        if ends != self._synced:  # every checkpoint asks, also for idle and removed databases
+            for journal in journals:
+                journal.file.sync()
+            self.files.sync_names()
+            if not self._synced:
+                fsync.sync_directory(self.files.path.parent.parent)
+            self._synced = ends
 
     def size(self) -> int:
         """Return the bytes of the files, without waiting.  Raises DamagedPage if one is gone."""
