@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 from comitia.cli import main
+from comitia.node.storage import file_checks
 from comitia.service.member_process import ServerMember
 
 if __name__ == "__main__":
@@ -19,5 +20,7 @@ if __name__ == "__main__":
         asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, change, machine)
         await open_member(member)
 
+    if change is None:  # the test changes a file, which only a read or a check of files may notice
+        file_checks.INTERVAL_S = 2.0
     ServerMember.open = open_with_handler
     main()
