@@ -209,7 +209,7 @@ def test_no_backup_is_taken_while_the_file_is_ahead_of_the_replay(
         async with cluster(tmp_path, size=1) as members:
             await members.write(b"a")
             machine, host = members.engine(1).machine, members.running[1].host
-            machine._client.found["main"] = Position(2, 0)
+            machine._client.found["main"].position = Position(2, 0)
             with pytest.raises(SnapshotBusy, match="still replaying"):
                 await anext(host.compaction.copy())
             await members.write(b"b")

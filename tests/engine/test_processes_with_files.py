@@ -17,7 +17,7 @@ from comitia.system.ports import free_block
 pytestmark = pytest.mark.slow
 
 
-def test_killed_members_keep_every_note_and_one_without_its_file_does_not_start(
+def test_killed_members_keep_every_note_and_one_without_its_file_fetches_it(
     tmp_path: Path,
 ) -> None:
     cluster = temporary_cluster(tmp_path, "raft", {"options": "trailing_bytes=0"})
@@ -79,8 +79,8 @@ def test_killed_members_keep_every_note_and_one_without_its_file_does_not_start(
         kill(2)
         (tmp_path / "n2/notes/main.sqlite").unlink()
         cluster.start(2)
-        assert cluster.processes[2].wait(60) == 1
-        assert logged(2, "main.sqlite is missing\nstart this node again")
+        assert wait(lambda: ask(2, "?"), "the repair") == wait(lambda: ask(1, "?"), "a read")
+        assert logged(2, "main.sqlite is missing") and logged(2, "data repaired")
         assert not logged(2, "Traceback")
     finally:
         cluster.stop()

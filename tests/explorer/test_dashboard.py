@@ -17,6 +17,7 @@ from comitia.clients.admin import credentials
 from comitia.explorer.dashboard import Dashboard
 from comitia.explorer.dashboard_key_sample import ClusterContents, contents
 from comitia.explorer.server import listen_on, server
+from comitia.ops.agreement import Agreement
 from comitia.ops.cluster_status import poll_nodes
 from comitia.ops.local_cluster import LocalCluster
 from comitia.system.operator_statistics import Excerpt, HeldLock, Summary, string_key
@@ -73,6 +74,14 @@ def test_a_page_that_hears_nothing_says_so_and_listens_again(tab: Any) -> None:
     tab.unroute("**/watch")
     tab.clock.run_for(12_000)
     playwright.expect(verdict).to_contain_text("All is well")
+
+
+def test_the_page_says_when_the_members_last_agreed(tab: Any, monkeypatch) -> None:
+    agreement = Agreement(compares=True, agreed_ms=1, age_s=300, absent=(3,))
+    monkeypatch.setattr("comitia.ops.cluster_health.agreement_of", lambda *_: agreement)
+    tab.goto(painted(), wait_until="domcontentloaded")
+    expected = "last agreed 5 min ago. The latest comparison lacks n3."
+    playwright.expect(tab.locator(".verdict")).to_contain_text(expected)
 
 
 def test_all_is_not_well_while_a_member_does_not_answer(tab: Any) -> None:

@@ -80,7 +80,8 @@ def content_facts(host: Host) -> Iterator[tuple[str, str]]:
 def repair_events(host: Host) -> Iterator[tuple[int, str]]:
     """Yield the time and the text of the latest repairs, each of which has restarted the member."""
     for each in host.repair.record.repaired:
-        yield each.repaired_ms, f"{each.service} is repaired; the wrong copy is in {each.kept}"
+        text = f"{each.service} is repaired ({each.reason}); the wrong copy is in {each.kept}"
+        yield each.repaired_ms, text
 
 
 def _names(ids: Iterable[int]) -> str:
