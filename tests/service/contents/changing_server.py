@@ -21,6 +21,6 @@ if __name__ == "__main__":
         await open_member(member)
 
     if change is None:  # the test changes a file, which only a read or a check of files may notice
-        file_checks.INTERVAL_S = 2.0
+        file_checks.RETRY_S = file_checks.INTERVAL_S = 2.0
     ServerMember.open = open_with_handler
     main()
