@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
 from comitia.cluster_sim.world import World
+from comitia.engine.executor import Executor
+from comitia.engine.messages import EngineCommand, encode
 from comitia.kernel import Read, Request, Slot
 from comitia.kernel.coverage_marks import mark
 from comitia.kernel.stable_state import StableCodec, Values
@@ -172,3 +174,23 @@ class MemberChecks:
                 "durable-state", "has recovered neither its last synced state nor a later one"
             )
         self._history.stable[id] = deque([values or ()])
+
+
+def check_engine_results(world: World) -> None:
+    """From now on, check that a command has the same result in every engine and in every replay.
+
+    Only the member of the command's client uses the result, so no client would see a difference.
+    """
+    execute_batch = Executor.execute_batch
+    known: dict[tuple[type, int, int], bytes] = {}
+
+    def checked(self: Executor, commands: Sequence[EngineCommand]) -> list[Any]:
+        results = execute_batch(self, commands)
+        for command, result in zip(commands, map(encode, results), strict=True):
+            key = type(self), command.number, command.checksum
+            if world.running.alive and (first := known.setdefault(key, result)) != result:
+                text = f"gets {result[:200]!r} for command {command.number}, not {first[:200]!r}"
+                world.fail("equal-results", f"the engine of {world.running.machine.name} {text}")
+        return results
+
+    Executor.execute_batch = checked  # type: ignore[method-assign]

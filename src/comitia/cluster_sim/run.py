@@ -26,6 +26,7 @@ from comitia.cluster_sim import sqlite_vfs
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.faults import FaultInjector
 from comitia.cluster_sim.invariants import Monitor, check_replicas, report_violations
+from comitia.cluster_sim.member_checks import check_engine_results
 from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan
 from comitia.cluster_sim.process import describe
 from comitia.cluster_sim.run_directory import run_directory
@@ -258,6 +259,7 @@ async def _main(
 ) -> None:
     if scenario is None:
         cluster.checks_members = True
+        check_engine_results(cluster.world)
         asyncio.get_running_loop().call_later(plan.seconds + RELAX_S, cluster.relax)
     for id in cluster.ids:
         cluster.start(id)
