@@ -12,10 +12,13 @@ from collections.abc import Callable, Collection
 from random import Random
 
 from comitia.cluster_sim.cluster import SimulatedCluster
+from comitia.cluster_sim.world import LONG_SYNC
 
 CHANCE = 0.2
 """The probability that a waiting fault strikes at the first event of a kind."""
 WAIT_S = 1.5
+TEARING = f"{LONG_SYNC} wal/*.wal"
+"""The event at which a power failure can tear a frame of the log."""
 
 
 async def strike_at_event(
@@ -27,14 +30,18 @@ async def strike_at_event(
 ) -> int | None:
     """Call `strike(id)` in the middle of an event of one of the members `ids`, and return that ID.
 
-    The event's name begins with `only`.  Return None if no event was chosen within `WAIT_S`.
+    The event's name begins with `only`; one with exactly that name is always hit.  Return None if
+    no event was chosen within `WAIT_S`.
     """
     world, members = cluster.world, {cluster.machine(id): id for id in ids}
     struck: asyncio.Future[int] = asyncio.Future()
 
+    def is_hit(name: str, count: int) -> bool:
+        return name == only or rng.random() * count < CHANCE
+
     def on_event(name: str, count: int) -> None:
         id = members.get(world.running.machine)
-        if id and not struck.done() and name.startswith(only) and rng.random() * count < CHANCE:
+        if id and not struck.done() and name.startswith(only) and is_hit(name, count):
             world.note("fault", f"n{id} is at: {name}")
             struck.set_result(id)
             strike(id)

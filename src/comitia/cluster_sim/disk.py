@@ -121,6 +121,10 @@ class Disk:
                 inode.content[span] = old[span][:size].ljust(size, b"\0")
         return self.sync_s * self._rng.uniform(0.5, 1.5)
 
+    def may_tear(self, fd: int) -> bool:
+        """Return whether more than one sector of a file waits for a sync."""
+        return len(self._inode(fd, os.fstat(fd)).dirty) > 1
+
     def _inode(self, fd: int, found: os.stat_result) -> Inode:
         if found.st_ino not in self._inodes:
             self._inodes[found.st_ino] = Inode(_reopen(fd))
@@ -252,7 +256,7 @@ def _torn(old: bytearray, new: bytes, rng: Random) -> bytes:
     mixed, new = old[:size].ljust(size, b"\0"), new[:size] + old[len(new) : size]
     spans = map(_span, range(-(-size // SECTOR_BYTES)))
     changed = [span for span in spans if mixed[span] != new[span]]
-    count = rng.randint(0, len(changed))
+    count = rng.randrange(1, len(changed)) if len(changed) > 1 else 0
     first, some = changed[:count], rng.sample(changed, count)
     for span in rng.choice(([], changed, first, first, some)):
         mixed[span] = new[span]

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from comitia.clients.redis import RedisConnection
 from comitia.clients.streams import open_stream
-from comitia.cluster_sim.aiming import strike_at_event
+from comitia.cluster_sim.aiming import TEARING, strike_at_event
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.disk import Fullness
 from comitia.cluster_sim.world import Machine
@@ -71,6 +71,7 @@ class Injection:
         if rng.random() < 0.5:
             self._compact(cluster.ids)
         if rng.random() < AIMED:
+            only = TEARING if rng.random() < 0.3 else only
             id = await strike_at_event(cluster, cluster.ids, rng, strike, only)
         else:
             await asyncio.sleep(rng.uniform(0, COMPACTION_S))
@@ -188,7 +189,9 @@ class Injection:
         cluster = self._cluster
         self._note([self._victim])
         with self._changed([cluster], "favourite", self._victim):
-            with cluster.isolate(self._victim):
+            inbound = cluster.cut(*((id, self._victim) for id in self._others))
+            # If only its own messages pass, the snapshot has the replies to its clients' commands.
+            with inbound if self._rng.random() < 0.3 else cluster.isolate(self._victim):
                 for id in self._others:
                     if self._rng.random() < 0.3:  # their clients look for another member
                         cluster.machine(id).disconnect(cluster.world.clients)
@@ -198,6 +201,8 @@ class Injection:
                     await asyncio.sleep(COMPACTION_S)
                     for id in self._others:  # TCP gives up, or it would deliver the old entries
                         self._machine.disconnect(cluster.machine(id))
+            if self._rng.random() < REPEATED / 2:
+                await self._interrupt_recovery()
             await asyncio.sleep(COMPACTION_S)
 
     async def delay(self) -> None:

@@ -9,9 +9,26 @@ from pathlib import Path
 
 import comitia
 
-RARE: frozenset[str] = frozenset()
-"""The marks that so few seeds reach that a short campaign may miss them after any change."""
-_CALL = re.compile(rb' mark\("([a-z0-9-]+\.[a-z0-9-]+)"\)')
+RARE = {
+    "backup.restored",
+    "batch.answered-from-snapshot",
+    "etcd.long-range",
+    "etcd.watch-across-snapshot",
+    "lease.renewal-overtakes",
+    "member.replaced-after-lost-disk",
+    "pages.piece-staged",
+    "pages.torn-journal",
+    "snapshot.abandoned",
+    "sql.entry_in_pieces",
+    "sql.forwarded_write_repeated",
+    "sql.holder_evicted",
+    "sql.undecided_commits_dropped",
+    "transfer.aborted",
+    "wal.disk-full",
+    "wal.disk-hangs",
+}
+"""Fewer than about one seed in ten reaches these, so 100 seeds may miss one after any change."""
+_CALL = re.compile(rb' mark\("([\w-]+\.[\w.-]+)"\)')
 
 
 @cache

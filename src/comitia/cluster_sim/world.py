@@ -43,6 +43,7 @@ SUBNET = "233.252.0"
 """The machines' addresses are multicast addresses for documentation (RFC 5771).  TCP refuses to
 connect to those, so even a client that escapes the simulator cannot reach a real host.
 """
+LONG_SYNC = "before a sync of several sectors of"
 MEMORY_BYTES, USED_BYTES = 4 << 30, 100 << 20
 FREE_READINGS, READING_S = 1000, 1e-6
 """After this many readings of a clock in one turn, each costs time, so that a busy wait ends.  The
@@ -305,7 +306,8 @@ class World:
 
     def sync(self, fd: int) -> None:
         self.running.flush()
-        if self._survives("before a sync of", fd):
+        long = self.running.alive and self._disk.may_tear(fd)
+        if self._survives(LONG_SYNC if long else "before a sync of", fd):
             self.running.now += self._disk.sync(fd)
             self._survives("after a sync of", fd)
 
