@@ -5,13 +5,12 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 LOG = """
 from hashlib import blake2b
-from redis_calls import CALLS, calls
+from comitia.torture.redis.random_commands import CALLS, calls
 from comitia.machines.redis import Redis
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.reply import pack_replies
@@ -27,12 +26,10 @@ for kind in CALLS:
 
 @pytest.mark.slow
 def test_the_same_log_gives_the_same_state_and_replies_in_every_process() -> None:
-    folder = Path(__file__).parents[1] / "support"
     told = {
         subprocess.run(
             [sys.executable, "-c", LOG],
-            env=os.environ
-            | {"PYTHONHASHSEED": seed, "PYTHONPATH": os.pathsep.join([*sys.path, str(folder)])},
+            env=os.environ | {"PYTHONHASHSEED": seed, "PYTHONPATH": os.pathsep.join(sys.path)},
             check=True,
             capture_output=True,
         ).stdout

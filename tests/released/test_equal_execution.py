@@ -36,7 +36,7 @@ sys.path[:0] = sys.argv[1:3]
 from comitia.machines.redis import Redis
 from comitia.machines.redis.scripts import engine
 from comitia.machines.reply import pack_replies
-from redis_calls import CALLS, calls
+from random_commands import CALLS, calls
 
 engine.STEPS = 5_000_000
 for kind in sorted(CALLS):
@@ -65,7 +65,15 @@ def test_members_of_two_versions_agree_on_every_reply_and_state(tmp_path: Path) 
         extract(tar, tmp_path)
     said = [
         subprocess.run(
-            [sys.executable, "-c", EXECUTE, source, ROOT / "tests/support", str(LEVEL), SCRIPTS],
+            [
+                sys.executable,
+                "-c",
+                EXECUTE,
+                source,
+                ROOT / "src/comitia/torture/redis",
+                str(LEVEL),
+                SCRIPTS,
+            ],
             capture_output=True,
             text=True,
             check=True,

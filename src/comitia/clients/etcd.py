@@ -16,6 +16,7 @@ import h11
 from comitia.clients.errors import (
     REQUEST_TIMEOUT_S,
     IndeterminateOutcome,
+    RequestError,
     RequestRefused,
     UnexpectedReply,
 )
@@ -54,7 +55,7 @@ class EtcdClient:
         call.
         """
         self._targets, self._rng, self.gate = targets, rng or Random(), gate or RequestGate()
-        self._tls, self._token = tls, token
+        self._tls, self.token = tls, token
         self._stream: Stream | None = None
         self._host = ""
 
@@ -96,8 +97,8 @@ class EtcdClient:
     def _encode(self, http: h11.Connection, path: str, request: object) -> bytes:
         body = json.dumps(request, default=lambda value: b64encode(value).decode()).encode()
         headers = [("host", self._host), ("content-length", str(len(body)))]
-        if self._token:
-            headers.append(("authorization", self._token))
+        if self.token:
+            headers.append(("authorization", self.token))
         head = h11.Request(method="POST", target=f"/v3/{path}", headers=headers)
         return http.send(head) + http.send(h11.Data(body)) + http.send(h11.EndOfMessage())
 
@@ -161,7 +162,11 @@ def _decode(path: str, status: int, line: bytes) -> Any:
     # A stream nests its error; a unary call has the fields at the top level.
     error = response["error"] if isinstance(response.get("error"), dict) else response
     message = f"{path}: {error.get('message', response.get('error', status))}"
-    code = error.get("code", error.get("grpc_code"))
+    raise error_for(message, error.get("code", error.get("grpc_code")))
+
+
+def error_for(message: str, code: int | None) -> RequestError:
+    """Return the exception for a gRPC status."""
     if NOT_EXECUTED in message:
-        raise RequestRefused(message, code)
-    raise (IndeterminateOutcome if code in INDETERMINATE_CODES else EtcdErrorReply)(message, code)
+        return RequestRefused(message, code)
+    return (IndeterminateOutcome if code in INDETERMINATE_CODES else EtcdErrorReply)(message, code)

@@ -38,8 +38,12 @@ class RedisConnection:
 
         Raises OSError if replies are missing: unanswered commands may have been executed.
         """
-        self._writer.write(b"".join(map(bulk_command, commands)))
+        self.send(*commands)
         return await self.receive(len(commands), self._timeout_s)
+
+    def send(self, *commands: Sequence[bytes]) -> None:
+        """Send `commands`, and leave their replies to `receive`."""
+        self._writer.write(b"".join(map(bulk_command, commands)))
 
     async def receive(self, count: int, timeout_s: float) -> list[Any]:
         """Return the next `count` replies or pushed messages.  Raises OSError."""

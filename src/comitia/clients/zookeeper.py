@@ -1,4 +1,4 @@
-"""A ZooKeeper client that sends one request at a time, and moves its session between servers.
+"""A ZooKeeper client that sends one pipeline at a time, and moves its session between servers.
 
 It sends no pings by itself, so a test can simulate a crashed client by staying silent.  It shares
 no encoding code with Comitia's ZooKeeper front end, so that their mistakes cannot cancel out in a
@@ -8,11 +8,12 @@ test.
 from __future__ import annotations
 
 import asyncio
+import copy
 import ssl
 import struct
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from random import Random
-from typing import Final
+from typing import Final, Self
 
 from comitia.clients.errors import (
     REQUEST_TIMEOUT_S,
@@ -30,6 +31,7 @@ CLOSE, AUTH, SET_WATCHES, SET_WATCHES_2, ADD_WATCH = -11, 100, 101, 105, 106
 XIDS: Final = {PING: -2, AUTH: -4, SET_WATCHES: -8, SET_WATCHES_2: -8}
 """The fixed xids of the operations that have one."""
 EVENT_XID: Final = -1
+NODE_DELETED, CHILDREN_CHANGED = 2, 4
 EPHEMERAL, SEQUENTIAL = 1, 2
 NO_NODE, NODE_EXISTS, EXPIRED = -101, -110, -112
 INDETERMINATE_CODES: Final = (-4, -7, -118, -122)
@@ -104,6 +106,8 @@ class ZooKeeperClient:
         """How many connections this client has opened."""
         self.on_event: Callable[[bytes], None] = lambda path: None
         """Called with the path of each watch event; events are read along with replies."""
+        self.credential = b""
+        """`user:password` for the scheme `digest`, which each new connection sends."""
         self.abandon()
 
     def abandon(self) -> None:
@@ -118,6 +122,9 @@ class ZooKeeperClient:
         """
         self.watched: set[bytes] = set()
         """The paths whose data watches have not fired yet."""
+        self.watched_missing: set[bytes] = set()
+        self.watched_children: set[bytes] = set()
+        """The same for watches on missing nodes and on children; the caller adds the paths."""
         self.recursive: set[bytes] = set()
         """The paths of the persistent, recursive watches."""
 
@@ -129,6 +136,12 @@ class ZooKeeperClient:
         If so, the client's session may no longer exist.
         """
         return self._epoch != self._gate.epoch
+
+    def twin(self) -> Self:
+        """Return a client that will resume this session, while this connection stays open."""
+        twin = copy.copy(self)
+        twin._stream = None
+        return twin
 
     def disconnect(self) -> None:
         """Close the connection; the next request resumes the session at a random server."""
@@ -203,6 +216,12 @@ class ZooKeeperClient:
         The default timeout is `REQUEST_TIMEOUT_S` or two thirds of the session timeout, whichever
         is shorter.  On failure, the client closes the connection and raises RequestError.
         """
+        return (await self.pipeline([(operation, body)], timeout_s))[0]
+
+    async def pipeline(
+        self, requests: Sequence[tuple[int, bytes]], timeout_s: float | None = None
+    ) -> list[tuple[int, bytes]]:
+        """Send several operations with their bodies at once; see `request`."""
         epoch, sent = await self._gate.wait(), False
         timeout_s = timeout_s or min(REQUEST_TIMEOUT_S, self._timeout_s * 2 / 3)
         try:
@@ -210,7 +229,7 @@ class ZooKeeperClient:
                 if self._stream is None:
                     await self._connect(epoch)
                 sent, sent_s = True, time.monotonic()
-                reply = await self._exchange(operation, body, epoch)
+                replies = await self._exchange(requests, epoch)
         except (OSError, EOFError) as error:
             self.disconnect()
             reason = "the server closed the connection" if isinstance(error, EOFError) else error
@@ -223,7 +242,7 @@ class ZooKeeperClient:
             self.disconnect()
             raise
         self.valid_until_s, self._epoch = sent_s + self._timeout_s * 2 / 3, epoch
-        return reply
+        return replies
 
     async def _connect(self, epoch: int) -> None:
         """Connect to a random server, open or resume the session, and re-register the session's
@@ -241,37 +260,54 @@ class ZooKeeperClient:
         if self.id not in (0, id):
             raise UnexpectedReply(f"session {self.id:#x} was continued as {id:#x}")
         self.id, self._password, self._timeout_s = id, buffer_at(answer, 16), timeout_ms / 1000
-        if self.watched or self.recursive:
-            operation = SET_WATCHES_2 if self.recursive else SET_WATCHES
-            paths: list[Collection[bytes]] = [self.watched, (), ()]
-            paths += [(), self.recursive] if self.recursive else []
-            request = struct.pack(">q", self.zxid) + b"".join(map(vector, paths))
-            if (error := (await self._exchange(operation, request, epoch))[0]) != 0:
-                raise UnexpectedReply(f"setWatches was answered with error {error}")
+        requests = []
+        if self.credential:
+            requests.append((AUTH, integer(0) + buffer(b"digest") + buffer(self.credential)))
+        paths: list[Collection[bytes]] = [self.watched, self.watched_missing, self.watched_children]
+        paths += [(), self.recursive] if self.recursive else []
+        if any(paths):
+            body = struct.pack(">q", self.zxid) + b"".join(map(vector, paths))
+            requests.append((SET_WATCHES_2 if self.recursive else SET_WATCHES, body))
+        for request in requests:
+            if error := (await self._exchange([request], epoch))[0][0]:
+                raise UnexpectedReply(f"request type {request[0]} was answered with error {error}")
 
-    async def _exchange(self, operation: int, request: bytes, epoch: int) -> tuple[int, bytes]:
-        """Send a request, and return (error code, body) of its reply.
-
-        If a watch event arrives before the reply, its path is removed from `self.watched`.
-        """
+    async def _exchange(
+        self, requests: Sequence[tuple[int, bytes]], epoch: int
+    ) -> list[tuple[int, bytes]]:
+        """Send `requests`, and return the error code and the body of each reply."""
         assert self._stream is not None
-        self._xid += 1
-        xid = XIDS.get(operation, self._xid)
-        self._stream[1].write(request_frame(operation, request, xid))
+        xids, frames = [], []
+        for operation, body in requests:
+            self._xid += 1
+            xids.append(XIDS.get(operation, self._xid))
+            frames.append(request_frame(operation, body, xids[-1]))
+        self._stream[1].write(b"".join(frames))
+        return [await self._reply(xid, epoch) for xid in xids]
+
+    def _fire(self, kind: int, path: bytes) -> None:
+        if kind != CHILDREN_CHANGED:
+            self.watched.discard(path)
+            self.watched_missing.discard(path)
+        if kind in (NODE_DELETED, CHILDREN_CHANGED):
+            self.watched_children.discard(path)
+        self.on_event(path)
+
+    async def _reply(self, xid: int, epoch: int) -> tuple[int, bytes]:
+        """Read the reply to request `xid`, and the watch events before it."""
         while True:
             frame = await self._frame(epoch)
             answered, zxid, error = struct.unpack_from(">iqi", frame)
             if answered != EVENT_XID:
                 break
-            self.watched.discard(path := buffer_at(frame, 24))
-            self.on_event(path)
+            self._fire(int.from_bytes(frame[16:20]), buffer_at(frame, 24))
         if answered != xid:
             raise UnexpectedReply(f"request {xid} got the reply to request {answered}")
         if error == EXPIRED:
             raise self._expired()
         if error in INDETERMINATE_CODES:
             raise IndeterminateOutcome(f"error {error}", error)
-        if operation not in XIDS:
+        if xid > 0:
             self.zxid = max(self.zxid, zxid)
         return error, frame[16:]
 

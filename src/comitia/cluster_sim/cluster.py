@@ -18,6 +18,7 @@ import msgspec
 
 from comitia.clients.streams import open_stream
 from comitia.cluster_sim.disk import Disk
+from comitia.cluster_sim.embedded_program import EmbeddedProgram
 from comitia.cluster_sim.member_checks import ClusterHistory, MemberChecks
 from comitia.cluster_sim.member_settings import settings_of
 from comitia.cluster_sim.process import describe
@@ -33,6 +34,7 @@ from comitia.node.storage.snapshots import SnapshotError
 from comitia.node.storage.wal_segment import CorruptLog
 from comitia.service.member_process import ServerMember, serve_until
 from comitia.system.addresses import Address
+from comitia.torture.workloads import EMBEDDED
 
 PEER_PORT, HTTP_PORT, FIRST_FRONTEND_PORT = 7101, 7201, 7001
 TURN_S = 20e-6
@@ -65,7 +67,7 @@ class Member:
     """A member's machine, and what runs on it."""
 
     machine: Machine
-    server: ServerMember | None = None
+    server: ServerMember | EmbeddedProgram | None = None
     """None while the member does not run."""
     stop: asyncio.Event = field(default_factory=asyncio.Event)
     """Has the effect of SIGTERM on the present process."""
@@ -114,7 +116,9 @@ class SimulatedCluster:
     # -- addresses and state --
 
     def address(self, frontend: str, id: int) -> Address:
-        """Return the address at which member `id` serves the clients of `frontend`."""
+        """Return the address at which member `id` serves the clients of `frontend`, or "admin"."""
+        if frontend == "admin":
+            return Address(self.machine(id).host, HTTP_PORT)
         if frontend not in self._frontends:
             raise ValueError(f"no front end {frontend!r}; there are: {', '.join(self._frontends)}")
         return Address(self.machine(id).host, FIRST_FRONTEND_PORT + self._frontends.index(frontend))
@@ -183,6 +187,10 @@ class SimulatedCluster:
 
     # -- starting and stopping --
 
+    def embed(self) -> None:
+        """Let the machines run `EmbeddedProgram` instead of `comitia serve`."""
+        self._frontends = (EMBEDDED,)
+
     def add_machine(self) -> int:
         """Add a machine for a member that is yet to be started, and return that member's ID."""
         id, hardware, world = len(self.members) + 1, self.hardware, self.world
@@ -214,14 +222,21 @@ class SimulatedCluster:
             config = self._config(id)
             protocol, front = server_factory(self.protocol, config.reads, config.timeout_ms)
             while not stop.is_set():
-                server = ServerMember(config, protocol, front, self.hardware.segment_bytes)
+                server = (
+                    EmbeddedProgram(config)
+                    if EMBEDDED in self._frontends
+                    else ServerMember(config, protocol, front, self.hardware.segment_bytes)
+                )
                 if not process.alive:
                     return
                 self._limit_log(server.host)
                 if self.checks_members:
                     MemberChecks(self.world, self.history, server.host)
                 member.server = server
-                await serve_until(server, stop)
+                if isinstance(server, EmbeddedProgram):
+                    await server.serve_until(stop)
+                else:
+                    await serve_until(server, stop)
         except Exception as error:  # noqa: BLE001 - it ends the whole run
             if not process.alive:
                 return  # it has lost its power, and its files have changed since

@@ -14,6 +14,7 @@ from comitia.cluster_sim.faults import LOADS, FaultInjector
 from comitia.cluster_sim.world import START_S, World
 from comitia.node.flow_control import MAX_COMMANDS, MAX_IN_FLIGHT_BYTES
 from comitia.service.lease_deadlines import PAUSE_MS
+from comitia.service.member_process import ServerMember
 from comitia.torture.clients import WorkloadResults
 
 SAMPLE_S = 0.1
@@ -124,7 +125,7 @@ class Monitor:
     def _leftover(self, id: int) -> str | None:
         """Return what member `id` still holds for clients, if anything."""
         server = self._cluster.members[id].server
-        if server is None:
+        if not isinstance(server, ServerMember):
             return None
         intake, budget = server.host.application.intake, server.server.budget
         found = {

@@ -170,8 +170,10 @@ class Endpoint(asyncio.Transport):
 
     def attach(self, protocol: asyncio.Protocol) -> None:
         """Hand the connection to `protocol`."""
-        self._protocol = protocol
+        self._protocol, was_reset = protocol, self._closed
         protocol.connection_made(self)
+        if was_reset:
+            self.process.call_soon(protocol.connection_lost, _error(errno.ECONNRESET))
         self._poll()
 
     # -- sending --

@@ -16,11 +16,13 @@ from comitia.cluster_sim.injection import Fault
 from comitia.cluster_sim.member_settings import draw_settings
 from comitia.cluster_sim.thresholds import Threshold, draw_thresholds
 from comitia.sim.run import Settings
-from comitia.torture.workloads import HISTORIES, RANDOM, WORKLOADS
+from comitia.torture.workloads import EMBEDDED, HISTORIES, RANDOM, SIMULATED_WORKLOADS, WORKLOADS
 
 DEFAULT_SECONDS = 8
 SHARES = (0, 0.3, 0.5, 0.5, 0.7, 0.7, 0.9, 0.9)
 """A seed changes one of these shares of all thresholds and settings."""
+SERVER_FAULTS = ("slow-reader", "flood", "changed-data", "backup", "restore")
+"""These need the services of `comitia serve`."""
 FLOODED_COMMAND_S = 500e-6
 """A run with a flood has processors this slow, so that few commands overload them."""
 
@@ -127,9 +129,11 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
     )
     nodes = settings.nodes or rng.choice((3, 3, 3, 3, 5))
     door = settings.door or [*WORKLOADS][seed % len(WORKLOADS)]
-    mix = WORKLOADS[door].draw_mix(seed)
-    if door == "redis" and mix != HISTORIES:  # these clients list keys, and would see the change
+    mix = SIMULATED_WORKLOADS[door].draw_mix(seed)
+    if door in ("redis", "locks") and mix != HISTORIES:  # these clients would see the change
         faults = [fault for fault in faults if fault.kind != "changed-data"]
+    if door == EMBEDDED:
+        faults = [fault for fault in faults if fault.kind not in SERVER_FAULTS]
     return Plan(
         seed=seed,
         door=door,

@@ -30,7 +30,7 @@ from comitia.cluster_sim.member_checks import check_engine_results
 from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan
 from comitia.cluster_sim.process import describe
 from comitia.cluster_sim.run_directory import run_directory
-from comitia.cluster_sim.thresholds import production_bindings
+from comitia.cluster_sim.thresholds import lower_costs, production_bindings
 from comitia.cluster_sim.world import START_S, LogLine, Violation, World
 from comitia.frontends.registry import keeps_log, server_factory
 from comitia.kernel import Protocol
@@ -38,7 +38,7 @@ from comitia.kernel.node_contract import check_node
 from comitia.sim.run import Failure, Outcome, Settings
 from comitia.system.logging import Logger
 from comitia.torture.runner import TorturePlan, TortureWorkload
-from comitia.torture.workloads import HISTORIES, WORKLOADS
+from comitia.torture.workloads import EMBEDDED, HISTORIES, SIMULATED_WORKLOADS
 
 Scenario = Callable[[SimulatedCluster], Awaitable[None]]
 """A test's own code, which runs on the clients' machine once the cluster is healthy."""
@@ -80,8 +80,10 @@ class RunResult:
     """How often each coverage mark was reached."""
 
 
-def check_supported(protocol: Protocol) -> None:
+def check_supported(protocol: Protocol, door: str | None = None) -> None:
     """Raise ValueError unless the cluster simulator can run `protocol`."""
+    if door == EMBEDDED and protocol.name != "raft":
+        raise ValueError(f"embedded objects use raft, and not {protocol.name}")
     if not keeps_log(protocol) or protocol.keys is not None:
         raise ValueError(
             f"whole servers are simulated only for logs that tolerate crashes, such as raft; "
@@ -116,8 +118,8 @@ def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> Run
     The run gets a forked process.  There the coroutines and files of killed members can stay as
     they are, without any finalizer running, and no run sees what an earlier one has left behind.
     """
-    check_supported(protocol)
-    _import_everything(protocol, plan.door and WORKLOADS[plan.door].module_of(plan.mix))
+    check_supported(protocol, plan.door)
+    _import_everything(protocol, plan.door and SIMULATED_WORKLOADS[plan.door].module_of(plan.mix))
     with run_directory() as directory, tempfile.TemporaryFile(dir=directory) as answer:
         for stream in (sys.stdout, sys.stderr):
             stream.flush()  # otherwise both processes would write what is buffered
@@ -184,6 +186,7 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     _worlds.append(world := World(plan.seed))
     _capture_logs(world)
     sqlite_vfs.install()
+    lower_costs()
     cluster = SimulatedCluster(
         world,
         protocol,
@@ -194,6 +197,8 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
         plan.thresholds,
         plan.drawn_settings,
     )
+    if plan.door == EMBEDDED:
+        cluster.embed()
     workload = None if plan.door is None else _workload(protocol, plan, cluster)
     clients = world.running
     if scenario is not None:
@@ -237,7 +242,7 @@ def _workload(protocol: Protocol, plan: Plan, cluster: SimulatedCluster) -> Tort
         pause_ms=plan.pause_ms,
         large_bytes=LARGE_BYTES,
     )
-    frontend = WORKLOADS[plan.door].frontend
+    frontend = SIMULATED_WORKLOADS[plan.door].frontend
     workload = TortureWorkload(
         settings,
         cluster.targets(frontend),
@@ -266,7 +271,7 @@ async def _main(
         cluster.start(id)
     await cluster.wait_until_healthy()
     injector = FaultInjector(cluster)
-    gated = plan.door and WORKLOADS[plan.door].survives_restore and plan.mix == HISTORIES
+    gated = plan.door and SIMULATED_WORKLOADS[plan.door].survives_restore and plan.mix == HISTORIES
     gate = workload.gate if workload and gated and scenario is None else None
 
     async def script() -> None:

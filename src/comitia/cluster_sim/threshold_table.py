@@ -160,3 +160,8 @@ UNIFORM: dict[str, tuple[float, ...]] = {
     "node.storage.merkle:PIECE_BYTES": (4096, 16384),
 }
 """These are part of the state machines' rules or of a format, so all members share them."""
+
+COSTS: dict[str, float] = {
+    "frontends.etcd.auth:SCRYPT_COST": 2,
+}
+"""Every run lowers these, because they only make it use more processor time."""

@@ -15,7 +15,7 @@ from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
 
-from comitia.cluster_sim.threshold_table import PER_MEMBER, UNIFORM
+from comitia.cluster_sim.threshold_table import COSTS, PER_MEMBER, UNIFORM
 
 Binding = tuple[dict[str, Any], str, float]
 """The variables of a module, the name of a constant, and its value."""
@@ -72,6 +72,13 @@ def bind(assignments: Iterable[Binding]) -> None:
     """Carry out `assignments`."""
     for variables, constant, value in assignments:
         variables[constant] = value
+
+
+def lower_costs() -> None:
+    """Give the constants of `COSTS` their values, for the rest of this process."""
+    for name, value in COSTS.items():
+        module, constant = name.split(":")
+        setattr(import_module(f"comitia.{module}"), constant, value)
 
 
 @cache

@@ -164,6 +164,9 @@ class EmbeddedMember:
         """Once the member has stopped: the exception class and the message for later calls."""
         self._ready: Future[None] = Future()
         self._closing = asyncio.Event()
+        self._start_thread()
+
+    def _start_thread(self) -> None:
         self._selector = selectors.DefaultSelector()
         self._thread = threading.Thread(target=self._run, name="comitia", daemon=True)
         self._thread.start()
@@ -255,23 +258,22 @@ class EmbeddedMember:
             loop.default_exception_handler(context)
 
     def _new_loop(self) -> asyncio.AbstractEventLoop:
-        return asyncio.SelectorEventLoop(self._selector)
+        loop = asyncio.SelectorEventLoop(self._selector)
+        loop.set_exception_handler(self._on_error)
+        return loop
 
     async def _main(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._loop.set_exception_handler(self._on_error)
         config = self._config
         member = self._assemble()
-        host = self._host = member.host
-        host.compaction.log_bytes, host.compaction.early = LOG_BYTES, False
-        host.storage.paces_threads = False
         async with contextlib.AsyncExitStack() as opened:
             opened.push_async_callback(self._disconnect)
             ports = opened.enter_context(contextlib.ExitStack())  # released even without a start
             opened.push_async_callback(member.close)
             listen = None
             if config.members:
-                listen = ports.enter_context(listening("peer", config.peer))
+                listen = listening("peer", config.peer)
+                ports.callback(listen.close)
             if self._operated:
                 member.serve_operators(listening("http", config.http))
             await self._serve(member, listen)
@@ -323,9 +325,13 @@ class EmbeddedMember:
         timeouts = CLUSTER_TIMEOUTS if self._config.members else SINGLE_MEMBER_TIMEOUTS
         options: dict[str, Any] = {**timeouts}
         config = msgspec.structs.replace(self._config, options=options)
-        return ClusterMember(
+        member = ClusterMember(
             config, PROTOCOL, self._service, operated=self._operated, segment_bytes=SEGMENT_BYTES
         )
+        host = self._host = member.host
+        host.compaction.log_bytes, host.compaction.early = LOG_BYTES, False
+        host.storage.paces_threads = False
+        return member
 
     async def _start(self, member: ClusterMember, listen: socket.socket | None) -> None:
         await member.start(listen)

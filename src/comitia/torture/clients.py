@@ -9,7 +9,12 @@ from pathlib import Path
 from random import Random
 from typing import Any, Generic, Protocol, TypeVar
 
-from comitia.clients.errors import IndeterminateOutcome, RequestRefused, UnexpectedReply
+from comitia.clients.errors import (
+    IndeterminateOutcome,
+    RequestRefused,
+    SessionExpiredError,
+    UnexpectedReply,
+)
 from comitia.clients.redis import RedisClient
 from comitia.history import Recorder
 from comitia.kernel.cluster_time import FASTER_MS, REPORT_INTERVAL_MS
@@ -25,9 +30,12 @@ MIN_HELD_MS = LOCK_MS - LOCK_MS * FASTER_MS // REPORT_INTERVAL_MS - 1
 """A lock lasts at least this long: cluster time may run slightly fast, and counts whole ms."""
 BULK_KEYS, BULK_BYTES = 200, 48 << 10
 """Large enough to cause snapshots: the log grows by 64 MiB in about 1,400 writes."""
+ATTEMPTS = 200
+"""A client tries a request this often before it abandons its session."""
 
+T = TypeVar("T")
 Members = Callable[[str], Sequence[Address]]
-"""Returns the addresses at which all present members serve the named front end."""
+"""Returns the addresses at which all present members serve a front end, or "admin"."""
 
 
 @dataclass
@@ -57,6 +65,18 @@ class WorkloadResults:
         """
         self.processes += 1
         return self.processes
+
+
+async def with_retries(request: Callable[[], Awaitable[T]]) -> T:
+    """Retry a request after connection losses while the session lasts, as client libraries do."""
+    for _ in range(ATTEMPTS):
+        try:
+            return await request()
+        except (SessionExpiredError, UnexpectedReply):
+            raise
+        except (RequestRefused, IndeterminateOutcome):
+            await asyncio.sleep(0.05)
+    raise IndeterminateOutcome(f"no answer in {ATTEMPTS} attempts")
 
 
 class ConnectionAPI(Protocol):

@@ -29,7 +29,7 @@ from comitia.torture.faults import FAULTS, RECOVERY_TIMEOUT_S, FaultInjector, Re
 from comitia.torture.lock_clients import LockContender
 from comitia.torture.partition_proxy import PartitionProxy
 from comitia.torture.user_program import ProgramRunner
-from comitia.torture.workloads import HISTORIES, WORKLOADS
+from comitia.torture.workloads import HISTORIES, SIMULATED_WORKLOADS, WORKLOADS
 
 CHECK_TIMEOUT_S = 120.0
 CONVERGENCE_TIMEOUT_S = 60.0
@@ -102,7 +102,7 @@ class TortureWorkload:
             plan.seed, plan.pause_ms / 1000, self.results, plan.protocol, plan.large_bytes
         )
         pool.nodes, pool.members = plan.nodes, members or (lambda frontend: targets())
-        module = import_module(WORKLOADS[plan.door].module_of(plan.mix))
+        module = import_module(SIMULATED_WORKLOADS[plan.door].module_of(plan.mix))
         module.add_clients(pool, targets, self.gate)
         self._checks, self._preparations = pool.checks, pool.preparations
         self.clients = pool.clients

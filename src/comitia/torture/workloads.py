@@ -46,11 +46,27 @@ class WorkloadSpec(NamedTuple):
 
 
 WORKLOADS: dict[str, WorkloadSpec] = {
-    "redis": WorkloadSpec("comitia.torture.redis_clients", "redis"),
-    "zookeeper": WorkloadSpec("comitia.torture.zookeeper.clients", "zookeeper", True),
-    "etcd": WorkloadSpec("comitia.torture.etcd.clients", "etcd", True),
-    "sql": WorkloadSpec("comitia.torture.sql_clients", "sql"),
-    "couchdb": WorkloadSpec("comitia.torture.couchdb_clients", "couchdb"),
-    "locks": WorkloadSpec("comitia.torture.coordination_clients", "redis"),
+    "redis": WorkloadSpec(
+        "comitia.torture.redis_clients", "redis", package="comitia.torture.redis"
+    ),
+    "zookeeper": WorkloadSpec(
+        "comitia.torture.zookeeper.clients", "zookeeper", True, package="comitia.torture.zookeeper"
+    ),
+    "etcd": WorkloadSpec(
+        "comitia.torture.etcd.clients", "etcd", True, package="comitia.torture.etcd"
+    ),
+    "sql": WorkloadSpec("comitia.torture.sql_clients", "sql", package="comitia.torture.sql"),
+    "couchdb": WorkloadSpec(
+        "comitia.torture.couchdb_clients", "couchdb", package="comitia.torture.couchdb"
+    ),
+    "locks": WorkloadSpec(
+        "comitia.torture.coordination_clients", "redis", package="comitia.torture.locks"
+    ),
 }
-"""All workloads, by the name that `--door` takes."""
+"""The workloads of the servers, by the name that `--door` takes."""
+
+EMBEDDED = "embedded"
+SIMULATED_WORKLOADS = WORKLOADS | {
+    EMBEDDED: WorkloadSpec("comitia.torture.embedded_clients", EMBEDDED)
+}
+"""The simulator can also run programs with an embedded object."""

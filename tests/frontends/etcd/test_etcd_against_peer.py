@@ -11,9 +11,9 @@ from base64 import b64encode
 
 import pytest
 from etcd_cluster import Client, Failed, post
-from etcd_requests import KEYS, Requests
 
 from comitia.bench.launchers import EtcdLauncher
+from comitia.torture.etcd.random_requests import KEYS, Requests
 from comitia.wire.etcd.messages import METHODS
 
 pytestmark = [pytest.mark.slow, pytest.mark.peer("etcd")]

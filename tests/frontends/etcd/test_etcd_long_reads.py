@@ -8,7 +8,6 @@ from itertools import count
 import msgspec
 import pytest
 from etcd_cluster import post, until
-from etcd_requests import KEYS, Requests
 
 from comitia.machines.etcd import long_reads as reads
 from comitia.machines.etcd import requests
@@ -16,6 +15,7 @@ from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.etcd.record_encoding import repeated_field
 from comitia.machines.sliced_work import run_to_completion
+from comitia.torture.etcd.random_requests import KEYS, Requests
 from comitia.wire.etcd.messages import MESSAGES
 
 ALL = {"key": b"\0", "range_end": b"\0"}

@@ -7,7 +7,6 @@ from itertools import islice, permutations, product
 from random import Random
 
 import pytest
-from etcd_requests import KEYS, Requests
 
 from comitia.kernel import DecodeError
 from comitia.machines.etcd import auto_compaction, mvcc_store, record_encoding, transactions
@@ -16,6 +15,7 @@ from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.etcd.users import OPERATOR, READ, READWRITE, REQUIRED, WRITE, PermittedRanges
 from comitia.machines.reply import Failure, pack_replies
+from comitia.torture.etcd.random_requests import KEYS, Requests
 from comitia.wire.etcd.messages import MESSAGES
 
 WORDS = {

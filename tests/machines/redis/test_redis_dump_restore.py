@@ -8,13 +8,13 @@ from collections.abc import Callable
 
 import hiredis
 import pytest
-from redis_calls import CALLS, calls
 from redis_peer import Peer
 
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
 from comitia.machines.redis.rdb.encoding import add_trailer, strip_trailer
 from comitia.machines.reply import Failure, TypedReply
+from comitia.torture.redis.random_commands import CALLS, calls
 from comitia.wire.redis.encoder import ENCODERS, bulk_command
 
 LOOKS = {

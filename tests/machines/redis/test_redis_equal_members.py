@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from redis_calls import CALLS, calls, odd_calls
 
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
 from comitia.machines.redis.types import chunked_dict, chunked_list, stream_index, streams
 from comitia.machines.reply import pack_replies
+from comitia.torture.redis.random_commands import CALLS, calls, odd_calls
 from comitia.wire.redis.encoder import ENCODERS
 
 

@@ -7,12 +7,12 @@ import time
 from collections.abc import Callable, Sequence
 
 import pytest
-from redis_calls import CALLS, calls
 from redis_peer import Peer
 
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
 from comitia.machines.redis.key_listeners import Publication
+from comitia.torture.redis.random_commands import CALLS, calls
 from comitia.wire.redis.encoder import bulk_command
 
 SCRIPT = """

@@ -9,11 +9,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from redis_calls import CALLS, calls
 
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
 from comitia.machines.reply import pack_replies
+from comitia.torture.redis.random_commands import CALLS, calls
 
 TESTS = Path(__file__).parents[2]
 

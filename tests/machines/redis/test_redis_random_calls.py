@@ -15,12 +15,12 @@ from typing import Any, NamedTuple
 
 import hiredis
 import pytest
-from redis_calls import CALLS, PICKS, UNORDERED, calls
 from redis_peer import Peer
 
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
 from comitia.ops.local_cluster import LocalCluster
+from comitia.torture.redis.random_commands import CALLS, PICKS, UNORDERED, calls
 from comitia.wire.redis.encoder import ENCODERS, bulk_command
 
 pytestmark = pytest.mark.peer("redis-server")

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from random import Random
 
 import pytest
-from redis_calls import CALLS, PICKS, UNORDERED, calls
 from redis_peer import Peer
 from test_redis_against_peer import Pair, commands_of
 
+from comitia.torture.redis.random_commands import CALLS, PICKS, UNORDERED, calls
 from comitia.wire.redis.encoder import bulk_command
 
 pytest.importorskip("lupa")

@@ -6,7 +6,6 @@ from random import Random
 from zlib import crc32
 
 import pytest
-from redis_calls import CALLS, PICKS, calls
 from stores import redis_on_disk, unused_redis, whole_digest
 
 from comitia import extension
@@ -19,6 +18,7 @@ from comitia.machines.redis.store_choice import HAS_KEYS, USE_DISK
 from comitia.machines.redis.stored_machine import StoredRedis
 from comitia.machines.redis.transactions import encode_exec
 from comitia.machines.reply import OK, Failure, pack_replies
+from comitia.torture.redis.random_commands import CALLS, PICKS, calls
 
 MB = 1 << 20
 

@@ -34,7 +34,7 @@ def settings_for(
         if context.get_parameter_source(option) is not ParameterSource.DEFAULT:
             raise click.UsageError(f"--{option} does not apply to --cluster")
     try:
-        check_supported(protocol)
+        check_supported(protocol, door)
         chosen = parse_faults(faults)
     except ValueError as error:
         raise click.UsageError(str(error)) from error

@@ -9,6 +9,7 @@ from typing import Any, Final
 from comitia.clients.errors import (
     REQUEST_TIMEOUT_S,
     IndeterminateOutcome,
+    RequestError,
     RequestRefused,
     UnexpectedReply,
 )
@@ -17,8 +18,15 @@ from comitia.wire import hrana
 
 _REFUSALS: Final = frozenset({
     hrana.UNAVAILABLE, "SQLITE_BUSY", "SQLITE_BUSY_SNAPSHOT", "SQLITE_CANTOPEN", "SQLITE_FULL",
-    "SQLITE_INTERRUPT",
+    "SQLITE_INTERRUPT", "STREAM_EXPIRED",
 })  # fmt: skip
+
+
+def error_for(message: str, code: str) -> RequestError:
+    """Return the exception for an error of the service."""
+    if code == hrana.OUTCOME_UNKNOWN:
+        return IndeterminateOutcome(message)
+    return (RequestRefused if code in _REFUSALS else UnexpectedReply)(f"{code}: {message}")
 
 
 class AsyncSqlClient:
@@ -30,6 +38,16 @@ class AsyncSqlClient:
 
     async def execute(self, sql: str, *args: hrana.Value) -> list[tuple[Any, ...]]:
         """Return the rows of a statement.  Raises RequestError."""
+        try:
+            result = await self.request(hrana.Execute(hrana.Stmt(sql, list(args))))
+        except hrana.HranaError as error:
+            self.disconnect()
+            raise error_for(f"{sql[:60]}: {error}", error.error.code) from None
+        assert isinstance(result, hrana.StmtResult), result
+        return result.rows
+
+    async def request(self, request: hrana.Request) -> hrana.Result:
+        """Send any request.  Raises RequestError, and HranaError, which keeps the connection."""
         connected = self._stream is not None
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_S):
@@ -37,19 +55,10 @@ class AsyncSqlClient:
                     self._stream = await open_stream(self._rng.choice(self._targets()), None)
                     await self._exchange(hrana.Hello())
                     connected = True
-                result = await self._exchange(hrana.Execute(hrana.Stmt(sql, list(args))))
+                return await self._exchange(request)
         except (OSError, asyncio.IncompleteReadError) as error:
             self.disconnect()
             raise (IndeterminateOutcome if connected else RequestRefused)(repr(error)) from error
-        except hrana.HranaError as error:
-            self.disconnect()
-            code = error.error.code
-            if code == hrana.OUTCOME_UNKNOWN:
-                raise IndeterminateOutcome(str(error)) from None
-            kind = RequestRefused if code in _REFUSALS else UnexpectedReply
-            raise kind(f"{sql[:60]}: {code}: {error}") from None
-        assert isinstance(result, hrana.StmtResult), result
-        return result.rows
 
     async def _exchange(self, message: hrana.ClientMessage) -> hrana.Result:
         assert self._stream is not None

@@ -24,6 +24,8 @@ from comitia.system.login_throttle import LoginThrottle, TooManyAttempts
 from comitia.wire.etcd.protobuf import Values
 
 SALT_BYTES = 16
+SCRYPT_COST = 1 << 14
+"""Stored hashes depend on it; only the simulator lowers it."""
 HASH_NOT_SUPPORTED = GrpcStatus(
     GrpcCode.INVALID_ARGUMENT,
     "comitia: send the password itself; hashes of bcrypt are not understood",
@@ -31,7 +33,7 @@ HASH_NOT_SUPPORTED = GrpcStatus(
 
 
 def _hashed(password: bytes, salt: bytes) -> bytes:
-    return salt + scrypt(password, salt=salt, n=1 << 14, r=8, p=1, dklen=32)
+    return salt + scrypt(password, salt=salt, n=SCRYPT_COST, r=8, p=1, dklen=32)
 
 
 class AuthService:

@@ -22,6 +22,7 @@ from comitia.clients.errors import (
     expiry_error,
 )
 from comitia.clients.etcd import EtcdClient, EtcdErrorReply
+from comitia.clients.etcd_grpc import EtcdGrpcClient
 from comitia.clients.request_gate import RequestGate
 from comitia.clients.streams import Targets
 from comitia.system import time
@@ -366,20 +367,20 @@ def add_clients(
             (data / f"ledger-{epoch}.json").write_bytes(msgspec.json.encode(each))
             yield from (f"revisions: {text}" for text in find_violations(each))
 
-    def gateway(rng: Random) -> EtcdClient:
-        return EtcdClient(targets, rng, gate)
+    def connection(rng: Random) -> EtcdClient:
+        return rng.choice((EtcdClient, EtcdGrpcClient))(targets, rng, gate)
 
     def lock_session(rng: Random) -> EtcdLockSession:
-        return EtcdLockSession(gateway(rng), gateway(rng))
+        return EtcdLockSession(connection(rng), connection(rng))
 
-    pool.add(3, RegisterClient, lambda rng: EtcdKeys(gateway(rng)))
-    pool.add(1, LargeValueClient, lambda rng: EtcdKeys(gateway(rng)), pool.large_bytes)
+    pool.add(3, RegisterClient, lambda rng: EtcdKeys(connection(rng)))
+    pool.add(1, LargeValueClient, lambda rng: EtcdKeys(connection(rng)), pool.large_bytes)
     for count, client_type in (
         (3, TransactionClient),
         (1, CompactionClient),
         (3, WatchClient),
         (1, FinalWatchClient),
     ):
-        pool.add(count, client_type, gateway, recorded)
+        pool.add(count, client_type, connection, recorded)
     add_lock_clients(pool, lock_session)
     pool.checks.append(check)

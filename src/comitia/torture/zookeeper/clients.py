@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from random import Random
-from typing import TypeVar
 
 from comitia.clients.errors import (
     IndeterminateOutcome,
     RequestRefused,
-    SessionExpiredError,
     UnexpectedReply,
 )
 from comitia.clients.request_gate import RequestGate
 from comitia.clients.streams import Targets
 from comitia.clients.zookeeper import CHILDREN, EPHEMERAL, SEQUENTIAL, ZooKeeperClient
 from comitia.system import time
-from comitia.torture.clients import ClientPool, CounterClient, LargeValueClient, RegisterClient
+from comitia.torture.clients import (
+    ClientPool,
+    CounterClient,
+    LargeValueClient,
+    RegisterClient,
+    with_retries,
+)
 from comitia.torture.lock_clients import TTL_S, add_lock_clients
 from comitia.torture.zookeeper.session_clients import (
     DIGITS,
@@ -26,24 +29,8 @@ from comitia.torture.zookeeper.session_clients import (
     EventWriter,
 )
 
-T = TypeVar("T")
-
 LONG_TIMEOUT_S = 30
 """The timeout of sessions that own no ephemeral nodes."""
-ATTEMPTS = 200
-"""A client tries a request this often before it abandons its session."""
-
-
-async def with_retries(request: Callable[[], Awaitable[T]]) -> T:
-    """Retry a request after connection losses while the session lasts, as client libraries do."""
-    for _ in range(ATTEMPTS):
-        try:
-            return await request()
-        except (SessionExpiredError, UnexpectedReply):
-            raise
-        except (RequestRefused, IndeterminateOutcome):
-            await asyncio.sleep(0.05)
-    raise IndeterminateOutcome(f"no answer in {ATTEMPTS} attempts")
 
 
 class ZooKeeperKeys:

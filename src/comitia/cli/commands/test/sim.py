@@ -21,7 +21,7 @@ from comitia.cli.support.object_loader import protocol_named, with_refinement
 from comitia.cli.support.progress import ProgressBar, progress_bar
 from comitia.cli.support.trace_directory import default_trace_directory
 from comitia.system.signals import stopping_like_ctrl_c
-from comitia.torture.workloads import WORKLOADS
+from comitia.torture.workloads import SIMULATED_WORKLOADS
 
 if TYPE_CHECKING:
     from comitia.campaigns.seed_campaign import Simulate
@@ -61,7 +61,7 @@ def _option(text: str) -> tuple[str, Any]:
 )
 @click.option(
     "--door",
-    type=click.Choice(list(WORKLOADS)),
+    type=click.Choice(list(SIMULATED_WORKLOADS)),
     help="With --cluster: the service that the clients use.  [default: each in turn]",
 )
 @click.option(

@@ -1,4 +1,4 @@
-"""Random commands for each Redis type, to compare the state machine with redis-server.
+"""Random commands for each Redis type, for the simulator and for comparisons with redis-server.
 
 A command is written as a template, in which each name from `WORDS` is replaced by a random choice.
 Occasionally a word is dropped, repeated or replaced, so that errors are compared too.
@@ -6,6 +6,7 @@ Occasionally a word is dropped, repeated or replaced, so that errors are compare
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from random import Random
 
 WORDS: dict[str, list[str]] = {
@@ -298,16 +299,17 @@ PICKS = {"HRANDFIELD", "ZRANDMEMBER", "SRANDMEMBER", "SPOP"}
 """They pick elements as if by chance."""
 
 
-def _calls(text: str) -> list[list[str]]:
+def templates(text: str) -> list[list[str]]:
+    """Return the words of the templates in `text`, which bars or line breaks separate."""
     return [line.split() for line in text.replace("\n", "|").split("|") if line.strip()]
 
 
 def calls(kind: str, count: int, seed: int) -> list[list[bytes]]:
     """Return `count` random commands for the Redis type `kind`."""
-    dice = Random(f"{kind} {seed}")
-    own, common = _calls(CALLS[kind]), _calls(ALL)
+    rng = Random(f"{kind} {seed}")
+    own, common = templates(CALLS[kind]), templates(ALL)
     return [
-        _drawn(dice.choice(own if dice.random() < 0.93 else common), dice) for _ in range(count)
+        draw_command(rng.choice(own if rng.random() < 0.93 else common), rng) for _ in range(count)
     ]
 
 
@@ -317,28 +319,28 @@ UNSPOILT = [["ZADD", "KEY", "0"], ["GETRANGE", "KEY", "16"]]
 TIMED = {"EX", "PX", "EXPIRE", "SETEX", "PSETEX"}
 """Another number could let a key expire while we look."""
 
-DRAWN = {
-    "ANY": lambda dice: f"{dice.random()}",
-    "EASTING": lambda dice: f"{dice.uniform(-181, 181):.5f}",
-    "NORTHING": lambda dice: f"{dice.uniform(-86, 86):.4f}",
+DRAWN: dict[str, Callable[[Random], str]] = {
+    "ANY": lambda rng: f"{rng.random()}",
+    "EASTING": lambda rng: f"{rng.uniform(-181, 181):.5f}",
+    "NORTHING": lambda rng: f"{rng.uniform(-86, 86):.4f}",
 }
 
 
-def _drawn(words: list[str], dice: Random) -> list[bytes]:
+def draw_command(words: list[str], rng: Random, spoil: float = 0.04) -> list[bytes]:
+    """Fill in the template `words`, and make it malformed with the probability `spoil`."""
     call = [
-        DRAWN[word](dice) if word in DRAWN else dice.choice(WORDS.get(word, [word]))
-        for word in words
+        DRAWN[word](rng) if word in DRAWN else rng.choice(WORDS.get(word, [word])) for word in words
     ]
     spoils = len(call) > 1 and words[:3] not in UNSPOILT and not TIMED & {*words}
-    if spoils and dice.random() < 0.04:
-        position = dice.randrange(1, len(call))
-        match dice.randrange(3):
+    if spoils and rng.random() < spoil:
+        position = rng.randrange(1, len(call))
+        match rng.randrange(3):
             case 0:
                 del call[position]
             case 1:
                 call.insert(position, call[position])
             case _:
-                call[position] = dice.choice([*WORDS["INT"], *WORDS["FLOAT"], *WORDS["VALUE"]])
+                call[position] = rng.choice([*WORDS["INT"], *WORDS["FLOAT"], *WORDS["VALUE"]])
     return [word.encode() for word in call]
 
 
@@ -363,9 +365,9 @@ ODD = [
 
 def odd_calls(kind: str, count: int, seed: int) -> list[list[bytes]]:
     """Like `calls`, but with edge-case values in place of some arguments."""
-    dice = Random(f"odd {kind} {seed}")
+    rng = Random(f"odd {kind} {seed}")
     every = calls(kind, count, seed)
     for call in every[count // 4 :]:  # the first fill the keys
-        for _ in range(dice.randrange(3)):
-            call[dice.randrange(min(2, len(call) - 1), len(call))] = dice.choice(ODD)
+        for _ in range(rng.randrange(3)):
+            call[rng.randrange(min(2, len(call) - 1), len(call))] = rng.choice(ODD)
     return every

@@ -1,0 +1,80 @@
+"""A small asynchronous HTTP/1.1 client, for workloads and benchmarks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Mapping
+from random import Random
+
+import h11
+import msgspec
+
+from comitia.clients.errors import REQUEST_TIMEOUT_S, IndeterminateOutcome, RequestRefused
+from comitia.clients.streams import Stream, Targets, open_stream
+
+JSON = "application/json"
+
+
+class HttpClient:
+    """One connection to a random member; after a failure, to another."""
+
+    def __init__(self, targets: Targets, rng: Random, timeout_s: float = REQUEST_TIMEOUT_S) -> None:
+        self._targets, self._rng, self._timeout_s = targets, rng, timeout_s
+        self._stream: Stream | None = None
+        self._http = h11.Connection(h11.CLIENT)
+        self.status = 0
+        self.headers: dict[str, str] = {}
+        """Those of the latest response, as is `status`."""
+
+    async def exchange(
+        self, method: str, path: str, body: object = None, headers: Mapping[str, str] | None = None
+    ) -> bytes:
+        """Return the whole body of the response; see `chunks`."""
+        return b"".join([each async for each in self.chunks(method, path, body, headers)])
+
+    async def chunks(
+        self, method: str, path: str, body: object = None, headers: Mapping[str, str] | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        """Send `body`, as JSON unless it is bytes, and yield the response's body as it arrives.
+
+        Raises RequestError.
+        """
+        failure: type[Exception] = RequestRefused
+        try:
+            if self._stream is None:
+                async with asyncio.timeout(self._timeout_s):
+                    self._stream = await open_stream(self._rng.choice(self._targets()), None)
+                self._http = h11.Connection(h11.CLIENT)
+            failure, (reader, writer) = IndeterminateOutcome, self._stream
+            writer.write(self._encode(method, path, body, headers or {}))
+            while not isinstance(event := self._http.next_event(), h11.EndOfMessage):
+                if isinstance(event, h11.Response):
+                    self.status = event.status_code
+                    self.headers = {name.decode(): value.decode() for name, value in event.headers}
+                elif isinstance(event, h11.Data):
+                    yield event.data
+                elif not isinstance(event, h11.InformationalResponse):
+                    async with asyncio.timeout(self._timeout_s):
+                        self._http.receive_data(await reader.read(1 << 16))
+        except (OSError, h11.RemoteProtocolError) as error:
+            raise failure(repr(error)) from None
+        finally:
+            if self._http.our_state is self._http.their_state is h11.DONE:
+                self._http.start_next_cycle()
+            else:
+                self.disconnect()
+
+    def _encode(self, method: str, path: str, body: object, more: Mapping[str, str]) -> bytes:
+        data = (body or b"") if isinstance(body, bytes | None) else msgspec.json.encode(body)
+        headers = {"Host": "localhost", "Content-Type": JSON, "Accept": JSON, **more}
+        if "Transfer-Encoding" not in headers:
+            headers["Content-Length"] = str(len(data))
+        head = h11.Request(method=method, target=path, headers=[*headers.items()])
+        events = [head, *[h11.Data(data)] * bool(data), h11.EndOfMessage()]
+        return b"".join(self._http.send(each) or b"" for each in events)
+
+    def disconnect(self) -> None:
+        """Close the connection; the next request opens another."""
+        if self._stream is not None:
+            self._stream[1].transport.abort()
+            self._stream = None

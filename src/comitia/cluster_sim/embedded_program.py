@@ -1,0 +1,81 @@
+"""A program with an embedded object, which a simulated machine runs in place of `comitia serve`.
+
+The member is that of `comitia.open`, on the simulated event loop instead of a thread of its own.
+The program makes the calls that its clients ask for.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+
+import msgspec
+
+from comitia.embedded.call import PendingCall
+from comitia.embedded.errors import NotExecuted
+from comitia.embedded.machine import ObjectMachine
+from comitia.embedded.member import EmbeddedMember
+from comitia.embedded.serialization import Serializer
+from comitia.node.config import Config
+from comitia.node.listen_addresses import listening
+from comitia.service.member import ClusterMember
+from comitia.system.logging import Logger
+from comitia.torture.embedded_clients import RAISED, REFUSED, UNKNOWN, Warehouse
+from comitia.torture.workloads import EMBEDDED
+
+CALL_TIMEOUT_S = 2.0
+
+
+class EmbeddedProgram(EmbeddedMember):
+    """Replicates a `Warehouse`."""
+
+    def __init__(self, config: Config) -> None:
+        self._address, self._serializer = config.doors[EMBEDDED], Serializer(Warehouse)
+        config = msgspec.structs.replace(config, doors={})
+        super().__init__(ObjectMachine(Warehouse()), config, operated=True)
+        Logger.to_logging = self.machine.can_fork = False
+        self._member = super()._assemble()
+        self.host = self._member.host
+
+    @property
+    def serves(self) -> bool:
+        """Whether the member takes calls."""
+        return self._serving
+
+    async def serve_until(self, stop: asyncio.Event) -> None:
+        """Run until `stop` is set, and then close the object."""
+        self._closing = stop
+        await self._main()
+
+    def _start_thread(self) -> None:
+        """Leave it to `serve_until`."""
+
+    def _assemble(self) -> ClusterMember:
+        return self._member
+
+    async def _start_serving(self) -> None:
+        await self._loop.create_server(
+            lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._serve_client),
+            sock=listening(EMBEDDED, self._address),
+        )
+
+    async def _serve_client(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        with contextlib.suppress(OSError, EOFError), contextlib.closing(writer):
+            while True:
+                result = await self._call(*json.loads(await reader.readuntil()))
+                writer.write(json.dumps(result).encode() + b"\n")
+
+    async def _call(self, name: str, *arguments: object) -> object:
+        pack, done = self._serializer.pack, asyncio.Event()
+        words = [b"." + name.encode(), pack(arguments), pack(None)]
+        call = PendingCall("query" if name == "show" else "command", words, 0, lambda _: done.set())
+        call.deadline_s = self._loop.time() + CALL_TIMEOUT_S
+        self.submit(call)
+        await done.wait()
+        if not isinstance(call.reply, bytes):
+            return REFUSED if isinstance(call.reply, NotExecuted) else UNKNOWN
+        value = self._serializer.unpack(call.reply[1:])
+        return [RAISED, repr(value)] if call.reply.startswith(b"!") else value

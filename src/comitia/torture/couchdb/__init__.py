@@ -1,0 +1,1 @@
+"""The CouchDB workload's mixes of modelled and of random requests."""

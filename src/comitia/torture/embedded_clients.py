@@ -1,0 +1,137 @@
+"""The workload of embedded objects: a replicated class, and a plain copy of it as its model.
+
+Only the simulator runs it, with the program of `comitia.cluster_sim.embedded_program`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from decimal import Decimal
+from random import Random
+from typing import Any
+
+from comitia.clients.errors import REQUEST_TIMEOUT_S, IndeterminateOutcome, RequestRefused
+from comitia.clients.request_gate import RequestGate
+from comitia.clients.streams import Stream, Targets, open_stream
+from comitia.embedded.decorators import command, query
+from comitia.embedded.determinism import now, random
+from comitia.torture.clients import ClientPool
+from comitia.torture.modelling.clients import add_model_clients
+from comitia.torture.modelling.namespace import Fresh
+from comitia.torture.workloads import EMBEDDED
+
+REFUSED, UNKNOWN, RAISED = "refused", "unknown", "raised"
+Call = tuple[Any, ...]
+"""The name of a method of `Warehouse`, and its arguments."""
+
+
+@dataclass(eq=False)
+class Item:
+    """Is on a shelf and perhaps among its recent items, which a snapshot must not separate."""
+
+    stamp: object
+    price: Decimal = Decimal(0)
+    tags: set[str] = field(default_factory=set)
+
+
+class Shelf:
+    """The state of one namespace."""
+
+    def __init__(self) -> None:
+        self.items: dict[int, Item] = {}
+        self.recent: deque[Item] = deque(maxlen=3)
+
+    def change(self, key: int, tag: str | None, stamp: Callable[[], object]) -> str:
+        """Tag an item, or remove it if `tag` is None; return its price.  Raises KeyError."""
+        if tag is None:
+            return str(self.items.pop(key).price)
+        item = self.items.setdefault(key, Item(stamp()))
+        item.tags ^= {tag}
+        self.recent.append(item)
+        for each in self.recent:
+            each.price += Decimal("0.10")
+        return str(item.price)
+
+    def show(self) -> list[object]:
+        """Return all items."""
+        return [[key, at.stamp, str(at.price), sorted(at.tags)] for key, at in self.items.items()]
+
+
+class Warehouse:
+    """The replicated class."""
+
+    def __init__(self) -> None:
+        self.shelves: dict[int, Shelf] = {}
+
+    @command
+    def change(self, number: int, key: int, tag: str | None) -> str:
+        shelf = self.shelves.get(number) or Shelf()
+        price = shelf.change(key, tag, lambda: f"{now()} {random().random()}")
+        self.shelves[number] = shelf
+        return price
+
+    @query
+    def show(self, number: int) -> list[object]:
+        return self.shelves.get(number, Shelf()).show()
+
+
+class ShelfNamespace:
+    """Implements `Model` for one shelf."""
+
+    def __init__(self, number: int) -> None:
+        self._number, self._shelf = number, Shelf()
+
+    def draw_write(self, rng: Random) -> Call:
+        return "change", self._number, rng.randrange(6), rng.choice((None, "a", "b", "c" * 900))
+
+    def draw_read(self, rng: Random) -> Call:
+        return "show", self._number
+
+    def audit(self) -> list[Call]:
+        return [("show", self._number)]
+
+    def execute(self, request: Call, fresh: Fresh) -> object:
+        if request[0] == "show":
+            return self._shelf.show()
+        try:
+            return self._shelf.change(request[2], request[3], lambda: fresh["stamp"])
+        except KeyError as error:
+            return [RAISED, repr(error)]
+
+
+class ProgramClient:
+    """Implements `RequestAPI`: a call and its result are a line of JSON each."""
+
+    def __init__(self, targets: Targets, rng: Random) -> None:
+        self._targets, self._rng = targets, rng
+        self._stream: Stream | None = None
+
+    async def send(self, request: Call) -> object:
+        reply = REFUSED
+        try:
+            async with asyncio.timeout(REQUEST_TIMEOUT_S):
+                if self._stream is None:
+                    self._stream = await open_stream(self._rng.choice(self._targets()), None)
+                reply = UNKNOWN
+                self._stream[1].write(json.dumps(request).encode() + b"\n")
+                reply = json.loads(await self._stream[0].readuntil())
+        except (OSError, EOFError):
+            self.disconnect()
+        if reply in (REFUSED, UNKNOWN):
+            self.disconnect()
+            raise (RequestRefused if reply == REFUSED else IndeterminateOutcome)(request[0])
+        return reply
+
+    def disconnect(self) -> None:
+        if self._stream is not None:
+            self._stream[1].transport.abort()
+            self._stream = None
+
+
+def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
+    """Add the clients of the embedded workload to `pool`."""
+    add_model_clients(pool, EMBEDDED, targets, ProgramClient, ShelfNamespace)

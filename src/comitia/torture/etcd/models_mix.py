@@ -1,0 +1,109 @@
+"""The clients that compare etcd with its model, over gRPC and JSON, often with authentication."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from random import Random
+
+from comitia.clients.errors import IndeterminateOutcome, RequestRefused
+from comitia.clients.etcd import EtcdClient, EtcdErrorReply
+from comitia.clients.etcd_grpc import METHOD_AT, EtcdGrpcClient
+from comitia.clients.request_gate import RequestGate
+from comitia.clients.streams import Targets
+from comitia.torture.clients import ClientPool, LargeValueClient, with_retries
+from comitia.torture.etcd.clients import EtcdKeys
+from comitia.torture.etcd.model import UNAUTHENTICATED, Compactions, Message, Request
+from comitia.torture.etcd.model_requests import EtcdNamespace
+from comitia.torture.etcd.model_watches import ModelWatcher
+from comitia.torture.modelling.clients import NamespaceClient, add_model_clients, each_member
+
+ROOT = "root", "secret"
+Tokens = dict[tuple[str, str] | None, str]
+"""The token of each login, which all clients share; None is root."""
+
+
+class EtcdRequests:
+    """Implements `RequestAPI`; an error reply is `{"error": code}`."""
+
+    def __init__(self, tokens: Tokens, targets: Targets, rng: Random) -> None:
+        self.client = rng.choice((EtcdClient, EtcdGrpcClient, EtcdGrpcClient))(targets, rng)
+        self._tokens, self.disconnect = tokens, self.client.disconnect
+
+    async def send(self, request: Request) -> Message:
+        path, fields, login = request
+        if login is not None and login not in self._tokens and not await self.log_in(login):
+            return {"error": UNAUTHENTICATED}
+        self.client.token = self._tokens.get(login, "")
+        try:
+            reply = METHOD_AT[path].response.from_json(await self.client.call(path, **fields))
+        except EtcdErrorReply as error:
+            return {"error": error.code}
+        reply.get("keys", []).sort()
+        return reply
+
+    async def log_in(self, login: tuple[str, str]) -> bool:
+        """Fetch a token; return whether the password is right.  Raises RequestRefused."""
+        try:
+            reply = await self.client.call("auth/authenticate", name=login[0], password=login[1])
+        except EtcdErrorReply:
+            return False
+        except IndeterminateOutcome as error:
+            raise RequestRefused(f"no token: {error}") from error
+        self._tokens[login] = reply["token"]
+        return True
+
+
+class Compactor(NamespaceClient[EtcdNamespace]):
+    """Compacts at revisions that readers and watches use, often at the newest."""
+
+    async def step(self) -> None:
+        await asyncio.sleep(self.rng.uniform(0, 3))
+        if not self.namespaces.all:
+            return
+        model = self.namespaces.choose(self.rng).model
+        compactions, revision = model.compactions, model.revision(self.rng)
+        if revision > compactions.requested:
+            compactions.requested = revision
+            fields = {"revision": revision, "physical": self.rng.random() < 0.5}
+            if "error" in (reply := await self.connection.send(Request("kv/compaction", fields))):
+                self.results.report("model", f"the compaction at {revision} got {reply}")
+            compactions.acknowledged = revision
+        if self.rng.random() < 0.3:
+            await self.connection.send(Request("maintenance/defragment", {}))
+
+
+def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
+    """Add the clients of etcd's model to `pool`."""
+    rng = Random(f"{pool.seed} etcd")
+    authenticates = rng.random() < 0.5
+    tokens: Tokens = {}
+    roots: list[EtcdClient] = []
+    connect = partial(EtcdRequests, tokens)
+
+    def as_root(targets: Targets, rng: Random) -> EtcdClient:
+        roots.append(EtcdGrpcClient(targets, rng))
+        return roots[-1]
+
+    async def enable_authentication() -> None:
+        connection = connect(targets, rng)
+        for request in (
+            Request("auth/user/add", {"name": ROOT[0], "password": ROOT[1]}),
+            Request("auth/user/grant", {"user": ROOT[0], "role": "root"}),
+            Request("auth/enable", {}),
+        ):
+            await with_retries(partial(connection.send, request))
+        await with_retries(partial(connection.log_in, ROOT))
+        connection.disconnect()
+        tokens[None] = tokens[ROOT]
+        for client in roots:
+            client.token = tokens[ROOT]
+
+    make = partial(EtcdNamespace, Compactions(), authenticates)
+    namespaces = add_model_clients(pool, "etcd", targets, connect, make)
+    for member in each_member(pool, "etcd"):
+        pool.add(1, ModelWatcher, partial(as_root, member), namespaces)
+    pool.add(1, Compactor, partial(connect, targets), namespaces)
+    pool.add(1, LargeValueClient, lambda rng: EtcdKeys(as_root(targets, rng)), pool.large_bytes)
+    if authenticates:
+        pool.preparations.append(enable_authentication)

@@ -1,0 +1,1 @@
+"""The lock workload's mixes of modelled and of random commands."""

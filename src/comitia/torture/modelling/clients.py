@@ -1,0 +1,168 @@
+"""The writers of namespaces, and the readers that stay at one member whatever happens to it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable
+from functools import partial
+from random import Random
+from typing import Any, Generic
+
+from comitia.clients.errors import IndeterminateOutcome
+from comitia.clients.streams import Targets
+from comitia.torture.clients import ClientPool, ConnectionAPI, WorkloadClient, WorkloadResults
+from comitia.torture.modelling.namespace import M, Namespace, RequestAPI
+
+FIRST_BURST, BURST = 15, 4
+"""The most writes without a pause.  The first ones give even early faults something to lose."""
+WRITE_TIMEOUT_S = 2.5
+PROBE_S = 0.3
+"""A writer looks for a member that answers a read in about this time."""
+READ_TIMEOUTS_S = (0.1, 0.1, 0.1, 0.3, 0.3, 4.0)
+"""A long one lets a read wait at a member until that has caught up."""
+VOLLEY, VOLLEY_TIMEOUT_S = 8, 0.02
+"""A member that does not answer gets this many quick reads, because a few kinds may be stale."""
+
+
+class _TimedOut(IndeterminateOutcome):
+    """The client has given up waiting."""
+
+
+@contextlib.asynccontextmanager
+async def within(seconds: float, connection: ConnectionAPI) -> AsyncIterator[None]:
+    """After `seconds`, close `connection` and raise IndeterminateOutcome."""
+    try:
+        async with asyncio.timeout(seconds):
+            yield
+    except TimeoutError:
+        connection.disconnect()
+        raise _TimedOut("no answer in time") from None
+
+
+class Namespaces(Generic[M]):
+    """All namespaces of one model."""
+
+    def __init__(self, make: Callable[[int], M]) -> None:
+        """`make` returns the model of the empty namespace with the given number."""
+        self._make = make
+        self.all: list[Namespace[M]] = []
+        self.writes = 0
+        self.latest: Namespace[M] | None = None
+        """The one with the latest write, where a stale read is most likely to show."""
+
+    def add(self, results: WorkloadResults) -> Namespace[M]:
+        """Return a new namespace."""
+        self.all.append(Namespace(partial(self._make, len(self.all)), results))
+        return self.all[-1]
+
+    def choose(self, rng: Random) -> Namespace[M]:
+        """Return a namespace to read; there must be one."""
+        return self.latest if self.latest and rng.random() < 0.7 else rng.choice(self.all)
+
+
+class NamespaceClient(WorkloadClient[Any], Generic[M]):
+    """The base class of the clients that know the namespaces of a model."""
+
+    def __init__(
+        self,
+        connection: ConnectionAPI,
+        results: WorkloadResults,
+        number: int,
+        rng: Random,
+        namespaces: Namespaces[M],
+    ) -> None:
+        super().__init__(connection, results, number, rng)
+        self.namespaces = namespaces
+
+
+class ModelWriter(NamespaceClient[Any]):
+    """Writes to its oldest namespace in which no outcome is unknown."""
+
+    _own: tuple[Namespace[Any], ...] = ()
+    _in_doubt: Namespace[Any] | None = None
+
+    async def step(self) -> None:
+        if self._in_doubt is not None and not self._in_doubt.writable:
+            for request in self._in_doubt.ahead.audit():
+                await self._probe(self._in_doubt, request)
+        self._in_doubt = None
+        burst = self.rng.randint(1, BURST) if self._own else FIRST_BURST
+        if not any(each.writable for each in self._own):
+            self._own += (self.namespaces.add(self.results),)
+        namespace = self._in_doubt = next(each for each in self._own if each.writable)
+        await self._probe(namespace, namespace.model.draw_read(self.rng))
+        for _ in range(burst):
+            async with within(WRITE_TIMEOUT_S, self.connection):
+                await namespace.write(self.connection, self.rng)
+            self.namespaces.latest = namespace
+            self.namespaces.writes += 1
+
+    async def _probe(self, namespace: Namespace[Any], request: object) -> None:
+        """Read, which finds a useless member without leaving an outcome unknown."""
+        async with within(PROBE_S * self.rng.choice((1, 1, 5)), self.connection):
+            await namespace.read(self.connection, request)
+
+
+class MemberReader(NamespaceClient[Any]):
+    """Sends all kinds of reads to one member, and in the end reads everything there."""
+
+    essential = True
+    _answered_at = 0
+
+    async def step(self) -> None:
+        if not self.namespaces.all:
+            return
+        try:
+            await self._read(self.rng.choice(READ_TIMEOUTS_S))
+        except _TimedOut:
+            for _ in range(VOLLEY if self._behind else 0):
+                with contextlib.suppress(_TimedOut):
+                    await self._read(VOLLEY_TIMEOUT_S)
+            raise
+
+    @property
+    def _behind(self) -> bool:
+        """Whether writes have succeeded since this member last answered."""
+        return self.namespaces.writes > self._answered_at
+
+    async def _read(self, timeout_s: float) -> None:
+        namespace, rng = self.namespaces.choose(self.rng), self.rng
+        model = namespace.model
+        request = model.draw_read(rng) if rng.random() < 0.8 else rng.choice(model.audit())
+        async with within(timeout_s, self.connection):
+            await namespace.read(self.connection, request)
+        self._answered_at = self.namespaces.writes
+
+    async def final_check(self) -> None:
+        for namespace in self.namespaces.all:
+            for request in namespace.model.audit():
+                await namespace.read(self.connection, request)
+
+
+def each_member(pool: ClientPool, frontend: str) -> list[Targets]:
+    """Return, for each place in the cluster, the targets of a client that stays there."""
+
+    def only(place: int) -> Targets:
+        return lambda: [(members := pool.members(frontend))[place % len(members)]]
+
+    return [*map(only, range(pool.nodes))]
+
+
+def add_model_clients(
+    pool: ClientPool,
+    frontend: str,
+    targets: Targets,
+    connect: Callable[[Targets, Random], RequestAPI],
+    make: Callable[[int], M],
+) -> Namespaces[M]:
+    """Add writers and readers for the model that `make` creates, and return its namespaces."""
+    namespaces, first = Namespaces(make), len(pool.clients)
+    pool.add(2, ModelWriter, partial(connect, partial(pool.members, frontend)), namespaces)
+    pool.clients[first].essential = True
+    pool.add(1, ModelWriter, partial(connect, targets), namespaces)
+    for member in each_member(pool, frontend):
+        pool.add(1, MemberReader, partial(connect, member), namespaces)
+    for client in pool.clients[first:]:
+        client.pause_s = min(client.pause_s, 0.5)
+    return namespaces

@@ -1,0 +1,1 @@
+"""The Redis workload's mixes of modelled and of random commands."""

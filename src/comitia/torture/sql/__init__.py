@@ -1,0 +1,1 @@
+"""The SQL workload's mixes of modelled and of random statements."""
