@@ -30,8 +30,9 @@ from comitia.node.storage import wal
 from comitia.service.lease_deadlines import LeaseDeadlines
 from comitia.service.replicated import ReplicatedService
 from comitia.sim.mutants import Mutant, edited
+from comitia.torture.workloads import HISTORIES
 
-SEEDS = 200
+SEEDS = 600
 find, create, write = WatchIndex.find, DataTree.create, ZooKeeper._write
 
 
@@ -204,6 +205,8 @@ def first_seed_that_kills(case: Case, settings: ClusterSettings) -> int:
     raft = protocols.load("raft")
     for seed in range(SEEDS):
         plan = draw_plan(seed, settings)
+        if case.invariants and plan.mix != HISTORIES:
+            continue  # the other clients have other invariants
         with Mutant(case.says, case.attributes, case.owner).at_work():
             violation = run(raft, plan).violation
         if violation and (not case.invariants or violation.invariant in case.invariants):

@@ -66,7 +66,12 @@ class DataInjection(Injection):
 
     async def changed_data(self) -> None:
         cluster, id = self._cluster, self._victim
-        if not self._may_destroy():
+        await cluster.compare_contents(id)
+        await asyncio.sleep(0.1)  # until the others have counted the votes, too
+        await cluster.wait_until_healthy()
+        # A member whose installed snapshot is not confirmed yet cannot help to outvote another.
+        unconfirmed = any(host.repair.record.source for host in cluster.hosts().values())
+        if unconfirmed or id not in cluster.ids or not self._may_destroy():
             return
         self._note([id])
         cluster.history.altered.add(id)
