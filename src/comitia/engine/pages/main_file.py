@@ -20,10 +20,10 @@ class MainFile:
         """Open or create both files.  The checksums never exist without the pages."""
         if create:
             self.remove(files)
-        self.pages = files.open("", create)
-        if create:
-            files.sync_names()
-        self._checksums = files.open(CHECKSUMS, create)
+            for suffix in ("", CHECKSUMS):
+                files.open(suffix, create=True).close()
+                files.sync_names()
+        self.pages, self._checksums = files.open(""), files.open(CHECKSUMS)
 
     @staticmethod
     def remove(files: Files) -> None:
