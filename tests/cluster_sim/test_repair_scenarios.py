@@ -9,6 +9,8 @@ from replicated_logs import every_log
 from scenario_helpers import roles, until
 
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused
+from comitia.machines.etcd.leases import Lease
+from comitia.machines.redis.acl import AclUser
 from comitia.node import state_repair
 from comitia.node.storage import damage_record
 from comitia.node.storage.compaction import SnapshotBusy
@@ -33,7 +35,7 @@ async def call(cluster, case, ids, method, *arguments):
 
 async def prepare(cluster, case=REDIS):
     await call(cluster, case, (), "put", KEY, RIGHT)
-    await asyncio.sleep(0.5)
+    await asyncio.sleep(1.5)  # the comparison after the start
     return await roles(cluster)
 
 
@@ -179,12 +181,7 @@ def test_a_damaged_leader_cannot_make_a_majority_with_its_snapshot(simulated, mo
 
     async def scenario(cluster):
         odd, sound, lagging = await prepare(cluster)
-        cluster.kill(lagging)
-        leader = cluster.hosts()[odd]
-        change_redis(leader.application.machine)
-        while leader.node.log.first < 5:
-            await call(cluster, REDIS, [odd], "put", b"ballast", bytes(500_000))
-        cluster.start(lagging)
+        await outrun(cluster, odd, lagging)
         await asyncio.sleep(10)
         assert cluster.members[lagging].server.host.repair.installs == (not in_time)
         report = service(cluster, sound).content_report()
@@ -253,5 +250,166 @@ def test_damage_that_returns_is_repaired_less_often_and_fills_no_disk(simulated,
             assert bool(is_repaired(cluster, odd)) == (count < 3)
         await until(lambda: is_repaired(cluster, odd))
         assert len([*(cluster.disk(odd).directory / "damaged").iterdir()]) == 3
+
+    simulated(scenario, seeds=1)
+
+
+async def outrun(cluster, leader, lagging):
+    """Change the leader's data, and let `lagging` return when it needs a snapshot."""
+    cluster.kill(lagging)
+    change_redis(service(cluster, leader).machine)
+    applied = cluster.hosts()[leader].applied
+    while cluster.hosts()[leader].node.log.first < applied + 3:
+        await call(cluster, REDIS, [leader], "put", b"ballast", bytes(500_000))
+    cluster.start(lagging)
+
+
+async def is_refused(cluster, case, id):
+    try:
+        await case.client(cluster.targets(case.service, id)).get(KEY)
+    except (RequestRefused, IndeterminateOutcome):
+        return True
+    return False
+
+
+@pytest.mark.parametrize("remedy", ["write", "replace"])
+def test_a_copy_of_disputed_data_is_not_served_and_repairs_itself(simulated, monkeypatch, remedy):
+    monkeypatch.setattr(check.ContentCheck, "may_send_snapshot", lambda self, peer: True)
+
+    async def scenario(cluster):
+        odd, sound, copy = await prepare(cluster)
+        await outrun(cluster, odd, copy)
+        await asyncio.sleep(10)
+        assert await is_refused(cluster, REDIS, copy)
+        if remedy == "write":
+            await call(cluster, REDIS, [sound], "put", KEY, RIGHT)
+        else:
+            cluster.kill(odd)
+            cluster.disk(odd).replace()
+            cluster.start(odd)
+            await cluster.replace(odd)
+        await until(lambda: is_repaired(cluster, copy))
+        assert await values(cluster) == [RIGHT] * 3
+
+    simulated(scenario, seeds=1)
+
+
+def test_a_dispute_ends_when_one_side_finds_its_own_damage(simulated):
+    async def scenario(cluster):
+        odd, sound, lagging = await prepare(cluster)
+        await outrun(cluster, odd, lagging)
+        await until(lambda: cluster.hosts()[sound].repair.doubt)
+        cluster.hosts()[odd].repair.report("redis", "a checksum is wrong")
+        await until(lambda: is_repaired(cluster, odd))
+        assert await values(cluster) == [RIGHT] * 3
+
+    simulated(scenario, seeds=1)
+
+
+def test_a_member_and_its_own_copy_confirm_nothing(simulated):
+    async def scenario(cluster):
+        odd, sound, copy = await prepare(cluster)
+        assert (await verdict(cluster, odd)).confirmed
+        await outrun(cluster, odd, copy)
+        cluster.kill(sound)
+        assert await call(cluster, REDIS, [copy], "get", KEY) == WRONG  # no other copy is left
+        result = await verdict(cluster, odd)
+        assert len(result.agreeing) == 2 and not result.confirmed
+        cluster.start(sound)
+        await until(lambda: cluster.hosts()[copy].repair.damaged)
+        await call(cluster, REDIS, [odd], "put", KEY, RIGHT)
+
+    simulated(scenario, seeds=1)
+
+
+def test_a_member_that_starts_with_wrong_data_is_compared_at_once(simulated):
+    async def scenario(cluster):
+        _, odd, _ = await prepare(cluster)
+        await asyncio.sleep(3)
+        host = cluster.hosts()[odd]
+        change_redis(host.application.machine)
+        cluster.machine(odd).process.call_soon(host.compaction.begin)
+        await until(lambda: host.compaction.durable)
+        cluster.kill(odd)
+        cluster.start(odd)
+        await until(lambda: is_repaired(cluster, odd))
+        await asyncio.sleep(5)
+        applied = cluster.hosts()[odd].applied
+        await asyncio.sleep(10)
+        assert cluster.hosts()[odd].applied == applied  # nobody keeps asking
+
+    simulated(scenario, seeds=1, compare_ms=3_600_000)
+
+
+def test_wrong_users_admit_nobody_at_any_service(simulated):
+    async def scenario(cluster):
+        await prepare(cluster, ETCD)
+        _, odd, away = await prepare(cluster)
+        changes = [b"SET k%d 1" % number for number in range(9)]  # more than a report names
+        service(cluster, odd).machine.primary.apply([each.split() for each in changes])
+        service(cluster, odd).machine.primary._databases.users[b"stray"] = AclUser(b"stray")
+        await verdict(cluster, odd)
+        cluster.kill(away)
+        assert await is_refused(cluster, ETCD, odd)
+        assert not cluster.members[odd].server.server.admits("default", "")
+        cluster.start(away)
+        assert await call(cluster, ETCD, [odd], "get", KEY) == RIGHT
+        assert cluster.members[odd].server.server.admits("default", "")
+
+    simulated(scenario, seeds=1, compare_ms=0)
+
+
+def test_a_damaged_member_cannot_shorten_a_lease_at_a_member_that_restarts(simulated):
+    async def scenario(cluster):
+        leader, odd, restarted = await prepare(cluster)
+        etcd = ETCD.client(cluster.targets("etcd", leader))
+        await etcd.call("lease/grant", ID=7, TTL=600)
+        await asyncio.sleep(0.5)
+        cluster.kill(restarted)
+        leases = service(cluster, odd).machine.machine(b"etcd").leases
+        leases.held[7] = Lease(2, leases.held[7].grant, leases.held[7].renewal)
+        leases._renewed.add(7)
+        cluster.hosts()[odd].repair.report("etcd", "a checksum is wrong")
+        cluster.start(restarted)
+        await until(lambda: is_repaired(cluster, odd))
+        await asyncio.sleep(5)
+        assert service(cluster, restarted).leases.left_ms(b"etcd\0" + leases.name(7)) > 500_000
+
+    simulated(scenario, seeds=1)
+
+
+def test_with_every_member_damaged_all_services_go_on_and_leases_expire(simulated):
+    cases = ETCD, REDIS, IN_MEMORY["zookeeper"]
+
+    async def scenario(cluster):
+        for case in cases:
+            ids = await prepare(cluster, case)
+        await ETCD.client(cluster.targets("etcd")).call("lease/grant", ID=7, TTL=8)
+        for case, id in zip(cases, ids, strict=True):
+            case.change(service(cluster, id).machine)
+        await verdict(cluster, ids[0])
+        await until(lambda: not service(cluster, ids[1]).machine.machine(b"etcd").leases.held)
+        assert [await call(cluster, case, (), "get", KEY) for case in cases] == [RIGHT] * 3
+        # The remedy of docs/integrity.md.
+        await call(cluster, REDIS, (), "put", KEY, RIGHT)
+        (cluster.disk(ids[1]).directory / "damage").unlink()
+        cluster.kill(ids[1])
+        cluster.start(ids[1])
+        await until(lambda: is_repaired(cluster, ids[0]) and is_repaired(cluster, ids[2]))
+
+    simulated(scenario, seeds=1, compare_ms=0)
+
+
+def test_a_missing_record_of_damage_is_written_again(simulated):
+    async def scenario(cluster):
+        _, odd, away = await prepare(cluster)
+        cluster.kill(away)
+        host, directory = cluster.hosts()[odd], cluster.disk(odd).directory
+        host.repair.report("redis", "a checksum is wrong")
+        await asyncio.sleep(1)
+        (directory / "damage").unlink()
+        host.file_checks.request()
+        await until(lambda: damage_record.read(directory).damaged)
+        cluster.start(away)
 
     simulated(scenario, seeds=1)

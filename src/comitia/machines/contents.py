@@ -27,6 +27,8 @@ SCHEMA = "schema of "
 """Begins the name of a part that describes the member's code instead of its data.  Members that
 both have such a part, and differ in it, do not compare.
 """
+USERS = "users and settings"
+"""The part with the users of all services.  A member at which it is wrong admits nobody."""
 _STEP_BYTES = 128 << 10
 
 

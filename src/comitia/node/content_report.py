@@ -32,6 +32,8 @@ class ServiceComparison(msgspec.Struct, frozen=True):
     """The first few keys, tables or other parts that differ."""
     agreed_ms: int = 0
     """The cluster time of the last verdict `agreed`; 0 if there was none since the start."""
+    confirmed: bool = False
+    """Whether this member is in a quorum of equal copies, none of which just repeats another."""
 
 
 class Damage(msgspec.Struct, frozen=True):

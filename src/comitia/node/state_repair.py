@@ -73,9 +73,16 @@ class StateRepair:
             return f"this member's data of {', '.join(self.damaged)} are damaged"
         for service, dispute in self.record.disputed.items():
             # Without the other side, this copy is the only one with which the cluster can go on.
-            if not set(dispute.differing).isdisjoint(self._host.reachable):
+            other_side = set(dispute.differing) - self.damaged_members(service)
+            if not other_side.isdisjoint(self._host.reachable):
                 return f"the members' data of {service} differ, and no majority agrees"
         return None
+
+    def damaged_members(self, service: str) -> set[NodeId]:
+        """Return the members, this one included, that say that their copy of `service` is wrong."""
+        host = self._host
+        peers = {id for id in host.reachable if service in host.links.reports[id].damaged}
+        return peers | {host.id} if service in self.damaged else peers
 
     def report(self, service: str, reason: str, where: tuple[str, ...] = ()) -> None:
         """Take `service` out of use until it is repaired.  Any thread may call this."""
@@ -107,6 +114,13 @@ class StateRepair:
                 log.warning("the record of damage is not saved yet", error=str(error))
             else:
                 self._saved = record
+
+    async def check_file(self) -> None:
+        """Raise SnapshotError or OSError unless a start would read the record as it was saved."""
+        saved = self._saved
+        found = await self.io_thread.run_async(partial(damage_record.read, self.directory))
+        if saved is self._saved and saved not in (found, _UNKNOWN):
+            raise snapshots.SnapshotError(f"{self.directory / datadir.DAMAGE}: missing or changed")
 
     def load(self, snapshot_slot: Slot) -> None:
         """At a start, read the record and finish a repair that has committed.  This blocks."""

@@ -27,6 +27,8 @@ class Agreement(msgspec.Struct, frozen=True):
     """The members that have missed the latest comparison of some service."""
     disputes: tuple[str, ...] = ()
     """The differences that the members cannot repair."""
+    unverified: tuple[int, ...] = ()
+    """The members that the latest comparison, if there was one, has not found equal to a quorum."""
 
     def line(self) -> str:
         """Return a summary for `comitia status`."""
@@ -34,7 +36,7 @@ class Agreement(msgspec.Struct, frozen=True):
             return "data: not compared between members"
         if not self.agreed_ms:
             return "data: not known to agree yet; `comitia verify` compares them now"
-        without = f"; the latest comparison lacks {node_names(self.absent)}" if self.absent else ""
+        without = f"; not confirmed at {node_names(self.unverified)}" if self.unverified else ""
         return f"data: the members last agreed {_duration(self.age_s)} ago{without}"
 
 
@@ -53,13 +55,28 @@ def agreement_of(found: Mapping[int, NodeStatus], reference: NodeStatus) -> Agre
     present = members.intersection(*(each.agreeing + each.differing for each in latest.values()))
     agreed_ms = min(agreed.values(), default=0)
     now_ms = reference.now_ms - reference.clocks.get(f"n{reference.node}", 0)
+    compares = bool(reports) and len(members) > 1
     return Agreement(
-        bool(reports) and len(members) > 1,
+        compares,
         agreed_ms,
         agreed_ms and max(0, now_ms - agreed_ms) // 1000,
         tuple(sorted(members - present)),
         tuple(disputes.values()),
+        tuple(id for id in sorted(members) if compares and not _agrees(id, reports, latest)),
     )
+
+
+def _agrees(
+    id: int, reports: Mapping[int, ContentReport], latest: Mapping[str, ServiceComparison]
+) -> bool:
+    """Return whether member `id` agrees on all services.  If it has a report, that one counts,
+    because the others may remember it from before a restart.
+    """
+    own = reports.get(id)
+    if own is not None and not own.comparisons:
+        return False
+    results = map((latest if own is None else own.services).get, latest)
+    return all(r and r.verdict in ("agreed", "outvoted") and id in r.agreeing for r in results)
 
 
 def repair_notes(found: Mapping[int, NodeStatus]) -> Iterator[str]:

@@ -98,7 +98,7 @@ class BackupSummary(msgspec.Struct, kw_only=True):
         ]
 
 
-def take_backup(nodes: tuple[str, ...], file: Path) -> BackupSummary:
+def take_backup(nodes: tuple[str, ...], file: Path, only_confirmed: bool = False) -> BackupSummary:
     """Download a backup of the cluster to `file`, which must not exist.  Raises OperationError.
 
     `nodes` holds the HTTP addresses of some nodes.  The file appears only when the whole backup
@@ -111,6 +111,8 @@ def take_backup(nodes: tuple[str, ...], file: Path) -> BackupSummary:
     part = file.with_name(f".{file.name}.{os.getpid()}.part")
     try:
         confirmed, comparison = _download(_candidates(nodes), part)
+        if only_confirmed and not confirmed:
+            raise BackupFailed(f"no backup: {comparison}")
         with Backup(part, sealed=False) as copy:
             summary = verify_backup(copy)
         part.rename(file)
@@ -194,7 +196,7 @@ def _confirmation(id: int, before: Integrity | str, at: str) -> tuple[bool, str]
     if (before.files.run, before.contents.repaired) != (after.files.run, after.contents.repaired):
         raise DownloadFailed("it has restarted, so the comparison is of other data", retryable=True)
     results = [*before.contents.services.values(), *after.contents.services.values()]
-    if not results or any(r.verdict == "unconfirmed" or id not in r.agreeing for r in results):
+    if not results or not all(each.confirmed for each in results):
         return False, f"NOT CONFIRMED: too few members have compared their data with n{id}"
     others = {member for each in results for member in each.agreeing} - {id}
     if not others:

@@ -44,12 +44,16 @@ class ClusterHealth:
 
     @property
     def verdict(self) -> str:
-        """The overall state: HEALTHY, NO SPARE (no member may fail), DEGRADED or NOT SERVING."""
+        """The overall state: HEALTHY, UNVERIFIED (some member's data are not known to agree),
+        NO SPARE (no member may fail), DEGRADED or NOT SERVING.
+        """
         if not self.serves:
             return "NOT SERVING"
         if self.troubles or self.alarms or self.data.disputes:
             return "DEGRADED"
-        return "HEALTHY" if self.tolerates > 0 else "NO SPARE"
+        if self.tolerates <= 0:
+            return "NO SPARE"
+        return "UNVERIFIED" if self.data.unverified else "HEALTHY"
 
     @property
     def healthy(self) -> bool:

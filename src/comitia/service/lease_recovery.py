@@ -59,6 +59,8 @@ class LeaseRecovery:
     def _answer(self, question: bytes) -> bytes:
         if not self._running or self._service.host.applied < int.from_bytes(question):
             return b""
+        if (contents := self._service.contents) is not None and contents.doubtful:
+            return b""  # a wrong time to live would end a lease early at a sound member
         return msgspec.msgpack.encode(self._present().left(MAX_LEASES))
 
     def _on_answers(self, known: KnownLeases, tries: int, answers: list[bytes]) -> None:

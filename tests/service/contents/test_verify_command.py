@@ -12,7 +12,9 @@ from timeouts import wait
 
 from comitia.cli import main
 from comitia.clients.admin import credentials
+from comitia.ops import backup
 from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.ops.verify import NotVerified
 from comitia.system.ports import free_block
 
 pytestmark = pytest.mark.slow
@@ -68,7 +70,9 @@ def page(cluster, id, path):
 def test_verify_names_the_member_the_service_and_the_key_or_file(cluster, tmp_path):
     request_at(cluster, COUCHDB, cluster.ids, "put", KEY, RIGHT)
     assert "not known to agree yet" in comitia(cluster, "status", code=None)
+    wait(lambda: "UNVERIFIED" in comitia(cluster, "status", code=None), "a settled cluster")
     assert "couchdb are equal at n1, n2, n3" in comitia(cluster, "verify")
+    wait(lambda: "HEALTHY" in comitia(cluster, "status", code=None), "all results")
     assert "last agreed" in comitia(cluster, "status", code=None)
     assert 'comitia_contents_agreed_seconds{service="redis"} 0.0' not in page(cluster, 1, "metrics")
 
@@ -106,6 +110,17 @@ def test_no_backup_has_a_changed_key_and_no_doubt_passes_as_sound(cluster, tmp_p
     assert "no majority agrees" in comitia(cluster, "status", code=1)
     assert 'comitia_contents_disputed{service="redis"} 1.0' in page(cluster, first, "metrics")
     assert damage(cluster) == [(sorted([leader, first]), "redis", [REDIS.where])]
+
+
+def test_a_backup_without_a_comparison_says_so_or_is_refused(cluster, tmp_path, monkeypatch):
+    def compare_at(at):
+        raise NotVerified("no leader takes writes")
+
+    monkeypatch.setattr(backup, "compare_at", compare_at)
+    path = tmp_path / "backup"
+    assert "NOT CONFIRMED" in comitia(cluster, "backup", "--only-confirmed", str(path), code=1)
+    assert not any(tmp_path.glob("*backup*"))
+    assert "NOT CONFIRMED" in comitia(cluster, "backup", str(path))
 
 
 def test_a_protocol_without_comparisons_is_never_sound_and_the_password_is_needed(tmp_path):

@@ -12,7 +12,7 @@ import msgspec
 
 from comitia.kernel import DecodeError
 from comitia.machines.cluster_state import ClusterState
-from comitia.machines.contents import ContentQuery, Contents, single_part
+from comitia.machines.contents import USERS, ContentQuery, Contents, single_part
 from comitia.machines.locks import LockMachine
 from comitia.machines.redis import lazy_free, snapshot_chunks
 from comitia.machines.redis.acl import AclUser, Users
@@ -319,7 +319,7 @@ class Databases:
         cluster, drawn = self.cluster, self._replicated_rng.drawn
         return chain(
             single_part("clock and level", (cluster.time_ms, cluster.level, drawn), query),
-            single_part("users and settings", self._settings(), query),
+            single_part(USERS, self._settings(), query),
             single_part("watched keys", self.watches.rows(), query),
             self.scripts.contents(query),
             self.coordination.contents(query) if self.coordination.used else (),

@@ -92,8 +92,8 @@ class OwnFiles:
         await self._host.links.book.rewrite_file()
 
     async def check_damage_record(self) -> AsyncIterator[int]:
-        """Verify that a start could read the record of damage, if there is one."""
-        await self.io_thread.run_async(lambda: damage_record.read(self._directory))
+        """Compare the record of damage with what was written."""
+        await self._host.repair.check_file()
         yield 0
 
     async def repair_damage_record(self) -> None:

@@ -9,6 +9,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from comitia.kernel import NodeId, Slot
+from comitia.machines.contents import USERS
+from comitia.machines.multiplexer import services_of
 from comitia.machines.state_machine import StateMachine
 from comitia.node.content_report import ContentReport, Damage
 from comitia.service.availability import ServiceGate
@@ -48,6 +50,7 @@ class ContentCheck:
     ) -> None:
         """`propose` puts a value into the log.  With an interval of 0, only requests compare."""
         self._host, self._gate, self._interval_s = host, gate, interval_ms / 1000
+        self._services = tuple(services_of(machine))
         self._tasks = Tasks(host.fail)
         self.comparison = Comparison(host, machine, propose, self._tasks, quorum)
         self._repair = Repair(host, machine, self.comparison)
@@ -80,10 +83,27 @@ class ContentCheck:
         if self._interval_s:
             self.comparison.tick(self._interval_s)
 
+    @property
+    def users_damaged(self) -> bool:
+        """Whether this member's copy of the users, whom all services share, is wrong."""
+        return any(USERS in each.where for each in self._host.repair.damaged.values())
+
+    @property
+    def leader_damaged(self) -> bool:
+        """Whether another member leads although it is damaged, as when none can take over."""
+        report = self._host.links.reports.get(self._host.view.leader or 0)
+        return report is not None and bool(report.damaged)
+
+    @property
+    def doubtful(self) -> bool:
+        """Whether some data of this member are damaged or disputed."""
+        return self._host.repair.doubt is not None
+
     def _on_damage(self) -> None:
         damaged = self._host.repair.damaged
         reason = "this member's data of {} are damaged and await repair; ask another member"
-        self._gate.set("damage", {service: reason.format(service) for service in damaged})
+        closed = self._services if self.users_damaged else damaged
+        self._gate.set("damage", {service: reason.format(service) for service in closed})
         if damaged and not self._closed and (self._repairing is None or self._repairing.done()):
             self._repairing = self._tasks.start(self._repair.run())
 

@@ -74,7 +74,10 @@ class Comparison:
         self._concluded: Slot = 0
         self._last_s, self._rest_s = time.monotonic(), 0.0
         self._propose_s = 0.0  # no marker is proposed before this time
-        self._asked_after: tuple[int, ...] = ()
+        self._compared = False  # whether the last comparison has confirmed this member
+        self._asked: tuple[int, ...] = ()  # the `_circumstances` of the last request
+        self._answered: tuple[int, ...] = ()  # the same, once a round has followed it
+        self._asked_after: Slot = 0
 
     @property
     def running(self) -> bool:
@@ -84,17 +87,22 @@ class Comparison:
     # -- markers --
 
     def tick(self, interval_s: float) -> None:
-        """Ask for a comparison if one is due."""
+        """Ask for a comparison if one is due, or if the state is from a disk or a single peer."""
         host = self._host
         if self.running or not peers_of(host):
             return
         due = time.monotonic() > self._last_s + max(interval_s, self._rest_s)
-        unconfirmed = host.repair.record.source and self._asked_after != self._circumstances()
-        if (due and host.view.leader == host.id) or (unconfirmed and host.caught_up):
+        unconfirmed = host.repair.record.source or not self._compared
+        needed = unconfirmed and self._answered != self._circumstances() and host.caught_up
+        if due and host.view.leader == host.id:
             self.request(MarkerRequest(host.view.committed, Marker()))
+        elif needed:  # the same slot each time, or a slow member would keep the others hashing
+            if self._asked != self._circumstances():
+                self._asked, self._asked_after = self._circumstances(), host.view.committed
+            self.request(MarkerRequest(self._asked_after, Marker()))
 
     def _circumstances(self) -> tuple[int, ...]:
-        """Return what must change before a further comparison can confirm an installed snapshot."""
+        """Return what must change before a further comparison can confirm this member."""
         return self._host.repair.installs, *peers_of(self._host)
 
     def request(self, request: MarkerRequest) -> None:
@@ -173,7 +181,7 @@ class Comparison:
     # -- conclusions --
 
     async def _run(self, round: Round, services: Collection[str]) -> None:
-        host, self._asked_after = self._host, self._circumstances()
+        host, self._answered = self._host, self._asked
         await round.collect(self.lagging)
         self._last_s, self._rest_s = time.monotonic(), REST_FACTOR * round.hashing_s
         if round.installs != host.repair.installs:
@@ -184,8 +192,10 @@ class Comparison:
             for name in services
         }
         for name, result in results.items():
-            self._conclude(name, result, self._confirms(result, round))
-        confirmed = all(self._confirms(each, round) for each in results.values())
+            self._conclude(name, replace(result, confirmed=self._confirms(result, round)))
+            self._withdraw_copy(name, result, round)
+        confirmed = all(not r.agreeing or self._confirms(r, round) for r in results.values())
+        self._compared = confirmed
         host.repair.update(
             disputed={name: r for name, r in self.results.items() if r.verdict == "disputed"},
             source=0 if confirmed else host.repair.record.source,
@@ -201,11 +211,11 @@ class Comparison:
         self._concluded = round.slot
         self.count += 1
 
-    def _conclude(self, service: str, result: ServiceComparison, confirmed: bool) -> None:
+    def _conclude(self, service: str, result: ServiceComparison) -> None:
         host, before = self._host, self.results.get(service)
         sides = {host.id, *before.differing} if before and before.verdict == "disputed" else set()
-        decisive = result.differing or (confirmed and result.agreeing)
-        if not decisive and not sides.isdisjoint(result.absent):
+        sides -= host.repair.damaged_members(service)
+        if not (result.differing or result.confirmed) and not sides.isdisjoint(result.absent):
             return  # the absence of one side settles nothing
         agreed_ms = before.agreed_ms if before else 0
         self.results[service] = replace(
@@ -229,12 +239,20 @@ class Comparison:
             reason = f"its contents differ from those of {_named(result.agreeing)}"
             host.repair.report(service, f"{reason} at slot {result.slot}", result.where)
 
+    def _withdraw_copy(self, service: str, result: ServiceComparison, round: Round) -> None:
+        """Give up a state that only repeats one side of a dispute.  Its source still serves it."""
+        source = round.votes[self._host.id].source
+        repeats = {self._host.id, source} <= {*result.agreeing} and not round.votes[source].source
+        if result.verdict == "disputed" and repeats:
+            reason = f"its contents are a copy of those of n{source}, which no majority confirms"
+            self._host.repair.report(service, reason, result.where)
+
     def _confirms(self, result: ServiceComparison, round: Round) -> bool:
         """Return whether `result` leaves no doubt about a state that came from a single peer."""
         voters = {*self._host.view.voters}
         group = voters & {*result.agreeing}
         enough = group == voters or witnesses(group, round.votes) >= self.quorum(len(voters))
-        return not result.agreeing or (enough and self._host.id in result.agreeing)
+        return enough and self._host.id in result.agreeing
 
     async def _narrow(self, request: MarkerRequest) -> None:
         """Compare the keys of the parts that differ, and add those that differ to the reports."""

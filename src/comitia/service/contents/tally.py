@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from comitia.kernel import NodeId
-from comitia.machines.contents import SCHEMA
+from comitia.machines.contents import SCHEMA, USERS
 from comitia.node.content_report import ServiceComparison, Verdict
 from comitia.service.contents.messages import Digests, Vote
 
@@ -76,4 +76,4 @@ def differing_parts(digests: Sequence[Digests]) -> tuple[str, ...]:
     """Return the first few names of the parts that are not the same in all `digests`."""
     others = [each for each in digests[1:] if each != digests[0]]
     names = {name for each in others for name, _ in each.parts.items() ^ digests[0].parts.items()}
-    return tuple(sorted(names)[:NAMED_PARTS])
+    return tuple(sorted(names, key=lambda name: (name != USERS, name))[:NAMED_PARTS])

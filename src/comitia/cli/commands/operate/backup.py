@@ -15,7 +15,10 @@ from comitia.system.signals import stopping_like_ctrl_c
 @click.argument("file", type=click.Path(path_type=Path))
 @node_option
 @output_option
-def command(file: Path, nodes: tuple[str, ...], output: str) -> None:
+@click.option(
+    "--only-confirmed", is_flag=True, help="Fail unless a majority has confirmed the copied data."
+)
+def command(file: Path, nodes: tuple[str, ...], output: str, only_confirmed: bool = False) -> None:
     """Copy a running cluster's data to FILE.
 
     The backup is a consistent snapshot with all writes that were acknowledged before this command
@@ -27,5 +30,5 @@ def command(file: Path, nodes: tuple[str, ...], output: str) -> None:
     from comitia.ops.backup import take_backup
 
     with stopping_like_ctrl_c():
-        summary = take_backup(nodes, file)
+        summary = take_backup(nodes, file, only_confirmed)
     print_summary(summary, output)

@@ -59,8 +59,8 @@ def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int
     reference, spare = health.reference, health.tolerates
     last = max(status.committed for status in found.values())
     rtts = {peer.node: peer.rtt_ms for peer in reference.peers}
-    colour = {"HEALTHY": "green", "DEGRADED": "yellow", "NO SPARE": "yellow"}
-    verdict = _coloured(health.verdict, colour.get(health.verdict, "red"))
+    colour = {"HEALTHY": "green", "NOT SERVING": "red"}
+    verdict = _coloured(health.verdict, colour.get(health.verdict, "yellow"))
     failures = "failure" if spare == 1 else "failures"
     tolerates = f", tolerates {spare} {failures}" if spare >= 0 else ", no majority is well"
     click.echo(f"cluster {reference.cluster} · {reference.protocol} · {verdict}{tolerates}")

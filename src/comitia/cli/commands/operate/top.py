@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from comitia.explorer.cluster_monitor import ClusterChange, ClusterView
 
-COLOURS = {"HEALTHY": "green", "DEGRADED": "yellow", "NO SPARE": "yellow"}
+COLOURS = {"HEALTHY": "green", "UNVERIFIED": "yellow", "DEGRADED": "yellow", "NO SPARE": "yellow"}
 BARS = " ▁▂▃▄▅▆▇█"
 
 

@@ -298,7 +298,8 @@ def _mismatch(result: StmtResult | Error) -> Outcome:
     """Return the outcome of a transaction that does not do what its client has seen it do."""
     cause = result.message if isinstance(result, Error) else "a statement had another result"
     text = f"the members could not repeat the transaction, so it was rolled back: {cause}"
-    log.warning("transaction not repeated", sqlite=VERSION, reason=cause)
+    # All members may have rolled it back, so only their next comparison tells whether one is wrong.
+    log.error("transaction not repeated: run `comitia verify`", sqlite=VERSION, reason=cause)
     return Outcome(error=failure("SQLITE_ERROR", text).error)
 
 
