@@ -1,13 +1,13 @@
 """The digests of Redis keys on disk depend on the keys, and not on the cache or on restarts."""
 
 import pytest
-from redis_calls import CALLS, calls
 from stores import redis_on_disk, unused_redis
 
 from comitia.machines.contents import ContentQuery
 from comitia.machines.redis import value_cache
 from comitia.service.contents.hashing import ContentHasher
 from comitia.service.contents.tally import differing_parts
+from comitia.torture.redis.random_commands import CALLS, calls
 
 
 def digests(machine, part="", meanwhile=()):

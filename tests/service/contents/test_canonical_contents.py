@@ -1,7 +1,6 @@
 """Equal states have equal digests, whatever happened to a member; others have not."""
 
 import pytest
-from redis_calls import CALLS, calls
 
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.contents import ContentQuery
@@ -11,6 +10,7 @@ from comitia.machines.redis.types import chunked_dict, lists, streams
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.service.contents.hashing import ContentHasher
 from comitia.service.contents.tally import differing_parts
+from comitia.torture.redis.random_commands import CALLS, calls
 
 
 def begin(machine, part=""):
