@@ -4,9 +4,13 @@
 serve` runs, with their storage, peer connections, leases and front ends; the simulator replaces
 only what lies behind `comitia.system.seams`.  One seed gives one run.
 
-- `world`, `process`, `threads`, `network` and `disk` stand in for the operating system.
-- `cluster` runs members there, and `faults` breaks them.
+- `world`, `process`, `threads`, `network` and `disk` stand in for the operating system;
+  `sqlite_vfs` and `store_database` bring the files of SQLite and of the disk store to that disk.
+- `cluster` runs members there, and `faults` breaks them, with `injection`, `data_faults` and
+  `backups`, at the events that `aiming` picks.
+- `thresholds` and `member_settings` make rare paths common, and `marks` lists those paths.
 - `plan` draws a run from a seed, and `run` executes it with the workloads of `comitia.torture`,
   in a `run_directory`.
-- `invariants` checks what clients cannot see, and `counterexample` shrinks and explains a failure.
+- `invariants` and `member_checks` check what clients cannot see.
+- `counterexample` shrinks and explains a failure.
 """
