@@ -177,6 +177,10 @@ class EtcdModel:
             return name != "value" and bool(result(0, given))
         return all(result(getattr(each, name), given) for each in found)
 
+    def _watch(self, fields: Message) -> Message:
+        """Only the creation; `model_watches` checks the events."""
+        return {"created": True}
+
     # -- leases --
 
     def _attached(self, lease: int) -> list[bytes]:
@@ -229,7 +233,7 @@ class EtcdModel:
 
     def _needs(self, name: str, fields: Message) -> Iterator[tuple[int, Message]]:
         """Yield the permissions that a request needs; a transaction, those of both branches."""
-        if name == "kv_range" or fields.get("prev_kv"):
+        if name in ("kv_range", "watch") or fields.get("prev_kv"):
             yield READ, fields
         if name in ("kv_put", "kv_deleterange"):
             yield WRITE, fields

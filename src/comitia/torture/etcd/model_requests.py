@@ -53,6 +53,8 @@ class EtcdNamespace(EtcdModel):
             case 2:
                 fields = {"ID": self._lease(rng), "keys": rng.random() < 0.7}
                 return Request("lease/timetolive", fields, self._login(rng))
+            case 6 if login := self._login(rng):
+                return Request("watch", self.span(rng), login)
             case 3 | 4 | 5:
                 return Request("kv/txn", self._txn(rng, None), self._login(rng))
         return Request("kv/range", self._range(rng, past=True), self._login(rng))

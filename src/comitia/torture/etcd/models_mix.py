@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from functools import partial
 from random import Random
 
-from comitia.clients.errors import IndeterminateOutcome, RequestRefused
+from comitia.clients.errors import REQUEST_TIMEOUT_S, IndeterminateOutcome, RequestRefused
 from comitia.clients.etcd import EtcdClient, EtcdErrorReply
 from comitia.clients.etcd_grpc import METHOD_AT, EtcdGrpcClient
 from comitia.clients.request_gate import RequestGate
 from comitia.clients.streams import Targets
-from comitia.torture.clients import ClientPool, LargeValueClient, with_retries
+from comitia.torture.clients import ClientPool, LargeValueClient, WorkloadClient, with_retries
 from comitia.torture.etcd.clients import EtcdKeys
-from comitia.torture.etcd.model import UNAUTHENTICATED, Compactions, Message, Request
+from comitia.torture.etcd.model import DENIED, UNAUTHENTICATED, Compactions, Message, Request
 from comitia.torture.etcd.model_requests import EtcdNamespace
 from comitia.torture.etcd.model_watches import ModelWatcher
 from comitia.torture.modelling.clients import NamespaceClient, add_model_clients, each_member
@@ -34,12 +35,24 @@ class EtcdRequests:
         path, fields, login = request
         if login is not None and login not in self._tokens and not await self.log_in(login):
             return {"error": UNAUTHENTICATED}
+        if path == "watch":
+            return await self._create_watch(request)
         self.client.token = self._tokens.get(login, "")
         try:
             reply = METHOD_AT[path].response.from_json(await self.client.call(path, **fields))
         except EtcdErrorReply as error:
             return {"error": error.code}
         reply.get("keys", []).sort()
+        return reply
+
+    async def _create_watch(self, request: Request) -> Message:
+        await self.send(Request("kv/range", request.fields))  # a lagging member may use old rights
+        self.client.token = self._tokens[request.login]
+        responses = self.client.stream("watch", REQUEST_TIMEOUT_S, create_request=request.fields)
+        async with contextlib.aclosing(responses):
+            reply = METHOD_AT["watch"].response.from_json(await anext(responses))
+        if reason := reply.get("cancel_reason"):
+            return {"error": DENIED if "denied" in reason else UNAUTHENTICATED}
         return reply
 
     async def log_in(self, login: tuple[str, str]) -> bool:
@@ -73,6 +86,31 @@ class Compactor(NamespaceClient[EtcdNamespace]):
             await self.connection.send(Request("maintenance/defragment", {}))
 
 
+class ExpiryClient(WorkloadClient[EtcdClient]):
+    """Lets leases run out, and checks that each takes exactly its present keys with it."""
+
+    _detached: tuple[bytes, ...] = ()
+
+    async def step(self) -> None:
+        call = self.connection.call
+        lease = (await call("lease/grant", TTL=self.rng.randint(2, 4)))["ID"]
+        mortal, detached = f"mortal/{lease}".encode(), f"detached/{lease}".encode()
+        puts = [{"request_put": {"key": key, "lease": lease}} for key in (mortal, detached)]
+        with contextlib.suppress(EtcdErrorReply):  # the lease may be over already
+            await call("kv/txn", success=puts)
+        await call("kv/put", key=detached)
+        self._detached += (detached,)
+        await asyncio.sleep(self.rng.random())
+
+    async def final_check(self) -> None:
+        call = self.connection.call
+        if left := (await call("kv/range", key=b"mortal/", range_end=b"mortal0")).get("kvs"):
+            raise IndeterminateOutcome(f"a key outlives its lease: {left[0]}")
+        for key in self._detached:
+            if not (await call("kv/range", key=key)).get("kvs"):
+                self.results.report("durability", f"{key!r} has gone with its former lease")
+
+
 def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     """Add the clients of etcd's model to `pool`."""
     rng = Random(f"{pool.seed} etcd")
@@ -103,6 +141,7 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     namespaces = add_model_clients(pool, "etcd", targets, connect, make)
     for member in each_member(pool, "etcd"):
         pool.add(1, ModelWatcher, partial(as_root, member), namespaces)
+    pool.add(1, ExpiryClient, partial(as_root, targets))
     pool.add(1, Compactor, partial(connect, targets), namespaces)
     pool.add(1, LargeValueClient, lambda rng: EtcdKeys(as_root(targets, rng)), pool.large_bytes)
     if authenticates:

@@ -52,6 +52,7 @@ class GuaranteeClient(WorkloadClient[Pipelines]):
     ) -> None:
         super().__init__(connection, results, number, rng)
         self._other, self._key = Pipelines(members, rng), ""
+        self._mortal: list[str] = []
 
     def disconnect(self) -> None:
         super().disconnect()
@@ -64,6 +65,10 @@ class GuaranteeClient(WorkloadClient[Pipelines]):
             await self.rng.choice(checks)()
         finally:
             self.disconnect()
+
+    async def final_check(self) -> None:
+        if self._mortal and await self._here(f"EXISTS {' '.join(self._mortal)}"):
+            raise IndeterminateOutcome(f"one of {self._mortal} never expires")
 
     async def _here(self, text: str) -> Any:
         return await self.connection.last(text.replace("$", self._key))
@@ -140,6 +145,7 @@ class GuaranteeClient(WorkloadClient[Pipelines]):
         text = f"MULTI | {self.rng.choice([*CHANGES])} | PEXPIRE $ {ttl_ms} | {then} | EXEC"
         sent_s, gone = time.monotonic(), False
         await self._anywhere(text)
+        self._mortal += [self._key] * expires
         for _ in range(5):
             await asyncio.sleep(ttl_ms / 1000 * self.rng.uniform(0.1, 0.5))
             left_ms = await self.rng.choice((self._here, self._anywhere))("PTTL $")
@@ -149,6 +155,8 @@ class GuaranteeClient(WorkloadClient[Pipelines]):
             if left_ms != -2 and (gone or (expires and left_ms < 0)):
                 self.results.report("late-expiry", f"the key is back, or permanent, after {text}")
             gone = left_ms == -2
+            if gone and await self._here(read := self.rng.choice(("KEYS $", "EXISTS $", "DUMP $"))):
+                self.results.report("late-expiry", f"{read} finds the expired key after {text}")
 
     async def _wake_up(self) -> None:
         """A blocked client gets an element that arrives at any member, in any way."""
