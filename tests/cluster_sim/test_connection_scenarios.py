@@ -5,6 +5,7 @@ import contextlib
 
 import pytest
 
+from comitia.clients.couchdb import CouchClient
 from comitia.clients.streams import open_stream
 from comitia.node.flow_control import MIN_IN_FLIGHT_BYTES
 from comitia.service.connection import MAX_LINGER_S
@@ -42,3 +43,20 @@ def test_a_member_reads_on_after_it_refuses_a_request_in_the_first_slice_of_its_
             assert (await reader.read()).startswith(b"HTTP/1.1 413")
 
     simulated(scenario, seeds=3)
+
+
+@pytest.mark.slow
+def test_a_listing_whose_database_is_deleted_is_cut_off_and_not_logged_as_a_bug(simulated):
+    async def scenario(cluster):
+        couch = CouchClient(cluster.targets("couchdb", 1), cluster.rng)
+        await couch.request("PUT", "/db")
+        await couch.request("POST", "/db/_bulk_docs", {"docs": [{"text": "x" * 2000}] * 1100})
+        reader, writer = await open_stream(cluster.address("couchdb", 1), None)
+        writer.write(b"GET /db/_changes?include_docs=true HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert b"200" in await reader.readline()
+        await couch.request("DELETE", "/db")
+        with pytest.raises(ConnectionError):
+            await reader.read()
+        assert any("response was cut off" in line.text for line in cluster.world.log)
+
+    simulated(scenario, seeds=1)

@@ -148,6 +148,8 @@ class HttpResponder:
         """
         self._connection, self._handle, self._refuse = connection, handle, refuse
         self._max_body, self._streams = max_body, streams
+        self.is_refusal: Callable[[Exception], bool] = lambda error: False
+        """Tells the errors that would have been an ordinary status, had the body not begun."""
         self._http = h11.Connection(h11.SERVER, HEAD_BYTES)
         self._head: h11.Request | None = None
         self._body = bytearray()
@@ -272,7 +274,10 @@ class HttpResponder:
         except BodyIncomplete:
             connection.close()
         except Exception as error:  # noqa: BLE001 - a bug in one request must not stop the member
-            log.error("an HTTP request has failed", path=request.path, error=repr(error))
+            if self.is_refusal(error):
+                log.info("an HTTP response was cut off", path=request.path, reason=str(error))
+            else:
+                log.error("an HTTP request has failed", path=request.path, error=repr(error))
             connection.abort()
         self._request, connection.busy = None, False
         self._body.clear()

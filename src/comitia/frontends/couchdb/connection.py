@@ -32,6 +32,7 @@ class CouchConnection(HttpConnection):
         super().__init__(listener)
         self._listener, self._service = listener, service
         self.responder = HttpResponder(self, self._handle, _refusal, PIECE_BYTES, streams=True)
+        self.responder.is_refusal = _is_refusal
 
     async def _handle(self, request: HttpRequest) -> HttpResponse:
         listener, hub = self._listener, self._service.hub
@@ -122,6 +123,10 @@ def _parse_path(path: str) -> list[str]:
     if len(parts) > 2 and parts[1] in ("_design", "_local") and parts[0] != "_node":
         parts[1:3] = ["/".join(parts[1:3])]
     return parts
+
+
+def _is_refusal(error: Exception) -> bool:
+    return isinstance(error, CouchError) and error.status != 500
 
 
 def _refusal(status: int, message: str) -> HttpResponse:
