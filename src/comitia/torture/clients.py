@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -191,6 +192,21 @@ class ClientPool:
             client = client_type(connect(rng), self._findings, number, rng, *extra)
             client.pause_s = self._pause_s
             self.clients.append(client)
+
+    def warm_up(self, steps: int) -> None:
+        """Let the clients so far take `steps` before the first fault, for at most a second."""
+
+        async def hurry(client: WorkloadClient[Any]) -> None:
+            taken, until_s = itertools.count(), time.monotonic() + 1
+            pause_s, client.pause_s = client.pause_s, 0
+            await client.run(lambda: next(taken) >= steps or time.monotonic() > until_s)
+            client.pause_s = pause_s
+
+        async def prepare() -> None:
+            await asyncio.gather(*map(hurry, clients))
+
+        clients = [*self.clients]
+        self.preparations.append(prepare)
 
 
 class RegisterClient(WorkloadClient[KeyValueAPI]):

@@ -102,4 +102,5 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     """Add the clients of random CouchDB requests to `pool`."""
     pool.preparations.append(partial(prepare_users, targets))
     pool.add(3, RandomRequestClient, partial(CouchClient, targets))
+    pool.warm_up(steps=8)
     add_probes(pool)

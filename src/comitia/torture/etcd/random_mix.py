@@ -74,7 +74,8 @@ class RandomCallClient(WorkloadClient[EtcdClient]):
                 await self._call(name, request | {"action": "DEACTIVATE"})
 
     async def _call(self, name: str, request: Message) -> None:
-        responses = self.connection.stream(METHODS[name].json_paths[0], 0.7, **request)
+        timeout_s = self.rng.choice((0.1, 0.1, 0.7))
+        responses = self.connection.stream(METHODS[name].json_paths[0], timeout_s, **request)
         try:
             async with within(1, self.connection), contextlib.aclosing(responses):
                 async for each in responses:
@@ -102,4 +103,5 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
         pool.preparations.append(load)
     pool.add(1, RandomCallClient, partial(EtcdClient, targets))
     pool.add(3, RandomCallClient, partial(EtcdGrpcClient, targets))
+    pool.warm_up(steps=8)
     add_probes(pool, "etcd", PAGES + HTTP)

@@ -25,6 +25,10 @@ from comitia.wire.redis.encoder import join
 
 DATABASES = 16
 CALL = b"return redis.pcall(unpack(ARGV))"
+CONSUMER_GROUP = (
+    "XADD s 1-* f 1 | XADD s 2-* f 2 | XGROUP CREATE s g 0 | XREADGROUP GROUP g one STREAMS s >"
+)
+"""Creates pending entries, which random commands rarely get to."""
 _NOW_MS, _FAR_S = 10**12, 9 * 10**10
 """The model's clock stands still.  Absolute deadlines are beyond `_FAR_S`, relative ones before."""
 _UNPREDICTABLE = re.compile(
@@ -77,7 +81,7 @@ class RedisNamespace:
         self._name = b"n%d" % number
         self._database = number + 1 if number + 1 < DATABASES and rng.random() < 0.5 else 0
         """Only database 0 is shared with other clients."""
-        self._kinds = rng.sample([*_TEMPLATES], 5)
+        self._kinds = ["group of consumers", *rng.sample([*_TEMPLATES], 4)]
         self._script = CALL + b" -- " + self._name if rng.random() < 0.4 else None
         self._machine = Redis(LEVEL)
         self._rules: set[bytes] = set()  # of the user; a denial removes its counterpart
@@ -112,6 +116,9 @@ class RedisNamespace:
 
     def draw_write(self, rng: Random) -> Pipeline:
         name, chance = self._name, rng.random()
+        if chance > 0.5 and not self._reply([b"EXISTS", stream := name + b":0:s"]):
+            text = CONSUMER_GROUP.replace(" s ", f" {stream.decode()} ")
+            return Pipeline(self._database, words(f"MULTI | {text} | EXEC"))
         if chance < 0.1:
             return Pipeline(self._database, [self._change_of_user(rng)])
         if chance < 0.15 and self._script:

@@ -12,8 +12,8 @@ from comitia.clients.streams import Targets
 from comitia.torture.clients import ClientPool, WorkloadClient, WorkloadResults
 from comitia.torture.modelling.clients import within
 from comitia.torture.probes import add_probes
-from comitia.torture.redis.connection import Pipelines
-from comitia.torture.redis.model import CALL
+from comitia.torture.redis.connection import Pipelines, words
+from comitia.torture.redis.model import CALL, CONSUMER_GROUP
 from comitia.torture.redis.random_commands import ALL, CALLS, draw_command, templates
 from comitia.torture.templates import expand
 
@@ -90,6 +90,8 @@ class RandomCommandClient(WorkloadClient[Pipelines]):
         rng = self.rng
         group = rng.choice(self._groups)
         commands = [self._draw(group) for _ in range(rng.choice((4, 12, 30)))]
+        if rng.random() < 0.5:  # or most would get WRONGTYPE
+            commands[:0] = words(f"DEL a b c | {CONSUMER_GROUP}")
         match rng.randrange(12):
             case 0 | 1:
                 commands = [[b"MULTI"], *commands, [b"EXEC"]]
@@ -149,4 +151,5 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     connect = partial(Pipelines, targets)
     pool.add(3, RandomCommandClient, connect, DATA, DATA, *(each + ALL for each in CALLS.values()))
     pool.add(2, RandomCommandClient, connect, SERVER, SERVER, DATA, CALLS["everything"])
+    pool.warm_up(steps=8)
     add_probes(pool)

@@ -90,4 +90,5 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     for credential in (b"", b"", b"one:secret", b"two:secret"):
         connect = partial(ZooKeeperRequests, credential, targets, timeout_s=4)
         pool.add(1, RandomRequestClient, connect)
+    pool.warm_up(steps=8)
     add_probes(pool, "zookeeper", WORDS)
