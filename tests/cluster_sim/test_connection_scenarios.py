@@ -6,9 +6,13 @@ import contextlib
 import pytest
 
 from comitia.clients.couchdb import CouchClient
+from comitia.clients.redis import RedisConnection
 from comitia.clients.streams import open_stream
 from comitia.node.flow_control import MIN_IN_FLIGHT_BYTES
 from comitia.service.connection import MAX_LINGER_S
+from comitia.torture.redis.random_commands import draw_command, templates
+from comitia.torture.redis.random_mix import SERVER
+from comitia.torture.templates import expand
 
 TOO_LARGE = b"POST /db/execute HTTP/1.1\r\nHost: localhost\r\nContent-Length: 999999999\r\n\r\n"
 
@@ -58,5 +62,27 @@ def test_a_listing_whose_database_is_deleted_is_cut_off_and_not_logged_as_a_bug(
         with pytest.raises(ConnectionError):
             await reader.read()
         assert any("response was cut off" in line.text for line in cluster.world.log)
+
+    simulated(scenario, seeds=1)
+
+
+@pytest.mark.slow
+def test_a_member_that_is_still_loading_answers_every_server_command(simulated, monkeypatch):
+    monkeypatch.setattr("comitia.service.member_process.TIME_S", 1000)
+
+    async def scenario(cluster):
+        for id in cluster.ids:
+            cluster.lose_power(id)
+        cluster.start(1)  # alone, it waits for the cluster's time
+        await asyncio.sleep(0.2)
+        redis = await RedisConnection.open(cluster.address("redis", 1), 5)
+        assert await redis.execute([b"PUBSUB", b"NUMPAT"]) == [0]
+        for template in templates(SERVER) * 12:
+            words = expand(" ".join(template), cluster.rng).split()
+            redis.close()
+            redis = await RedisConnection.open(cluster.address("redis", 1), 5)
+            if not {"PAUSE", "KILL"} & {*words}:
+                await redis.execute(draw_command(words, cluster.rng, spoil=0))
+        assert 1 not in cluster.hosts()
 
     simulated(scenario, seeds=1)

@@ -39,7 +39,9 @@ class PeerQueries:
 
     def ask(self, question: bytes, done: AnswersCallback) -> None:
         """Send `question` to all connected members; later, call `done` once with their answers."""
-        assert self._host is not None
+        if self._host is None:  # this member is still starting
+            asyncio.get_running_loop().call_soon(done, [])
+            return
         others = set(self._host.reachable)
         self._token += 1
         token = self._token.to_bytes(_TOKEN)

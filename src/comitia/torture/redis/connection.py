@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from random import Random
 from typing import Any
@@ -13,6 +14,8 @@ from comitia.clients.redis import RedisConnection
 from comitia.clients.streams import Targets
 from comitia.wire.redis.outcomes import CommandOutcome, outcome_of
 
+_UNAVAILABLE = re.compile("OOM command|LOADING ")
+"""The errors of a member whose store has no space, or whose data await their repair."""
 _PUSHED = ([b"invalidate"], [b"message"], [b"pmessage"], [b"smessage"])
 
 
@@ -60,7 +63,7 @@ class Pipelines:
             self.disconnect()
             raise IndeterminateOutcome(str(error) or "no answer in time") from error
         outcomes = [outcome_of(each) if isinstance(each, str) else None for each in replies]
-        if any(outcomes) or "OOM command" in str(replies):  # the store's disk may be full
+        if any(outcomes) or _UNAVAILABLE.search(str(replies)):
             decisive = outcomes[-1:] if commands[-1] == [b"EXEC"] else outcomes
             refused = {*decisive} == {CommandOutcome.NOT_EXECUTED}
             raise (RequestRefused if refused else IndeterminateOutcome)(str(replies))

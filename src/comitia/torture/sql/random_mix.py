@@ -120,6 +120,6 @@ class RandomStatementClient(WorkloadClient[SqlRequests]):
 def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     """Add the clients of random SQL requests to `pool`."""
     pool.add(3, RandomStatementClient, partial(SqlRequests, targets))
-    pool.warm_up(steps=8)
+    pool.warm_up(steps=4)
     pool.add(1, DigestClient, partial(SqlTables, targets), targets)
     add_probes(pool)
