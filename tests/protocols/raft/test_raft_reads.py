@@ -205,6 +205,18 @@ def test_a_lease_ends_before_another_server_can_be_elected() -> None:
     assert world.answer(2) == 1
 
 
+def test_only_a_leader_with_a_lease_has_a_read_index_without_a_step() -> None:
+    def indexes(world) -> list[int | None]:
+        return [world.nodes[id].leased_read_index(world.clock[id]) for id in (1, 2)]
+
+    assert indexes(led(reads="index")) == [None, None]
+    world = led()
+    tick(world, LEASE - 1)
+    assert indexes(world) == [1, None]
+    tick(world, 1)
+    assert indexes(world) == [None, None]
+
+
 def test_a_lease_counts_from_before_its_round_was_sent_not_from_the_answers() -> None:
     world = led()
     world.fire(1, "heartbeat", settle=False)
