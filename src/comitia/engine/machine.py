@@ -218,9 +218,8 @@ class EngineMachine(FileOwner):
         return self._client
 
     def _stop(self) -> None:
-        client, self._client, self._opened = self._client, None, set()
-        if client is not None:
-            client.close(FileError("the engine was stopped"))
+        self.close_files()  # first, because the callbacks of its requests may make further ones
+        self._client, self._opened = None, set()
         self._pause(False)
 
     def _pause(self, paused: bool) -> None:
