@@ -11,6 +11,7 @@ from sql_cluster import SqlCluster, sql_cluster
 
 from comitia.frontends.sql.writing import writer
 from comitia.system import disk
+from comitia.wire import hrana
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -173,3 +174,39 @@ async def test_a_writer_in_the_queue_of_a_member_that_is_cut_off_is_sent_elsewhe
         monkeypatch.setattr(writer, "LEASE_MS", 0)
         cluster.listener(1).backend.intake.deadline_ms = 100
         assert (await waiting).code == "UNAVAILABLE"
+
+
+async def test_a_nearly_full_disk_allows_an_export_and_the_vacuum_that_makes_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with sql_cluster(tmp_path, 1) as cluster:
+        db = cluster.client()
+        await db.script("CREATE TABLE t AS SELECT 1; CREATE TABLE u AS SELECT zeroblob(900000)")
+        monkeypatch.setattr(disk, "free_bytes", lambda at: 500_000)
+        await db.execute("DROP TABLE u")
+        await eventually(lambda: "NOSPACE" in cluster.listener().summary().alarms)
+        assert (await db.handle(hrana.Export(0))).size > 900_000
+        await db.execute("VACUUM")
+        assert await db.value("PRAGMA page_count") == 2
+
+
+async def test_a_snapshot_may_arrive_while_a_stream_has_requests_queued(tmp_path: Path) -> None:
+    async with sql_cluster(tmp_path, 1) as cluster:
+        db, machine = cluster.client(), cluster.listener().machine
+        await db.script("CREATE TABLE t AS SELECT 1; BEGIN; DELETE FROM t")
+        snapshot = list(machine.snapshot())
+        db.stream.close()  # the session's end waits behind the rollback
+        machine.restore(snapshot)
+        await cluster.client().execute("INSERT INTO t VALUES (2)")
+        assert await cluster.client().rows("SELECT * FROM t") == [(1,), (2,)]
+
+
+async def test_no_table_takes_the_place_of_a_temporary_one_after_a_snapshot(tmp_path: Path) -> None:
+    async with sql_cluster(tmp_path, 1) as cluster:
+        db, machine = cluster.client(), cluster.listener().machine
+        await db.script("CREATE TABLE t AS SELECT 1; CREATE TEMP TABLE t (x)")
+        await eventually(lambda: not machine.locks)
+        machine.restore(list(machine.snapshot()))
+        for sql in ("DELETE FROM t", "SELECT * FROM t"):
+            assert "temporary tables are lost" in (await db.fails(sql)).message
+        assert await cluster.client().rows("SELECT * FROM t") == [(1,)]

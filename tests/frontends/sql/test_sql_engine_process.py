@@ -209,3 +209,20 @@ async def test_a_password_protects_the_port_and_users_need_the_right(tmp_path: P
         assert (await operator.receive()).result.rows == [(1,)]
         for each in (app, operator):
             each.writer.close()
+
+
+async def test_an_interrupted_collation_cannot_commit_a_misplaced_index_entry(
+    cluster: SqlCluster,
+) -> None:
+    db = cluster.client()
+    await db.define("order", lambda one, other: (one > other) - (one < other), "collation")
+    await db.script("""
+        CREATE TABLE t (x COLLATE "order"); CREATE INDEX i ON t (x);
+        INSERT INTO t VALUES ('b'), ('c'), ('d'); BEGIN
+    """)
+    working = db.functions["order"]
+    db.functions["order"] = lambda *args: db.stream.interrupt() or working(*args)
+    assert (await db.fails("INSERT INTO t VALUES ('a'), ('e')")).code == "SQLITE_INTERRUPT"
+    db.functions["order"] = working
+    assert (await db.fails("COMMIT")).code == "SQLITE_INTERRUPT"
+    assert await db.value("PRAGMA integrity_check") == "ok"

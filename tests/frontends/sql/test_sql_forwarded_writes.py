@@ -13,6 +13,7 @@ import pytest
 from node_cluster import eventually
 from sql_cluster import Client, SqlCluster, shared_cluster
 
+from comitia.engine.sql.messages import Statement, Write
 from comitia.frontends.sql.writing import writer
 from comitia.wire.hrana import OUTCOME_UNKNOWN
 
@@ -90,3 +91,21 @@ async def test_a_member_that_skips_a_part_of_the_log_repeats_no_write(
     locks = cluster.listener(route.follower).machine.locks
     locks.load(locks.save())  # as a snapshot does
     assert (await writing).code == OUTCOME_UNKNOWN
+
+
+@pytest.mark.parametrize(
+    "texts",
+    [
+        ["UPDATE counter SET n = json_extract('{}', hex(zeroblob(99000)))"],
+        30 * [f"{INCREMENT}, zeroblob(4000)"],
+    ],
+)
+async def test_large_errors_and_results_stay_out_of_the_log(
+    cluster: SqlCluster, route: Route, texts: list[str]
+) -> None:
+    queue = cluster.listener(route.follower).databases.writer(cluster.database)
+    outcome = queue.enqueue(Write([Statement(sql, dml=True) for sql in texts], atomic=True), 50)
+    await eventually(lambda: route.messages)
+    route.messages[0]()
+    assert await outcome is None  # its stream executes it as a transaction
+    assert await route.holder.value(INCREMENT) == 1

@@ -16,7 +16,7 @@ from sql_cluster import Client, SqlCluster, shared_cluster
 from comitia.engine.sql import messages
 from comitia.frontends.sql.writing import tenure, writer
 from comitia.service.replicated import UNKNOWN
-from comitia.wire.hrana import OUTCOME_UNKNOWN, HranaError
+from comitia.wire.hrana import OUTCOME_UNKNOWN, Export, HranaError
 
 pytestmark = pytest.mark.anyio
 anyio_backend, members, cluster = shared_cluster(3, in_process=True)
@@ -242,3 +242,13 @@ async def test_a_kept_claim_fails_no_writer_with_a_timeout_of_zero(
     for id in (2, 3, 1):
         await cluster.client(id, timeout=0).script("BEGIN; UPDATE t SET n = n + 1; COMMIT")
     assert await cluster.client().value("SELECT min(n) FROM t") == 13
+
+
+async def test_an_export_under_the_lock_has_all_earlier_commits(
+    cluster: SqlCluster, log: SlowLog
+) -> None:
+    await log.commit("INSERT INTO w VALUES ('the last commit')")
+    await cluster.client().execute("BEGIN IMMEDIATE")
+    export = await log.held(cluster.client().handle(Export(0)))
+    await log.decide()
+    assert b"the last commit" in (await export).data

@@ -108,7 +108,7 @@ async def test_each_write_of_a_batch_has_its_own_settings_and_counters(cluster: 
     await in_one_batch((lax, counters), (strict, counters))
     await lax.script("PRAGMA case_sensitive_like = ON; INSERT INTO t VALUES ('a' LIKE 'A')")
     await strict.execute("INSERT INTO t VALUES ('a' LIKE 'A')")
-    assert await cluster.client(2).rows("SELECT x FROM t") == [("1 1",), ("41 2",), (0,), (1,)]
+    assert await cluster.client(2).rows("SELECT x FROM t") == [("1 1",), ("41 0",), (0,), (1,)]
 
 
 async def test_statements_are_told_apart_by_what_they_do(cluster: SqlCluster) -> None:
@@ -348,3 +348,54 @@ async def test_names_and_options_are_checked(cluster: SqlCluster) -> None:
         with pytest.raises(HranaError):
             cluster.client(**options)
     assert (await cluster.client(readonly=True).fails("CREATE TABLE t (x)")).errno == 8
+
+
+@pytest.mark.parametrize("analysis", ["ANALYZE", "BEGIN; analyze t; COMMIT"])
+async def test_all_pooled_connections_plan_with_new_statistics(
+    cluster: SqlCluster, analysis: str
+) -> None:
+    db, reader, query = cluster.client(), cluster.client(), "SELECT * FROM t WHERE a = 1 AND b = 1"
+    await db.script("""
+        CREATE TABLE t (a, b); CREATE INDEX by_a ON t (a); CREATE INDEX by_b ON t (b);
+        WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 99)
+        INSERT INTO t SELECT i, 1 FROM n; ANALYZE
+    """)
+    await reader.script(f"BEGIN; {query}")
+    version = await db.value("PRAGMA data_version")
+    await db.script(f"UPDATE t SET a = b, b = a; {analysis}")
+    await reader.script("COMMIT; SELECT 1")  # the next client gets this connection
+    assert "by_b" in (await db.rows(f"EXPLAIN QUERY PLAN {query}"))[0][-1]
+    assert await db.value("PRAGMA data_version") == version
+    assert "no such table" in (await db.fails("ANALYZE absent")).message
+    assert db.stream.autocommit
+
+
+@pytest.mark.parametrize("sql", ["ANALYZE temp", "PRAGMA temp.user_version = 5"])
+async def test_no_other_client_inherits_a_temporary_schema(cluster: SqlCluster, sql: str) -> None:
+    await cluster.client().execute(sql)
+    assert await cluster.client().value("PRAGMA temp.page_count") == 0
+
+
+@pytest.mark.parametrize("module", ["fts4", "fts5"])
+async def test_analyze_keeps_the_pending_terms_of_a_full_text_index(
+    cluster: SqlCluster, module: str
+) -> None:
+    db, search = cluster.client(), "SELECT count(*) FROM f WHERE f MATCH 'fox'"
+    await db.script(f"""
+        CREATE VIRTUAL TABLE f USING {module} (text); ANALYZE;
+        BEGIN; INSERT INTO f VALUES ('a fox'); ANALYZE; INSERT INTO f VALUES ('the fox')
+    """)
+    assert await db.value(search) == 2
+    await db.execute("COMMIT")
+    assert (await db.value(search), await db.value("PRAGMA integrity_check")) == (2, "ok")
+
+
+async def test_the_integrity_check_takes_no_write_of_another_connection_for_damage(
+    cluster: SqlCluster,
+) -> None:
+    db, reader = cluster.client(), cluster.client()
+    await db.script("CREATE VIRTUAL TABLE f USING fts5 (text); INSERT INTO f VALUES ('fox')")
+    await reader.script("BEGIN; SELECT * FROM f ('fox')")
+    await db.execute("INSERT INTO f VALUES ('hen')")
+    await reader.script("COMMIT; SELECT 1")  # the next client gets this connection
+    assert await db.value("PRAGMA integrity_check") == "ok"

@@ -9,6 +9,7 @@ import pytest
 from node_cluster import eventually
 from sql_cluster import Client, SqlCluster, shared_cluster
 
+from comitia.engine.sql.errors import failure
 from comitia.wire import hrana
 
 pytestmark = pytest.mark.anyio
@@ -199,3 +200,19 @@ async def test_a_write_whose_rows_cannot_be_returned_has_no_effect(db: Client, b
     await db.execute(begin)
     assert "UTF-8" in (await db.fails("DELETE FROM t RETURNING CAST(x'ff' AS TEXT)")).message
     assert await numbers(db) == [0, 0]
+
+
+async def test_a_transaction_ends_if_its_rollback_to_a_savepoint_is_interrupted(
+    cluster: SqlCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupted(*_: object) -> None:
+        raise failure("SQLITE_INTERRUPT", "interrupted")
+
+    db = cluster.client()
+    await db.script("CREATE TABLE kept AS SELECT 1; BEGIN; SAVEPOINT s; DELETE FROM kept")
+    await db.execute("ROLLBACK TO s")  # it travels with the next statement
+    with monkeypatch.context() as patch:
+        patch.setattr("comitia.engine.sql.connection.Connection.run_preamble", interrupted)
+        await db.fails("SELECT 1")
+    await db.fails("COMMIT")
+    assert await db.rows("SELECT * FROM kept") == [(1,)]

@@ -81,9 +81,14 @@ class PageConnection:
             file.forget()
 
     @property
+    def view(self) -> View:
+        """What the connection reads, without the writes of an open transaction."""
+        return self._file.view or self._overlay.decided
+
+    @property
     def commit_count(self) -> int:
         """The change counter in the file's header, to which each of SQLite's commits adds one."""
-        return int.from_bytes(read(self._file.view or self._overlay.decided, CHANGE_COUNTER, 4))
+        return int.from_bytes(read(self.view, CHANGE_COUNTER, 4))
 
     @property
     def is_current(self) -> bool:

@@ -31,6 +31,7 @@ from comitia.wire.hrana import (
     StmtResult,
     Value,
 )
+from comitia.wire.sql_text import keyword
 
 STATEMENT_ERRORS: Final = (
     apsw.Error, HranaError, KeyError, MemoryError, OverflowError, TypeError, ValueError,
@@ -41,6 +42,7 @@ REQUEST_ERRORS: Final = (*STATEMENT_ERRORS, PageError, OSError)
 PROGRESS_STEPS: Final = 20_000
 """SQLite calls `Connection.should_stop` after this many steps of its virtual machine."""
 _PRAGMA: Final = re.compile("pragma", re.IGNORECASE)
+_CHECK: Final = re.compile("(?:integrity|quick)_check", re.IGNORECASE)
 _RETURNING: Final = re.compile("returning", re.IGNORECASE)
 
 
@@ -183,9 +185,24 @@ class Connection:
             self._authorizer.mode = Mode.INTERNAL
             cursor.close(force=True)
         self._counters.count(result, statement.dml)
+        if not statement.dml and keyword(sql) == "ANALYZE":
+            self._announce_statistics()
         if not (result.cols or statement.many) and statement.dml and _RETURNING.search(sql):
             result.cols = self.describe(sql, mode).cols
         return result
+
+    def _announce_statistics(self) -> None:
+        """Change the schema's version, or the other connections would keep their old statistics."""
+        self._flush_virtual_tables()
+        self.db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)
+        try:
+            self.db.pragma("schema_version", self.db.pragma("schema_version") + 1)
+        finally:
+            self.db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
+
+    def _flush_virtual_tables(self) -> None:
+        """Make them write out their buffers, which they would lose when the schema is reloaded."""
+        self.db.execute("SAVEPOINT flush; RELEASE flush")
 
     def failed_counts(self, statement: Statement) -> StmtResult | None:
         """Return what `statement` has done to the counters before it violated a constraint."""
@@ -199,6 +216,11 @@ class Connection:
         """Begin to execute a read.  Raises `REQUEST_ERRORS`."""
         self._set_context(statement)
         if _PRAGMA.search(statement.sql):
+            if _CHECK.search(statement.sql):
+                # FTS5 checks the segments that this connection has last seen, and would take
+                # another connection's write for damage.
+                self._flush_virtual_tables()
+                self.db.execute("PRAGMA writable_schema = RESET", can_cache=False)
             # PRAGMAs such as index_list trust the schema that the connection has last seen, and
             # would miss a table that the log has created since.  A query makes SQLite reload it.
             self.db.execute("SELECT 1 FROM main.sqlite_schema LIMIT 1").fetchall()

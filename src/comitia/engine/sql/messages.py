@@ -249,6 +249,8 @@ class SessionRequest(msgspec.Struct, array_like=True, tag=True):
     """
     has_read: bool = False
     """Whether a write phase that begins continues a read phase, which the session must be in."""
+    has_temporary: bool = False
+    """Whether any `Reply` has said so.  A new engine must not go on without those objects."""
 
 
 class Reply(_Record):
@@ -269,6 +271,8 @@ class Reply(_Record):
     functions: list[Function] = []
     failed_counts: StmtResult | None = None
     """See `Connection.failed_counts`."""
+    has_temporary: bool = False
+    """Whether the session may have temporary objects."""
 
 
 class Notice(_Record):

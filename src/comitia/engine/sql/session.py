@@ -15,6 +15,7 @@ from typing import Final
 import apsw
 
 from comitia.engine.executor import Call as EngineCall
+from comitia.engine.pages.connection import PageConnection
 from comitia.engine.pages.errors import PageError
 from comitia.engine.sql import copies, functions, messages
 from comitia.engine.sql.connection import REQUEST_ERRORS, Connection, Rows, explain
@@ -27,7 +28,7 @@ from comitia.engine.sql.pool import ConnectionPool
 from comitia.engine.sql.reads import NotedRead, ReadSet, fetch
 from comitia.engine.sql.shadow import Shadow
 from comitia.system import time
-from comitia.wire.hrana import Call, Chunk, Col, Return, StmtResult
+from comitia.wire.hrana import UNAVAILABLE, Call, Chunk, Col, HranaError, Return, StmtResult
 
 EXPORT_CHUNK: Final = 1 << 20
 MAX_CONNECTIONS: Final = 250
@@ -44,6 +45,7 @@ class Session:
         self._connection: Connection | None = None
         self._commit = 0  # the last commit of the tenure that the snapshot has
         self._committed = False  # SQLite has committed, but the changes are not published yet
+        self._has_temporary = False
         self._shadow = Shadow(pool)
         self._rows: Rows | None = None
         self._noted: NotedRead | None = None  # belongs to `_rows`
@@ -80,15 +82,16 @@ class Session:
             self._close_rows()
             if self._phase == "autocommit":
                 self._end()
-        broken = False
+        broken = True  # until the preamble has run, which the client takes for done
         try:
             connection = self._connect(request)
             connection.should_stop = should_stop
             self._enter_phase(connection, request)
+            broken = False
             connection.caller = partial(self._call, request, call, should_stop)
             self._handle(connection, request, reply)
         except REQUEST_ERRORS as error:
-            broken = isinstance(error, PageError | OSError)
+            broken = broken or isinstance(error, PageError | OSError)
             reply.error = self._connection.explain(error) if self._connection else explain(error)
             if time.monotonic() > deadline and reply.error.errno == apsw.SQLITE_INTERRUPT:
                 reply.error = time_is_up("statement", request.time_limit).error
@@ -103,11 +106,13 @@ class Session:
                 reply.independent = self._shadow.confirms(request, reply, checks, used.reusable)
             if broken or not (self._rows or self._committed or used.db.in_transaction):
                 self._end()
-        reply.phase = self._phase
+        reply.phase, reply.has_temporary = self._phase, self._has_temporary
         return reply
 
     def _connect(self, request: SessionRequest) -> Connection:
         profile = request.profile
+        if request.has_temporary and not self._has_temporary:
+            raise failure(UNAVAILABLE, "the engine was replaced, and the temporary tables are lost")
         if request.phase == "write" and self._groups.legacy:
             check_operation(request.operation)
         if request.phase == "write" and request.begins:
@@ -152,7 +157,7 @@ class Session:
                 self._import = self._import or copies.Import(self._database)
                 self._import.append(data)
             case messages.ExportChunk(offset):
-                reply.result = self._export_chunk(offset)
+                reply.result = self._export_chunk(connection.pages, offset)
             case messages.ListFunctions():
                 reply.functions = functions.load(request.setup).functions
             case messages.DigestRows():
@@ -200,12 +205,19 @@ class Session:
             )
 
     def _change(self, connection: Connection, change: messages.Change, reply: Reply) -> StmtResult:
-        connection.reusable = connection.reusable and not change.temporary
+        if change.temporary:
+            connection.reusable, self._has_temporary = False, True
         try:
             result = connection.execute(change.statement)
         except apsw.ConstraintError:
             self._committed = change.implicit  # OR FAIL keeps the rows before the conflict
             reply.failed_counts = connection.failed_counts(change.statement)
+            raise
+        except HranaError as error:
+            # SQLite does so after its own interrupts.  It has not noticed one in a collation, and
+            # has completed the statement with wrong comparisons.
+            if error.error.errno == apsw.SQLITE_INTERRUPT:
+                connection.release()
             raise
         self._committed = change.implicit
         return result
@@ -271,10 +283,12 @@ class Session:
         if rows is not None:
             rows.close()
 
-    def _export_chunk(self, offset: int) -> Chunk:
+    def _export_chunk(self, pages: PageConnection, offset: int) -> Chunk:
         if offset == 0:
             self._close_export()
-            self._export = copies.export(self._database)
+            self._export = (
+                copies.Export(pages.view) if pages.is_ahead else copies.export(self._database)
+            )
         if self._export is None:
             raise failure("SQLITE_MISUSE", "an export begins at the offset 0")
         size, data = self._export.size, self._export.read(offset, EXPORT_CHUNK)

@@ -14,9 +14,15 @@ from typing import Final
 
 import apsw
 
-from comitia.engine.sql.connection import REQUEST_ERRORS, STATEMENT_ERRORS, Connection, explain
+from comitia.engine.sql.connection import (
+    REQUEST_ERRORS,
+    STATEMENT_ERRORS,
+    Connection,
+    explain,
+    too_large,
+)
 from comitia.engine.sql.groups import Groups
-from comitia.engine.sql.messages import Outcome, Receipt, Reply, Write, WriteBatch
+from comitia.engine.sql.messages import Outcome, Receipt, Reply, Write, WriteBatch, encode
 from comitia.engine.sql.pool import ConnectionPool
 from comitia.wire.hrana import Call, Return
 
@@ -24,6 +30,8 @@ MAX_CHECKS: Final = 10
 """How often SQLite may ask whether a write should stop: see `PROGRESS_STEPS`."""
 MAX_WRITTEN_BYTES: Final = 4 << 20
 MAX_RETURNED_BYTES: Final = 4 << 10
+MAX_OUTCOME_BYTES: Final = 64 << 10
+"""The limit for all results of a write, and for its error: a receipt takes them into the log."""
 
 
 class BatchRunner:
@@ -101,10 +109,12 @@ class BatchRunner:
             stays = isinstance(error, apsw.ConstraintError) and not write.atomic  # for OR FAIL
             if stays:
                 outcome.failed_counts = connection.failed_counts(write.statements[0])
-        too_large = connection.pages.written_bytes > MAX_WRITTEN_BYTES or (
-            outcome.error is not None and outcome.error.errno == apsw.SQLITE_TOOBIG
+        needs_transaction = (
+            self._checks > MAX_CHECKS
+            or connection.pages.written_bytes > MAX_WRITTEN_BYTES
+            or (outcome.error is not None and outcome.error.errno == apsw.SQLITE_TOOBIG)
+            or len(encode(outcome)) > MAX_OUTCOME_BYTES
         )
-        needs_transaction = too_large or self._checks > MAX_CHECKS
         if needs_transaction or not stays:
             self._begin(connection)
         return None if needs_transaction else outcome
@@ -113,6 +123,8 @@ class BatchRunner:
         self._checks = 0
         for statement in write.statements:
             outcome.results.append(connection.execute(statement, MAX_RETURNED_BYTES))
+        if len(encode(outcome)) > MAX_OUTCOME_BYTES:
+            raise too_large()
 
     def _publish(
         self, connection: Connection, writes: list[Write], outcomes: list[Outcome | None]

@@ -52,7 +52,7 @@ class Classification:
     """The argument of a PRAGMA."""
     dml: bool = False
     frees_space: bool = False
-    """Whether it is a DELETE or a DROP, which a nearly full disk still allows."""
+    """Whether it is a DELETE, a DROP or VACUUM, which a nearly full disk still allows."""
     temporary: bool = False
     """Whether it creates something in the temporary schema."""
 
@@ -110,11 +110,14 @@ def _classify(text: str) -> Classification:
     if pragma := _PRAGMA.fullmatch(tokens):
         value = pragma["value"] or pragma["argument"]
         value = value and sql_text.unquote(value.replace("\0", ""))
-        return Classification(Kind.PRAGMA, sql, sql_text.unquote(pragma["name"]), value)
+        name = sql_text.unquote(pragma["name"])
+        return Classification(Kind.PRAGMA, sql, name, value, temporary=_is_temporary(sql))
     for kind, pattern in _CONTROLS:
         if control := pattern.fullmatch(tokens):
             name = control.groupdict().get("name") or ""
-            return Classification(kind, sql, sql_text.unquote(name))
+            return Classification(
+                kind, sql, sql_text.unquote(name), frees_space=kind is Kind.VACUUM
+            )
     if keyword in ("BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"):
         raise failure("SQLITE_ERROR", f'near "{tokens.rpartition(chr(0))[2]}": syntax error')
     if keyword == "VACUUM":
@@ -129,14 +132,15 @@ def _head(sql: str) -> str:
     return "\0".join(islice(sql_text.tokens(sql), 12)).lower()
 
 
+def _is_temporary(sql: str) -> bool:
+    head = [sql_text.unquote(each).lower() for each in islice(sql_text.tokens(sql), 9)]
+    return head[1:2] in (["temp"], ["temporary"]) or ("temp", ".") in pairwise(head)
+
+
 def _write(sql: str, keyword: str) -> Classification:
-    temporary = False
-    if keyword in ("CREATE", "ALTER"):
-        if re.search(rf"\b{INTERNAL_PREFIX}", sql, re.IGNORECASE):
-            reason = f"names that begin with {INTERNAL_PREFIX} belong to Comitia"
-            raise failure("SQLITE_AUTH", f"not authorized: {reason}")
-        head = [sql_text.unquote(each).lower() for each in islice(sql_text.tokens(sql), 9)]
-        schemas = [name for name, dot in pairwise(head) if dot == "."]
-        temporary = not {"temp", "temporary"}.isdisjoint(head[1:2]) or "temp" in schemas
+    if keyword in ("CREATE", "ALTER") and re.search(rf"\b{INTERNAL_PREFIX}", sql, re.IGNORECASE):
+        reason = f"names that begin with {INTERNAL_PREFIX} belong to Comitia"
+        raise failure("SQLITE_AUTH", f"not authorized: {reason}")
+    temporary = keyword in ("CREATE", "ALTER", "ANALYZE") and _is_temporary(sql)
     dml, frees_space = keyword not in _DEFINITIONS, keyword in ("DELETE", "DROP")
     return Classification(Kind.WRITE, sql, dml=dml, frees_space=frees_space, temporary=temporary)

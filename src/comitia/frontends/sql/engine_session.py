@@ -40,7 +40,7 @@ class EngineSession:
         self._id, self._serial = next(databases.session_ids), 0
         self._queue: deque[tuple[SessionRequest, asyncio.Future[Reply] | None]] = deque()
         self._loop = asyncio.get_running_loop()
-        self._has_read = False
+        self._has_read = self._has_temporary = False
         self._reply, self._closed = b"", False
         self._calling: asyncio.Future[Return] | None = None
         self._waiter: asyncio.Future[Any] | None = None
@@ -104,6 +104,7 @@ class EngineSession:
         limit, setup = self.options.time_limit, self.databases.backend.settings.sql_functions
         request = SessionRequest(self._id, self._serial, operation, limit, self.profile, phase)
         request.setup, request.has_read = setup, self._has_read
+        request.has_temporary = self._has_temporary
         self._has_read = phase == "read" and type(operation) is not messages.End
         return request
 
@@ -144,7 +145,8 @@ class EngineSession:
         if reply is None or reply.done():
             return
         if error is None:
-            reply.set_result(messages.decode_reply(encoded))
+            reply.set_result(decoded := messages.decode_reply(encoded))
+            self._has_temporary |= decoded.has_temporary
         else:
             reply.set_exception(failure(UNAVAILABLE, error))
 

@@ -27,8 +27,13 @@ from comitia.frontends.sql.removal import remove_database
 from comitia.frontends.sql.settings import MAX_SECONDS, StreamSettings, single_value
 from comitia.frontends.sql.transaction import Transaction
 from comitia.wire.hrana import UNAVAILABLE, HranaError, StmtResult
+from comitia.wire.sql_text import keyword
 
 _STORED_PRAGMAS: Final = ("application_id", "user_version")
+_USED_BYTES: Final = """
+    SELECT (page_count - freelist_count) * page_size
+    FROM pragma_page_count, pragma_freelist_count, pragma_page_size
+"""
 MAX_SINGLE_BYTES = 64 << 10
 """A write with more text and arguments joins no batch."""
 
@@ -184,7 +189,8 @@ class StatementRunner:
             raise failure(UNAVAILABLE, "the stream was closed")
         options = replace(self.session.options, time_limit=MAX_SECONDS)  # the statement has its own
         transaction = self._transaction = Transaction(self.session, options=options)
-        change = messages.Change(statement, text.temporary, implicit=not statement.many)
+        has_steps = statement.many or keyword(text.sql) == "ANALYZE"  # which must share a commit
+        change = messages.Change(statement, text.temporary, implicit=not has_steps)
         try:
             reply = await transaction.write(change, text.frees_space)
             if reply.error is None or (reply.phase == "write" and change.implicit):  # OR FAIL
@@ -197,7 +203,7 @@ class StatementRunner:
         self.check_writable()
         if self.transaction is not None:
             raise failure("SQLITE_ERROR", "cannot VACUUM from within a transaction")
-        size = self._databases.machine.file_bytes
+        ((size,),) = _result(await self.ask(messages.Query(Statement(_USED_BYTES)))).rows
         require(own_free_space(self._databases.backend), "VACUUM", 2 * size, temporary=size)
         outcome = await self._write_alone(
             text, replace(self.settings.statement(text, ()), sql="VACUUM")

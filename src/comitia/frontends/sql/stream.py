@@ -141,8 +141,8 @@ class Stream:
             case hrana.Export(offset):
                 if runner.transaction is not None or offset < 0:
                     raise failure("SQLITE_MISUSE", "cannot export from within a transaction")
-                if offset == 0:
-                    databases = self._session.databases
+                databases, database = self._session.databases, self._session.options.database
+                if offset == 0 and databases.machine.is_legacy(database):  # that takes a copy
                     space = free_space.own_free_space(databases.backend)
                     free_space.require(space, "an export", 2 * databases.machine.file_bytes)
                 return (await runner.ask(messages.ExportChunk(offset))).result
