@@ -399,3 +399,17 @@ async def test_the_integrity_check_takes_no_write_of_another_connection_for_dama
     await db.execute("INSERT INTO f VALUES ('hen')")
     await reader.script("COMMIT; SELECT 1")  # the next client gets this connection
     assert await db.value("PRAGMA integrity_check") == "ok"
+
+
+@pytest.mark.parametrize("begin", ["", "BEGIN"])
+async def test_the_counters_follow_sqlite_after_returning_and_a_violation(cluster, begin) -> None:
+    client, counters = cluster.client(), "SELECT changes(), last_insert_rowid()"
+    await client.script(f"""
+        CREATE TABLE t (id INTEGER PRIMARY KEY); CREATE VIRTUAL TABLE words USING fts4 (a); {begin};
+        INSERT INTO words (rowid, a) VALUES (17, 'fig'); DELETE FROM t WHERE id = 1 RETURNING id
+    """)
+    assert await client.rows(counters) == [(0, 17)]
+    await client.fails("INSERT OR FAIL INTO t VALUES (4), (5), (5)")
+    assert await client.rows(counters) == [(2, 5)]
+    await client.fails("INSERT INTO t VALUES (5)")
+    assert await client.rows(counters) == [(0, 5)]

@@ -144,12 +144,13 @@ class Connection:
     def execute(self, statement: Statement, most_bytes: int = MAX_RESULT) -> StmtResult:
         """Execute a write to its end; it may return `most_bytes`.  Raises `REQUEST_ERRORS`."""
         self._set_context(statement)
-        if allowed := self._authorizer.allows_changes:
-            self._counters.hand_to_sqlite()
         # SQLite has made all changes when it returns the first row, which may yet be unfit to send.
         guarded = statement.dml and self.db.in_transaction and _RETURNING.search(statement.sql)
         if guarded:
             self.db.execute("SAVEPOINT statement")
+            self._counters.adopt(None)  # a savepoint makes full-text indexes write
+        if allowed := self._authorizer.allows_changes:
+            self._counters.hand_to_sqlite()
         try:
             return self._execute(statement, most_bytes)
         except (HranaError, UnicodeError):
