@@ -36,7 +36,7 @@ STATEMENTS = """
     | CREATE TEMP TABLE own AS SELECT {0} | INSERT INTO own VALUES ({0}) | SELECT * FROM own
     | SELECT * FROM t ORDER BY id | SELECT rowid, * FROM f ('all') | SELECT * FROM child
     | SELECT * FROM r ORDER BY id | PRAGMA user_version | PRAGMA integrity_check
-""".split(" | ")
+"""
 
 
 def plain_result(db: apsw.Connection, sql: str) -> object:
@@ -73,7 +73,7 @@ async def test_a_random_program_has_the_results_of_sqlite(
         for step in range(300):
             if not plain.in_transaction:
                 plain, ours = chance.choice(pairs)
-            sql = chance.choice(STATEMENTS).format(*chance.sample(range(20), 2))
+            sql = chance.choice(STATEMENTS.split(" | ")).format(*chance.sample(range(20), 2))
             assert await our_result(ours, sql) == plain_result(plain, sql), (step, sql)
             assert ours.stream.autocommit != plain.in_transaction, (step, sql)
     ours.stream.close()
