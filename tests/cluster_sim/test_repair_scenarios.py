@@ -9,6 +9,7 @@ from replicated_logs import every_log
 from scenario_helpers import roles, until
 
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused
+from comitia.cluster_sim.disk import Fullness
 from comitia.machines.etcd.leases import Lease
 from comitia.machines.redis.acl import AclUser
 from comitia.node import state_repair
@@ -411,5 +412,24 @@ def test_a_missing_record_of_damage_is_written_again(simulated):
         host.file_checks.request()
         await until(lambda: damage_record.read(directory).damaged)
         cluster.start(away)
+
+    simulated(scenario, seeds=1)
+
+
+@pytest.mark.parametrize("full", [1, 2], ids=["damaged member", "donor"])
+@pytest.mark.parametrize("after_s", [0, 0.2])
+def test_a_full_disk_only_delays_a_repair(simulated, full, after_s):
+    async def scenario(cluster):
+        ids = await prepare(cluster)
+        odd, disk = ids[1], cluster.disk(ids[full])
+        change_redis(service(cluster, odd).machine)
+        cluster.hosts()[odd].repair.report("redis", "a checksum is wrong")
+        await asyncio.sleep(after_s)
+        disk.fullness = Fullness.ALL
+        await asyncio.sleep(8)
+        assert is_repaired(cluster, odd) or await is_refused(cluster, REDIS, odd)
+        disk.fullness = Fullness.NONE
+        await until(lambda: is_repaired(cluster, odd))
+        assert await values(cluster) == [RIGHT] * 3
 
     simulated(scenario, seeds=1)
