@@ -13,4 +13,6 @@ only what lies behind `comitia.system.seams`.  One seed gives one run.
   in a `run_directory`.
 - `invariants` and `member_checks` check what clients cannot see.
 - `counterexample` shrinks and explains a failure.
+- `application` runs a user's program, and `application_faults` breaks it.  `standard_library` and
+  `network_guard` keep it away from real clocks and networks.
 """

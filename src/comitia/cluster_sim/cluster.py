@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import errno
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -17,10 +17,12 @@ import apsw
 import msgspec
 
 from comitia.clients.streams import open_stream
+from comitia.cluster_sim.application import Application
 from comitia.cluster_sim.disk import Disk
 from comitia.cluster_sim.embedded_program import EmbeddedProgram
 from comitia.cluster_sim.member_checks import ClusterHistory, MemberChecks
 from comitia.cluster_sim.member_settings import settings_of
+from comitia.cluster_sim.network_guard import guard_applications
 from comitia.cluster_sim.process import describe
 from comitia.cluster_sim.thresholds import Threshold, bind, bindings
 from comitia.cluster_sim.world import SUBNET, Machine, World
@@ -105,6 +107,7 @@ class SimulatedCluster:
         self.ids = [self.add_machine() for _ in range(nodes)]
         """The IDs of the present members."""
         self.name, self.founders = "comitia", tuple(self.ids)
+        self.applications: list[Application] = []
         self.history = ClusterHistory()
         self.checks_members = False
         """Whether `MemberChecks` run; a scenario may break their invariants on purpose."""
@@ -126,6 +129,11 @@ class SimulatedCluster:
     def targets(self, frontend: str, *ids: int) -> Callable[[], list[Address]]:
         """Return the `targets` for a client of `comitia.clients`: the members `ids`, or all."""
         return lambda: [self.address(frontend, id) for id in ids or self._weighted_ids()]
+
+    @property
+    def url(self) -> str:
+        """The URL of the present members, for `comitia.connect`."""
+        return "comitia://" + ",".join(str(self.address("redis", id)) for id in self.ids)
 
     def _weighted_ids(self) -> list[int]:
         return self.ids + [id for id in self.ids if id == self.favourite] * len(self.ids)
@@ -190,6 +198,20 @@ class SimulatedCluster:
     def embed(self) -> None:
         """Let the machines run `EmbeddedProgram` instead of `comitia serve`."""
         self._frontends = (EMBEDDED,)
+
+    def start_application(
+        self, main: Callable[..., Awaitable[Any]], *arguments: Any, name: str = ""
+    ) -> Application:
+        """Run `main(*arguments)` on a new machine, whose host name is `name`."""
+        if not callable(main):
+            raise TypeError("a restart calls the function again: pass `main`, and not `main()`")
+        if not (number := len(self.applications)):
+            guard_applications(self.world)
+        name = name or f"app{number + 1}"
+        application = Application(self.world, number, name, partial(main, *arguments))
+        self.applications.append(application)
+        application.start()
+        return application
 
     def add_machine(self) -> int:
         """Add a machine for a member that is yet to be started, and return that member's ID."""

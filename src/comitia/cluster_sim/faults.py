@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple
 
 from comitia.clients.request_gate import RequestGate
+from comitia.cluster_sim.application_faults import PREFIX, inject_into_application
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.data_faults import DataInjection
 from comitia.cluster_sim.injection import Fault
@@ -99,6 +100,9 @@ class FaultInjector:
 
     async def _inject(self, fault: Fault) -> None:
         await asyncio.sleep(fault.at_s)
+        if fault.kind.startswith(PREFIX):
+            await inject_into_application(self.cluster.applications, fault)
+            return
         if any(fault.kind in group and group & {*self.active} for group in ONE_AT_A_TIME):
             return
         self.begin(fault.kind)

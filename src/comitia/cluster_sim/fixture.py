@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, NoReturn
 
 from comitia import protocols
+from comitia.cluster_sim.application_faults import APPLICATION_FAULTS, draw_application_faults
 from comitia.cluster_sim.counterexample import shrink
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan, parse_faults
 from comitia.cluster_sim.run import Scenario, run_checked
@@ -32,6 +33,7 @@ class SimulateCluster:
         seeds: int = 5,
         nodes: int = 3,
         faults: str = "none",
+        app_faults: str = "none",
         seconds: int = 12,
         door: str | None = None,
         **settings: Any,
@@ -41,6 +43,8 @@ class SimulateCluster:
         Meanwhile the random `faults` begin during `seconds`, and the workload `door` of `comitia
         torture` runs, if one is named.  `settings` are those of `comitia serve`.  The test fails
         with a shrunk counterexample if the scenario raises or an invariant is broken.
+
+        `app_faults` strike the programs that the scenario starts with `cluster.start_application`.
         """
         if seeds < 1 or (scenario is None and door is None):
             raise ValueError("nothing to simulate: give a scenario or a door, and some seeds")
@@ -48,10 +52,15 @@ class SimulateCluster:
             raise ValueError(f"no door {door!r}; there are: {', '.join(WORKLOADS)}")
         found = protocols.load(protocol) if isinstance(protocol, str) else protocol
         common = ClusterSettings(parse_faults(faults), nodes, door=door, seconds=seconds)
+        app_kinds = parse_faults(app_faults, APPLICATION_FAULTS)
+        if app_kinds and scenario is None:
+            raise ValueError("app_faults need a scenario that starts an application")
         for seed in self.seeds or range(seeds):
             plan = draw_plan(seed, common)
             plan = plan._replace(door=door, mix=HISTORIES, settings=settings)
             plan = plan._replace(thresholds=(), drawn_settings=())
+            more = draw_application_faults(seed, app_kinds, seconds)
+            plan = plan._replace(faults=tuple(sorted((*plan.faults, *more))))
             result = run_checked(found, plan, self.twice, scenario)
             if result.violation is not None:
                 self.fail(str(shrink(found, plan, result, scenario)), seed)

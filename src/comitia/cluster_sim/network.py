@@ -9,6 +9,7 @@ import socket
 from collections import deque
 from collections.abc import Callable, Iterable
 from enum import Enum
+from functools import cache
 from random import Random
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -48,7 +49,7 @@ class Link:
         """The factor by which delays are longer than usual."""
         self.loss = 0.0
         """The probability that a segment of data is lost, and its connection reset."""
-        self._cuts = 0
+        self._cuts = 0 if source is target else source.isolations + target.isolations
         self._held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
 
     def send(self, after_s: float, not_before_s: float, *call: Any) -> float:
@@ -79,9 +80,9 @@ class Link:
 
 
 class SocketStandIn:
-    """Offers the methods of a socket that servers call besides those of its transport."""
+    """Offers the methods of a socket that programs call besides those of its transport."""
 
-    family = socket.AF_INET
+    family, type, proto = socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP
 
     def __init__(self, address: tuple[str, int], peer: tuple[str, int] | None = None) -> None:
         self._address, self._peer = address, peer
@@ -104,6 +105,26 @@ class SocketStandIn:
         """Ignore an option."""
 
 
+class ConnectedSocket(SocketStandIn):
+    """The socket of a transport."""
+
+    def __init__(self, endpoint: Endpoint) -> None:
+        super().__init__(endpoint._address, endpoint.peer._address)
+        self._endpoint = endpoint
+
+    def fileno(self) -> int:
+        """Return a descriptor that is readable if the connection is now: httpx polls idle ones."""
+        return -1 if self._endpoint.is_closing() else _pipe(bool(self._endpoint._inbox))
+
+
+@cache
+def _pipe(readable: bool) -> int:
+    reading, writing = os.pipe()
+    if readable:
+        os.write(writing, b".")
+    return reading
+
+
 class ListeningSocket(SocketStandIn):
     """A bound port, and the server that asyncio makes of it.
 
@@ -116,6 +137,8 @@ class ListeningSocket(SocketStandIn):
             raise _error(errno.EADDRINUSE)
         super().__init__((machine.host, port))
         self.process, machine.ports[port] = process, self
+        self.sockets = (self,)
+        self._closed = asyncio.Event()
         self._backlog: deque[Endpoint] = deque()
         self._protocol: Callable[[], asyncio.Protocol] | None = None
 
@@ -138,6 +161,7 @@ class ListeningSocket(SocketStandIn):
 
     def close(self) -> None:
         """Free the port, and reset the connections that were not accepted."""
+        self._closed.set()
         ports = self.process.machine.ports
         if ports.get(self._address[1]) is self:
             del ports[self._address[1]]
@@ -149,6 +173,22 @@ class ListeningSocket(SocketStandIn):
 
     async def wait_closed(self) -> None:
         """Do nothing: `close` takes no time."""
+
+    def is_serving(self) -> bool:
+        """Return whether the port is open."""
+        return not self._closed.is_set()
+
+    async def serve_forever(self) -> None:
+        """Wait until the caller is cancelled; as in asyncio, `close` has that effect too."""
+        async with self:
+            await self._closed.wait()
+        raise asyncio.CancelledError
+
+    async def __aenter__(self) -> ListeningSocket:
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        self.close()
 
 
 class Endpoint(asyncio.Transport):
@@ -176,7 +216,19 @@ class Endpoint(asyncio.Transport):
             self.process.call_soon(protocol.connection_lost, _error(errno.ECONNRESET))
         self._poll()
 
+    def get_protocol(self) -> asyncio.BaseProtocol:
+        assert self._protocol is not None
+        return self._protocol
+
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        self._protocol = cast(asyncio.Protocol, protocol)
+
     # -- sending --
+
+    @property
+    def unsent(self) -> bytes:
+        """The output of this turn."""
+        return b"".join(self._outbox)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if self._closed or not data:
@@ -213,6 +265,9 @@ class Endpoint(asyncio.Transport):
     def get_write_buffer_size(self) -> int:
         """Return the unread bytes that do not fit into the buffers of the two kernels."""
         return max(0, self._unread - self.process.machine.socket_bytes)
+
+    def get_write_buffer_limits(self) -> tuple[int, int]:
+        return self._high_water // 4, self._high_water
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         self._high_water = HIGH_WATER_BYTES if high is None else high
@@ -320,7 +375,7 @@ class Endpoint(asyncio.Transport):
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         if name == "socket":
-            return SocketStandIn(self._address, self.peer._address)
+            return ConnectedSocket(self)
         return {"peername": self.peer._address, "sockname": self._address}.get(name, default)
 
 
@@ -328,6 +383,13 @@ async def connect(
     process: Process, protocol: Callable[[], P], target: Machine, port: int
 ) -> tuple[asyncio.Transport, P]:
     """Connect `process` to a port of `target`.  Raises OSError."""
+    endpoint = await establish(process, target, port)
+    endpoint.attach(made := protocol())
+    return endpoint, made
+
+
+async def establish(process: Process, target: Machine, port: int) -> Endpoint:
+    """Like `connect`, but return a connection that has no protocol yet."""
     source, world = process.machine, process.world
     there, back = source.link_to(target), target.link_to(source)
     near = Endpoint(process, 32768 + next(source.connections) % 28000, there)
@@ -358,8 +420,7 @@ async def connect(
     except BaseException:
         near.abort()
         raise
-    near.attach(made := protocol())
-    return near, made
+    return near
 
 
 def _error(number: int) -> OSError:

@@ -6,6 +6,7 @@ is plain data, so that a failing one can be shrunk.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass
 from random import Random
 from typing import Any, NamedTuple
@@ -85,19 +86,19 @@ class Plan(NamedTuple):
     """These apply where `settings` says nothing."""
 
 
-def parse_faults(text: str) -> tuple[str, ...]:
+def parse_faults(text: str, known: Collection[str] = FAULTS) -> tuple[str, ...]:
     """Parse a comma-separated list of faults, `all` or `none`, in which `-name` removes one.
 
     Raises ValueError for an unknown name.
     """
-    groups, chosen = {"all": {*FAULTS}, "none": set()}, set[str]()
+    groups, chosen = {"all": {*known}, "none": set()}, set[str]()
     for word in filter(None, (part.strip() for part in text.split(","))):
         name = word.removeprefix("-")
-        if name not in groups and name not in FAULTS:
-            raise ValueError(f"no fault {name!r}; there are: {', '.join((*groups, *FAULTS))}")
+        if name not in groups and name not in known:
+            raise ValueError(f"no fault {name!r}; there are: {', '.join((*groups, *known))}")
         names = groups.get(name, {name})
         chosen = chosen | names if word == name else chosen - names
-    return tuple(name for name in FAULTS if name in chosen)
+    return tuple(name for name in known if name in chosen)
 
 
 def draw_plan(seed: int, settings: ClusterSettings) -> Plan:

@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+import textwrap
 import traceback
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import Context
 from heapq import heappop, heappush
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 from weakref import WeakKeyDictionary
 
+from comitia.cluster_sim.network import Endpoint, ListeningSocket, establish
 from comitia.cluster_sim.threads import SimulatedThread
 
 if TYPE_CHECKING:
-    from comitia.cluster_sim.network import Endpoint, ListeningSocket
     from comitia.cluster_sim.world import Machine
     from comitia.system.io_thread import IOThread
 
@@ -24,7 +26,7 @@ class Process(asyncio.AbstractEventLoop):
     """One life of a process, from its start to its end, and its event loop.
 
     What the simulator does not offer, such as `add_reader` or subprocesses, raises
-    NotImplementedError at the line that asks for it.
+    NotImplementedError with its name.
     """
 
     def __init__(self, machine: Machine) -> None:
@@ -41,6 +43,11 @@ class Process(asyncio.AbstractEventLoop):
         self.written: dict[Endpoint, None] = {}
         """The connections whose output of this turn has not left yet."""
         self.threads: dict[IOThread, SimulatedThread] = {}
+        self.thread_loops: list[ThreadLoop] = []
+        self.before_send: list[Callable[[bytes], None]] = []
+        """Called with the first output of each turn, before that leaves."""
+        self.task_class: Callable[..., asyncio.Task[Any]] = asyncio.Task
+        self._connected: dict[socket.socket, Endpoint] = {}  # by `sock_connect`
         self._tasks: WeakKeyDictionary[asyncio.Task[Any], None] = WeakKeyDictionary()
         self._ready: deque[asyncio.Handle] = deque()
         self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
@@ -78,6 +85,10 @@ class Process(asyncio.AbstractEventLoop):
             handle = ready.popleft()
             if not handle.cancelled() and self.alive:
                 handle._run()
+        if self.before_send and self.written:
+            output = next(iter(self.written)).unsent
+            for callback in [*self.before_send]:
+                callback(output)
         self.flush()
         self._due = inf
         while timers and timers[0][2].cancelled():
@@ -102,11 +113,27 @@ class Process(asyncio.AbstractEventLoop):
     def pause(self, seconds: float) -> None:
         """Run nothing, not even threads, for `seconds`, as between SIGSTOP and SIGCONT."""
         self.now = max(self.now, self.world.now + seconds)
+        for loop in self.thread_loops:
+            loop.pause(seconds)
+
+    async def shut_down(self) -> None:
+        """Do what follows a program's `main`: end its tasks, lock sessions and connections."""
+        if tasks := [t for t in self._tasks if not t.done() and t is not asyncio.current_task()]:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+        for loop in [*self.thread_loops]:
+            loop.on_shutdown()
+            await loop.stopped.wait()
+        for endpoint in [*self.endpoints]:
+            endpoint.close()
 
     def end(self) -> None:
         """End like a killed process: no further callback and no `finally` runs."""
         self.flush()
         self.alive = False
+        for loop in self.thread_loops:
+            loop.alive = False
         self.machine.ports.clear()
         for endpoint in [*self.endpoints]:
             endpoint.reset()
@@ -174,7 +201,7 @@ class Process(asyncio.AbstractEventLoop):
     def create_task(  # type: ignore[override]
         self, coro: Coroutine[Any, Any, Any], **options: Any
     ) -> asyncio.Task[Any]:
-        task = asyncio.Task(coro, loop=self, **options)
+        task = self.task_class(coro, loop=self, **options)
         self._tasks[task] = None
         return task
 
@@ -195,18 +222,59 @@ class Process(asyncio.AbstractEventLoop):
         job.then(finish)
         return done
 
+    async def getaddrinfo(self, host: Any, port: Any, **_: Any) -> list[Any]:
+        address = self.world.resolve(host).host, int(port or 0)
+        return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", address)]
+
     async def create_server(  # type: ignore[override]
-        self, protocol_factory: Callable[[], asyncio.Protocol], *, sock: ListeningSocket, **_: Any
+        self,
+        protocol_factory: Callable[[], asyncio.Protocol],
+        host: str = "",
+        port: int = 0,
+        *,
+        sock: object = None,
+        **options: Any,
     ) -> ListeningSocket:
+        if options.get("ssl"):
+            _unsupported("TLS")
+        sock = sock or self.world.listen(host, int(port or 0))
+        if not isinstance(sock, ListeningSocket):
+            _unsupported("create_server() on a real socket")
         sock.serve(protocol_factory)
         return sock
 
+    async def sock_connect(self, sock: socket.socket, address: Any) -> None:
+        """Connect on behalf of `sock`, which stays unconnected, for `create_connection`."""
+        if sock.family == socket.AF_UNIX or sock.type != socket.SOCK_STREAM:
+            _unsupported("sock_connect() for anything but TCP")
+        self._connected[sock] = await establish(self, self.world.resolve(address[0]), address[1])
+
     async def create_connection(  # type: ignore[override]
-        self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int, **options: Any
+        self,
+        protocol_factory: Callable[[], asyncio.Protocol],
+        host: str = "",
+        port: int = 0,
+        *,
+        sock: socket.socket | None = None,
+        **options: Any,
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         if options.get("ssl"):
-            raise NotImplementedError("the simulator has no TLS")
-        return await self.world.connect(protocol_factory, host, port)
+            _unsupported("TLS")
+        if sock is None:
+            return await self.world.connect(protocol_factory, host, int(port))
+        if (endpoint := self._connected.pop(sock, None)) is None:
+            _unsupported("create_connection() on a socket that sock_connect() has not connected")
+        sock.close()
+        if endpoint.is_closing():
+            raise ConnectionResetError("the connection was reset")
+        endpoint.attach(protocol := protocol_factory())
+        return endpoint, protocol
+
+    def add_signal_handler(self, sig: int, callback: Callable[..., object], *args: Any) -> None:  # type: ignore[override]
+        """Do nothing: a simulated process gets no signal that it could handle."""
+
+    def remove_signal_handler(self, sig: int) -> bool:
+        return False
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         error = context.get("exception")
@@ -227,7 +295,59 @@ class Process(asyncio.AbstractEventLoop):
         return False
 
 
-def describe(error: BaseException) -> str:
-    """Return the text of `error`, followed by the innermost frames of its traceback."""
+class ThreadLoop(Process):
+    """The event loop of a further thread, which pauses and ends with its process."""
+
+    def __init__(self, process: Process, on_shutdown: Callable[[], None]) -> None:
+        super().__init__(process.machine)
+        self.now, self.endpoints = process.now, process.endpoints
+        self.task_class = process.task_class
+        self.on_shutdown, self.stopped = on_shutdown, asyncio.Event()
+        self._process = process
+        process.thread_loops.append(self)
+
+    def call_soon_threadsafe(  # type: ignore[override]
+        self, callback: Callable[..., object], *args: Any, context: Context | None = None
+    ) -> asyncio.Handle:
+        caller = self.world.running
+        if caller is not self._process and caller not in self._process.thread_loops:
+            raise RuntimeError(
+                f"this session belongs to another process, on {self.machine.name}: "
+                "call comitia.connect inside the application's function"
+            )
+        self.now = max(self.now, caller.now)  # nothing happens before its cause
+        return self.call_soon(callback, *args, context=context)
+
+    def stop(self) -> None:
+        self.stopped.set()
+
+
+def _unsupported(what: str) -> NoReturn:
+    raise NotImplementedError(f"the simulated event loop has no {what}")
+
+
+def _name_missing_methods() -> None:
+    """Replace the methods that `Process` inherits, whose NotImplementedError has no text."""
+
+    def missing(name: str) -> Callable[..., NoReturn]:
+        return lambda *args, **options: _unsupported(f"{name}()")
+
+    for name in vars(asyncio.AbstractEventLoop).keys() - vars(Process).keys():
+        if not name.startswith("_"):
+            setattr(Process, name, missing(name))
+
+
+_name_missing_methods()
+
+
+def describe(error: BaseException, outer: tuple[BaseException, ...] = ()) -> str:
+    """Return the text of `error` and its innermost frames, then its members and its cause."""
     frames = traceback.format_tb(error.__traceback__)[-5:]
-    return f"{type(error).__name__}: {error}\n{''.join(frames)}".rstrip()
+    parts = [f"{type(error).__name__}: {error}\n{''.join(frames)}".rstrip()]
+    outer = (*outer, error)
+    if isinstance(error, BaseExceptionGroup):
+        parts += [textwrap.indent(describe(each, outer), "  | ") for each in error.exceptions]
+    cause = error.__cause__ if error.__suppress_context__ else error.__context__
+    if cause is not None and cause not in outer:
+        parts.append(f"after {describe(cause, outer)}")
+    return "\n".join(parts)

@@ -23,13 +23,16 @@ from typing import Any, NoReturn
 import structlog
 
 from comitia.cluster_sim import sqlite_vfs
+from comitia.cluster_sim.application_faults import PREFIX
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.faults import FaultInjector
 from comitia.cluster_sim.invariants import Monitor, check_replicas, report_violations
 from comitia.cluster_sim.member_checks import check_engine_results
+from comitia.cluster_sim.network_guard import guard_scenario
 from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan
 from comitia.cluster_sim.process import describe
 from comitia.cluster_sim.run_directory import run_directory
+from comitia.cluster_sim.standard_library import replace_clocks_and_randomness
 from comitia.cluster_sim.thresholds import lower_costs, production_bindings
 from comitia.cluster_sim.world import START_S, LogLine, Violation, World
 from comitia.frontends.registry import keeps_log, server_factory
@@ -127,6 +130,7 @@ def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> Run
             warnings.simplefilter("ignore", DeprecationWarning)
             child = os.fork()
         if child == 0:
+            tempfile.tempdir = str(directory)  # no finalizer will remove temporary files
             _in_child(partial(_run, protocol, plan, scenario, directory), answer.fileno(), plan)
         try:
             code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
@@ -202,7 +206,8 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     workload = None if plan.door is None else _workload(protocol, plan, cluster)
     clients = world.running
     if scenario is not None:
-        sys.addaudithook(partial(_refuse_real_sockets, world))
+        guard_scenario(world)
+        replace_clocks_and_randomness(world)
     world.run(_main(plan, cluster, workload, scenario), plan.seconds + LIMIT_S)
     if scenario is not None and (error := clients.unnoticed_error()) is not None:
         world.fail("scenario", f"a task was never awaited: {describe(error)}")
@@ -216,15 +221,6 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     result.violation, result.virtual_s = world.violation, world.now - START_S
     result.log, result.marks = tuple(world.log), dict(world.marks)
     return result
-
-
-def _refuse_real_sockets(world: World, event: str, arguments: tuple[object, ...]) -> None:
-    """Fail the run if it uses a real socket: a member's address may exist in the real network."""
-    if event in ("socket.connect", "socket.sendto"):
-        text = "a real socket cannot reach simulated members: use a client for asyncio"
-        calls = "".join(traceback.format_stack(limit=12)[:-1])
-        world.fail("scenario", f"{text}\n{calls.rstrip()}")  # even if the client hides the error
-        raise RuntimeError(text)
 
 
 def _workload(protocol: Protocol, plan: Plan, cluster: SimulatedCluster) -> TortureWorkload:
@@ -274,9 +270,16 @@ async def _main(
     gated = plan.door and SIMULATED_WORKLOADS[plan.door].survives_restore and plan.mix == HISTORIES
     gate = workload.gate if workload and gated and scenario is None else None
 
+    async def run_scenario(scenario: Scenario) -> None:
+        await scenario(cluster)
+        if not cluster.applications and any(each.kind.startswith(PREFIX) for each in plan.faults):
+            raise ValueError("app_faults had no victim: call cluster.start_application")
+        for application in cluster.applications:
+            application.kill()
+
     async def script() -> None:
         parts: list[Awaitable[None]] = [injector.run(plan.faults, gate)]
-        parts.append(asyncio.sleep(plan.seconds) if scenario is None else scenario(cluster))
+        parts.append(asyncio.sleep(plan.seconds) if scenario is None else run_scenario(scenario))
         await asyncio.gather(*parts)
         for id in cluster.ids:
             cluster.start(id)  # a scenario may have left it down

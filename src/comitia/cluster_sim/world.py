@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from comitia.cluster_sim import network
 from comitia.cluster_sim.disk import Disk, path_of
-from comitia.cluster_sim.process import Process, describe
+from comitia.cluster_sim.process import Process, ThreadLoop, describe
 from comitia.cluster_sim.store_database import SimulatedDatabase
 from comitia.cluster_sim.threads import SimulatedThread
 from comitia.cluster_sim.thresholds import Binding, bind
@@ -86,6 +86,11 @@ class Machine:
         """How many bytes a connection takes from this machine before its peer reads any."""
         self.expects: Callable[[BaseException], bool] = lambda error: False
         """Tells whether a fault explains an exception that has reached the event loop."""
+        self.on_exit: Callable[[int], None] = lambda code: world.fail(
+            "scenario", f"the process on {name} exits with code {code}"
+        )
+        self.isolations = 0
+        """How many faults cut this machine off, even from machines that are added meanwhile."""
         self._dead: tuple[Process, list[Callable[[], None]]] | None = None
         self.thresholds: list[Binding] = []
         """The values of the thresholds in which this machine differs from others."""
@@ -100,6 +105,11 @@ class Machine:
         if target not in self._links:
             self._links[target] = network.Link(self, target)
         return self._links[target]
+
+    def external_links(self) -> list[network.Link]:
+        """Return the links to and from all other machines."""
+        others = [each for each in self.world.machines.values() if each is not self]
+        return [link for each in others for link in (self.link_to(each), each.link_to(self))]
 
     def boot(self) -> None:
         """Switch the machine on; its monotonic clock begins anew."""
@@ -247,6 +257,21 @@ class World:
         """End the run, because `invariant` is broken."""
         self.violation = self.violation or Violation(invariant, text)
 
+    @property
+    def runs_user_code(self) -> bool:
+        """Whether a scenario or an application has the turn, and not a member."""
+        return seams.simulator is not None and self.running.machine.disk is None
+
+    def resolve(self, host: str | bytes | None) -> Machine:
+        """Return the machine with the address or name `host`.  Raises OSError."""
+        host = host.decode() if isinstance(host, bytes) else host
+        if host in (None, "127.0.0.1", "::1", "localhost"):
+            return self.running.machine
+        for machine in self.machines.values():
+            if host in (machine.host, machine.name):
+                return machine
+        raise socket.gaierror(socket.EAI_NONAME, f"the simulated network has no host {host}")
+
     # -- the seams: see `comitia.system.seams.Simulator` --
 
     def _read_clock(self) -> Process:
@@ -282,6 +307,15 @@ class World:
     def at_exit(self, release: Callable[[], None]) -> None:
         self.running.at_exit.append(release)
 
+    def start_loop(self, on_shutdown: Callable[[], None]) -> asyncio.AbstractEventLoop:
+        return ThreadLoop(self.running.machine.process or self.running, on_shutdown)  # type: ignore[abstract]
+
+    def exit(self, code: int) -> None:
+        self.running.machine.on_exit(code)
+
+    def host_name(self) -> str:
+        return self.running.machine.name
+
     def listen(self, host: str, port: int) -> socket.socket:
         port = port or 61000 + next(self.running.machine.connections) % 4000
         return cast(socket.socket, network.ListeningSocket(self.running, port))
@@ -289,10 +323,7 @@ class World:
     async def connect(
         self, protocol: Callable[[], P], host: str, port: int
     ) -> tuple[asyncio.Transport, P]:
-        host = self.running.machine.host if host == "127.0.0.1" else host
-        if host not in self.machines:
-            raise OSError(f"the simulated network has no host {host}")
-        return await network.connect(self.running, protocol, self.machines[host], port)
+        return await network.connect(self.running, protocol, self.resolve(host), port)
 
     @property
     def _disk(self) -> Disk:

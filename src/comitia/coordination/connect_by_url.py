@@ -13,6 +13,7 @@ from pathlib import Path
 from comitia.coordination.backends.interface import LockBackend
 from comitia.coordination.session import LockSession
 from comitia.coordination.url_parser import Endpoint, parse_url, redact_url, share_credentials
+from comitia.system import seams
 
 TTL_S = 10.0
 """The default time to live: a session that is not renewed for this long loses its locks."""
@@ -129,5 +130,7 @@ def _check(ttl_s: float) -> None:
 
 
 def _title() -> str:
+    if seams.simulator is not None:
+        return seams.simulator.host_name()
     program = os.path.basename(sys.argv[0]) if sys.argv and sys.argv[0] else "python"
     return f"{socket.gethostname()} {os.getpid()} {program}"

@@ -22,6 +22,7 @@ from comitia.coordination.lease_timer import Lease, cancel_and_wait, elapsed_s, 
 from comitia.coordination.session_runtime import SessionRuntime
 from comitia.coordination.shutdown import install_signal_handlers
 from comitia.coordination.sync_async import DualMethod, forbid_in_event_loop
+from comitia.system import seams
 
 R = TypeVar("R")
 
@@ -486,7 +487,11 @@ class DistributedLock:
                 return
             sys.stderr.write(f"{held._claim} is lost: this process ends\n")
             sys.stderr.flush()
-            os._exit(EXIT)
+            if seams.simulator is None:
+                os._exit(EXIT)
+            seams.simulator.exit(EXIT)
+        elif on_lost is not None and seams.simulator is not None:
+            asyncio.get_running_loop().call_soon(on_lost)
         elif on_lost is not None:
             threading.Thread(target=on_lost, name="comitia lost", daemon=True).start()
         elif self._options.rejoins and held._active:

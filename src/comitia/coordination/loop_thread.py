@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 
 from comitia.coordination.lease_timer import cancel_and_wait
 from comitia.node.transport.dialer import Dialer
+from comitia.system.seams import Simulator
 
 R = TypeVar("R")
 
@@ -58,7 +59,7 @@ class LoopThread:
     def __init__(self) -> None:
         self.process = os.getpid()
         """The ID of the process that has the thread; a forked child inherits only this object."""
-        self.loop = DialerLoop()
+        self.loop: asyncio.AbstractEventLoop = DialerLoop()
         self._closing = False  # checked after scheduling: `close` cancels all earlier calls
         self._thread = threading.Thread(
             target=self.loop.run_forever, name="comitia session", daemon=True
@@ -115,3 +116,31 @@ class LoopThread:
         self.loop.call_soon_threadsafe(self.loop.stop)
         self._thread.join(5)
         self.loop.close()
+
+
+class SimulatedLoopThread(LoopThread):
+    """A session's loop in the cluster simulator, where no caller can block until it has run."""
+
+    def __init__(self, simulator: Simulator, on_shutdown: Callable[[], None]) -> None:
+        self.process, self._closing = os.getpid(), False
+        self.loop = simulator.start_loop(on_shutdown)
+
+    def wait(self, coroutine: Coroutine[Any, Any, R]) -> R:
+        coroutine.close()
+        raise NotImplementedError(
+            "the simulator has no blocking calls of a session: write `async with`, or "
+            "`await method.aio(...)`"
+        )
+
+    def close_after(self, last: Coroutine[Any, Any, None]) -> Future[None]:
+        """Run `last`, cancel all other tasks and stop the loop, all in the background."""
+
+        async def close() -> None:
+            try:
+                await last
+            finally:
+                self._closing = True
+                await self._cancel_all()
+                self.loop.stop()
+
+        return self.run(close())

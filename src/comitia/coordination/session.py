@@ -166,7 +166,7 @@ class LockSession:
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        await asyncio.to_thread(self.close)
+        await self._runtime.close_aio()
 
     def __reduce__(self) -> tuple[Any, ...]:
         if self._reconnect is None:

@@ -6,6 +6,7 @@ use, and again in a forked child, which inherits its parent's memory but none of
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import sys
@@ -17,8 +18,9 @@ from typing import Any, TypeVar
 from comitia.coordination.backends.interface import LockBackend
 from comitia.coordination.errors import Unreachable
 from comitia.coordination.lease_timer import with_timeout
-from comitia.coordination.loop_thread import LoopThread
+from comitia.coordination.loop_thread import LoopThread, SimulatedLoopThread
 from comitia.coordination.shutdown import SHUTDOWN_TIMEOUT_S, register_owner, unregister_owner
+from comitia.system import seams
 
 R = TypeVar("R")
 
@@ -36,6 +38,7 @@ class SessionRuntime:
         self.make = make
         self._mutexes: dict[int, threading.RLock] = {}
         self._started: tuple[LoopThread, LockBackend] | None = None
+        self._simulated_close: Future[None] | None = None
         self.closed = False
         """Whether the session was closed."""
         self.ending = False
@@ -63,6 +66,9 @@ class SessionRuntime:
             if self._started is not None and self._started[0].process != os.getpid():
                 _inherited.append(self._started)
                 self._started = None
+            if self._started is None and seams.simulator is not None:
+                backend = self.make()
+                self._started = SimulatedLoopThread(seams.simulator, self.end), backend
             if self._started is None:
                 self._started = LoopThread(), self.make()
                 register_owner(self)
@@ -104,9 +110,17 @@ class SessionRuntime:
         if loop_thread.process != os.getpid():
             _inherited.append(started)
             return
-        with contextlib.suppress(Unreachable, TimeoutError):  # the locks will expire
-            loop_thread.run(with_timeout(backend.close(), SHUTDOWN_TIMEOUT_S)).result()
-        loop_thread.close()
+        if isinstance(loop_thread, SimulatedLoopThread):
+            self._simulated_close = loop_thread.close_after(_disconnect(backend))
+        else:
+            loop_thread.run(_disconnect(backend)).result()
+            loop_thread.close()
+
+    async def close_aio(self) -> None:
+        """Like `close`, but without blocking the caller's event loop."""
+        await asyncio.to_thread(self.close)
+        if self._simulated_close is not None:
+            await asyncio.shield(asyncio.wrap_future(self._simulated_close))
 
     def end(self) -> None:
         """Close the session because the process is exiting."""
@@ -126,3 +140,8 @@ class SessionRuntime:
         result is None if the lock backend was never started or offers no such function.
         """
         return None if self._started is None else self._started[1].exit_cleanup()
+
+
+async def _disconnect(backend: LockBackend) -> None:
+    with contextlib.suppress(Unreachable, TimeoutError):  # the locks will expire
+        await with_timeout(backend.close(), SHUTDOWN_TIMEOUT_S)

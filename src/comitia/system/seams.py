@@ -6,7 +6,7 @@ Members run unchanged in the simulator, because they reach the outside only in t
 |---|---|
 | clocks | `comitia.system.time`, and the running event loop |
 | random numbers | `comitia.system.random` |
-| threads | `IOThread`, and the loop's `run_in_executor` |
+| threads | `IOThread`, the loop's `run_in_executor`, and the `LoopThread` of a lock session |
 | forks | `compute_in_fork` |
 | files | real ones, written with `comitia.system.disk` and synced with `comitia.system.fsync` |
 | RocksDB, SQLite | `RocksDisk.open`; the default VFS |
@@ -60,6 +60,18 @@ class Simulator(Protocol):
 
     def at_exit(self, release: Callable[[], None]) -> None:
         """Call `release` when the running process ends, to free what the kernel would free."""
+
+    def start_loop(self, on_shutdown: Callable[[], None]) -> asyncio.AbstractEventLoop:
+        """Return the running event loop of a new thread.
+
+        A process that ends normally calls `on_shutdown`, and waits until the loop is stopped.
+        """
+
+    def exit(self, code: int) -> None:
+        """End the running process after the present callback, without any cleanup."""
+
+    def host_name(self) -> str:
+        """Return the name of the machine."""
 
     def listen(self, host: str, port: int) -> socket.socket:
         """Return a listening socket for the loop's `create_server`.  Raises OSError."""
