@@ -46,9 +46,8 @@ def test_the_tutorial_finds_the_bug_and_fixes_it(simulated) -> None:
     page = (Path(__file__).parents[2] / "docs/tutorial-application.md").read_text()
     program, test, fix = re.findall(r"(?s)```python\n(.*?)```", page)
     exec(program + test, names := {})
-    with pytest.raises(Failed, match=r"(?s)as it sends.*HSET.*invoice \d+ was overwritten") as bug:
+    with pytest.raises(Failed, match=r"(?s)as it sends.*HSET.*invoice \d+ was overwritten"):
         names["test_no_invoice_is_lost"](simulated)
-    print(bug.value)
     exec(fix, names)
     names["test_no_invoice_is_lost"](simulated)
 
