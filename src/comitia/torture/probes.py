@@ -1,4 +1,4 @@
-"""Clients that ask members what monitoring asks: health, status and metrics."""
+"""Clients that ask members about their health, as monitoring does."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from comitia.torture.templates import expand
 
 HTTP = " HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n"
 """What follows the method and the path of a request."""
-ADMIN = "GET /<metrics,status,status,readyz?verbose,livez>" + HTTP
+ADMIN = "GET /<readyz,readyz?verbose,livez>" + HTTP
+"""Metrics and the status describe the real process, so they would differ from run to run."""
 TIMEOUT_S = 3
 
 

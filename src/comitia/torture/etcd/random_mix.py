@@ -20,7 +20,7 @@ from comitia.wire.etcd.messages import METHODS
 from comitia.wire.etcd.protobuf import FieldDescriptor, MessageDescriptor
 
 INTERNAL = 13
-PAGES = "<GET,GET,HEAD> /<health,health?serializable=true,version,livez,readyz?verbose,metrics,x>"
+PAGES = "<GET,GET,HEAD> /<health,health?serializable=true,version,livez,readyz?verbose,x>"
 NAMES = [name for name in METHODS if name not in ("AuthEnable", "MoveLeader")]
 """The first would lock the other clients out, and the second is a fault."""
 

@@ -29,7 +29,7 @@ DATA = """
 """
 SERVER = """
     PING <,x> | ECHO VALUE | TIME | HELLO <2,3,4> <,SETNAME me,AUTH WHO secret> | AUTH WHO secret
-    RESET | DISCARD | EXEC | FLUSH<ALL,DB> <,ASYNC> | INFO <,everything,keyspace,commandstats>
+    RESET | DISCARD | EXEC | FLUSH<ALL,DB> <,ASYNC> | INFO <clients,replication,keyspace>
     CLIENT <ID,GETNAME,INFO,GETREDIR,TRACKINGINFO,UNPAUSE,HELP> | CLIENT SETNAME NAME
     CLIENT LIST <,TYPE normal,TYPE pubsub,ID INT> | CLIENT SETINFO lib-name NAME
     CLIENT <NO-EVICT,NO-TOUCH> <on,off> | CLIENT CACHING <yes,no> | CLIENT PAUSE 50 <,WRITE,ALL>
@@ -37,14 +37,14 @@ SERVER = """
     CLIENT KILL <ID INT,TYPE pubsub,USER WHO,ADDR x SKIPME yes,x> | CLIENT UNBLOCK INT <,ERROR>
     COMMAND <COUNT,INFO set eval xread zunion,DOCS get,GETKEYS MSET a 1> | CLUSTER INFO | READONLY
     COMMAND LIST FILTERBY <PATTERN x*,ACLCAT set> | SLOWLOG <GET,GET 2,LEN,RESET> | MODULE LIST
-    LATENCY <LATEST,HISTORY command,RESET,HISTOGRAM,DOCTOR> | MEMORY <STATS,DOCTOR,PURGE>
+    LATENCY <LATEST,HISTORY command,RESET,HISTOGRAM,DOCTOR>
     ACL SETUSER WHO on PASSWORD <allkeys,~a*,%R~b %W~c> <,&a*,allchannels> <+@all,+@read +set>
     ACL SETUSER WHO <off,reset,nopass,resetchannels,-@write,-get,clearselectors,(~b +get),what>
     ACL <DELUSER,GETUSER> WHO | ACL <LIST,USERS,WHOAMI,CAT,CAT set,GENPASS,LOG,LOG RESET>
     ACL DRYRUN WHO <GET KEY,SET KEY 1,PUBLISH KEY 1> | <SAVE,BGSAVE,BGREWRITEAOF,LASTSAVE,ROLE>
     PUBSUB <CHANNELS,NUMSUB a,NUMPAT,SHARDCHANNELS,SHARDNUMSUB a> | <WAIT 1,WAITAOF 1 1> 20
     SENTINEL <MASTERS,MYID> | SENTINEL <MASTER,GET-MASTER-ADDR-BY-NAME,REPLICAS,SENTINELS> comitia
-    CONFIG <GET *,GET max*,RESETSTAT> | CONFIG SET notify-keyspace-events <KEA,Eg$x,Klshzt>
+    CONFIG <GET *-max-*,GET maxmemory*,RESETSTAT> | CONFIG SET notify-keyspace-events <KEA,Eg$x,Klshzt>
     CONFIG SET <slowlog-log-slower-than,latency-monitor-threshold,tracking-table-max-keys> <0,1>
     CONFIG SET <slowlog-max-len,value-max-elements> <100,100000> | SCRIPT <FLUSH,KILL,EXISTS x>
     FUNCTION <LIST,LIST WITHCODE,STATS,FLUSH,KILL,DELETE shared> | FCALL<,_RO> peek 1 KEY

@@ -35,7 +35,7 @@ FLAGS = {
     op.CHECK_WATCHES: (1, 2, 3, 4, 5),
     op.REMOVE_WATCHES: (1, 2, 3, 4, 5),
 }
-WORDS = "<ruok,srvr,stat,mntr,conf,cons,envi,dump,wchs,wchc,wchp,isro>"
+WORDS = "<ruok,srvr,stat,cons,dump,wchs,wchc,wchp,isro>"
 
 
 def draw_request(rng: Random, operations: tuple[int, ...]) -> Request:
