@@ -11,7 +11,7 @@ from typing import Any
 
 import apsw
 
-from comitia.system import seams
+from comitia.system import random, seams
 from comitia.system.fsync import sync, sync_directory
 
 BASE = "unix"
@@ -30,6 +30,10 @@ class _SimulatedVfs(apsw.VFS):
         if _is_simulated(path):
             return _SimulatedFile(name, flags, Path(path))
         return apsw.VFSFile(BASE, name, flags)
+
+    def xRandomness(self, numbytes: int) -> bytes:
+        """SQLite seeds itself again when it opens its first file after a fork."""
+        return random.token_bytes(numbytes)
 
     def xDelete(self, filename: str, syncdir: bool) -> None:
         super().xDelete(filename, False)
