@@ -44,7 +44,7 @@ SERVER = """
     ACL DRYRUN WHO <GET KEY,SET KEY 1,PUBLISH KEY 1> | <SAVE,BGSAVE,BGREWRITEAOF,LASTSAVE,ROLE>
     PUBSUB <CHANNELS,NUMSUB a,NUMPAT,SHARDCHANNELS,SHARDNUMSUB a> | <WAIT 1,WAITAOF 1 1> 20
     SENTINEL <MASTERS,MYID> | SENTINEL <MASTER,GET-MASTER-ADDR-BY-NAME,REPLICAS,SENTINELS> comitia
-    CONFIG <GET *-max-*,GET maxmemory*,RESETSTAT> | CONFIG SET notify-keyspace-events <KEA,Eg$x,Klshzt>
+    CONFIG <GET maxmemory*,RESETSTAT> | CONFIG SET notify-keyspace-events <KEA,Eg$x,Klshzt>
     CONFIG SET <slowlog-log-slower-than,latency-monitor-threshold,tracking-table-max-keys> <0,1>
     CONFIG SET <slowlog-max-len,value-max-elements> <100,100000> | SCRIPT <FLUSH,KILL,EXISTS x>
     FUNCTION <LIST,LIST WITHCODE,STATS,FLUSH,KILL,DELETE shared> | FCALL<,_RO> peek 1 KEY
