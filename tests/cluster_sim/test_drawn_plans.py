@@ -41,17 +41,21 @@ def test_some_seeds_keep_all_defaults():
 
 
 @pytest.mark.slow
-def test_some_function_reads_each_threshold_when_it_runs():
-    def is_read(variables, constant, _):
-        tree = ast.parse(Path(variables["__file__"]).read_text())
-        functions = (
-            f for f in ast.walk(tree) if isinstance(f, ast.FunctionDef | ast.AsyncFunctionDef)
-        )
-        nodes = (node for f in functions for line in f.body for node in ast.walk(line))
-        return any(isinstance(node, ast.Name) and node.id == constant for node in nodes)
+def test_no_threshold_is_read_on_import():
+    def names_outside_functions(node):
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
+            node = node.args
+        elif isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load):
+            yield node.id
+        for child in ast.iter_child_nodes(node):
+            yield from names_outside_functions(child)
 
-    found = production_bindings().items()
-    assert [name for name, places in found if not any(is_read(*at) for at in places)] == []
+    assert [
+        (variables["__name__"], constant)
+        for places in production_bindings().values()
+        for variables, constant, _ in places
+        if constant in names_outside_functions(ast.parse(Path(variables["__file__"]).read_bytes()))
+    ] == []
 
 
 def test_each_member_has_its_own_thresholds_and_settings_and_no_real_address():

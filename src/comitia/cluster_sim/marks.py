@@ -11,6 +11,7 @@ import comitia
 
 RARE = {
     "backup.restored",
+    "backup.verified",
     "batch.answered-from-snapshot",
     "etcd.long-range",
     "etcd.watch-across-snapshot",
@@ -18,7 +19,6 @@ RARE = {
     "member.replaced-after-lost-disk",
     "pages.piece-staged",
     "pages.torn-journal",
-    "snapshot.abandoned",
     "sql.entry-in-pieces",
     "sql.forwarded-write-repeated",
     "sql.holder-evicted",

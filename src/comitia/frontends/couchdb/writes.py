@@ -28,8 +28,6 @@ from comitia.wire.couchdb.errors import CouchError, bad_request, too_large, unav
 from comitia.wire.couchdb.json_text import to_json
 
 MAX_ATTACHMENT_BYTES: Final = 1 << 30
-INLINE_BYTES: Final = PIECE_BYTES // 2
-"""The attachments within one command; further ones of a document are uploaded before it."""
 BATCH_DOCUMENTS: Final = 1000
 MAX_ATTEMPTS: Final = 50
 """How often in a row other clients' writes may make a validation outdated."""
@@ -75,7 +73,8 @@ async def upload(call: Call, attachment: Attachment, chunks: AsyncIterator[bytes
     attachment.sha256, attachment.length = sha256.digest(), length
     attachment.follows = attachment.gzip = False
     # A request with many parts must not keep them all in memory.
-    if length > INLINE_BYTES or call.inline_bytes > 16 * PIECE_BYTES:
+    # One command carries at most half a piece of attachments; others are uploaded before it.
+    if length > PIECE_BYTES // 2 or call.inline_bytes > 16 * PIECE_BYTES:
         attachment.data, attachment.upload = b"", await pieces.finish()
     else:
         attachment.data = bytes(pieces.rest)
