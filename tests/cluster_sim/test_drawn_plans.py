@@ -24,7 +24,7 @@ DRAWN = {*member_settings.PER_MEMBER, *member_settings.VISIBLE, *member_settings
 
 def test_every_setting_in_which_members_may_differ_is_drawn():
     free = {name for name, rule in COMPARED.items() if isinstance(rule, Free)}
-    assert free - DRAWN == {"sql_functions", "tls_optional"}  # a user's code, and real sockets
+    assert free - DRAWN - {*member_settings.UNIFORM} == {"tls_optional"}  # it needs real sockets
 
 
 @pytest.mark.parametrize("name", ["raft", "multipaxos", "viewstamped", "zab"])

@@ -35,6 +35,7 @@ PER_MEMBER: Table = {
     **_options("trailing_entries trailing_txns trailing_ops trailing_slots", 0, 2, 8),
 }
 UNIFORM: Table = {
+    "sql_functions": ("comitia.torture.sql.programs:add_functions",),
     "store": ("disk", "disk", "memory") if is_installed() else ("memory",),
 }
 KEPT_LOG = _options("trailing_bytes", 0, 256, 1024, 4096)

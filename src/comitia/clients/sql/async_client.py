@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from random import Random
 from typing import Any, Final
 
@@ -32,7 +33,17 @@ def error_for(message: str, code: str) -> RequestError:
 class AsyncSqlClient:
     """A connection to a random member.  Any failure closes it, and so ends its transaction."""
 
-    def __init__(self, targets: Targets, rng: Random) -> None:
+    def __init__(
+        self,
+        targets: Targets,
+        rng: Random,
+        options: hrana.Options | None = None,
+        answer: Callable[[hrana.Call], hrana.Return | None] = lambda call: None,
+    ) -> None:
+        """`answer` executes the calls of the functions that the client declares."""
+        self._hello, self._answer = hrana.Hello(options=options or hrana.Options()), answer
+        self.autocommit = True
+        """Whether the last response has left no transaction open."""
         self._targets, self._rng = targets, rng
         self._stream: Stream | None = None
 
@@ -53,20 +64,34 @@ class AsyncSqlClient:
             async with asyncio.timeout(REQUEST_TIMEOUT_S):
                 if not connected:
                     self._stream = await open_stream(self._rng.choice(self._targets()), None)
-                    await self._exchange(hrana.Hello())
+                    await self._exchange(self._hello)
                     connected = True
                 return await self._exchange(request)
         except (OSError, asyncio.IncompleteReadError) as error:
             self.disconnect()
             raise (IndeterminateOutcome if connected else RequestRefused)(repr(error)) from error
 
+    async def export(self) -> bytes:
+        """Return the database as a file.  Raises RequestError and HranaError."""
+        data = b""
+        while True:
+            chunk = await self.request(hrana.Export(len(data)))
+            assert isinstance(chunk, hrana.Chunk), chunk
+            data += chunk.data
+            if not chunk.more:
+                return data
+
     async def _exchange(self, message: hrana.ClientMessage) -> hrana.Result:
         assert self._stream is not None
         reader, writer = self._stream
-        writer.write(hrana.frame(message))
-        size = int.from_bytes(await reader.readexactly(4))
-        response = hrana.decode_server(await reader.readexactly(size))
-        assert isinstance(response, hrana.Response), "this client has no functions"
+        while True:
+            writer.write(hrana.frame(message))
+            size = int.from_bytes(await reader.readexactly(4))
+            response = hrana.decode_server(await reader.readexactly(size))
+            if isinstance(response, hrana.Response):
+                break
+            message = self._answer(response) or hrana.Return(error="no such function")
+        self.autocommit = response.autocommit
         if response.error is not None:
             raise hrana.HranaError(response.error)
         return response.result

@@ -111,16 +111,9 @@ class SqlRequests:
             return [_failure(error.message, error.code)]
         return [each.rows for each in batch.step_results[:-1]]
 
-    async def export(self) -> bytes:
-        """Return the database as a file.  Raises HranaError and RequestError."""
-        data = b""
-        while (chunk := await self._ask(hrana.Export(len(data)))).more:
-            data += chunk.data
-        return bytes(data + chunk.data)
-
     async def _export(self, statements: list[Statement]) -> list[Any]:
         with contextlib.closing(apsw.Connection(":memory:")) as copy:
-            if data := bytearray(await self.export()):
+            if data := bytearray(await self.driver.export()):
                 data[_WAL_FLAGS] = b"\1\1"  # a database in memory has no write-ahead log
                 copy.deserialize("main", bytes(data))
             return [rows_of(copy, each) for each in statements]
