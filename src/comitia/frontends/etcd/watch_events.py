@@ -125,13 +125,12 @@ class EventBatch:
             parts.append(part)
         return parts
 
-    def pages(
-        self, first: int, end: int, most: int = MAX_RESPONSE_BYTES
-    ) -> Iterator[tuple[int, bytes]]:
+    def pages(self, first: int, end: int, most: int | None = None) -> Iterator[tuple[int, bytes]]:
         """Encode the events from index `first` up to `end`, in pages of about `most` bytes.
 
         For each page, yield the index after its last event, and its bytes.
         """
+        most = MAX_RESPONSE_BYTES if most is None else most
         while first < end:
             first += len(parts := self._page(first, end, most))
             yield first, b"".join(parts)

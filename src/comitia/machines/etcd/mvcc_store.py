@@ -335,16 +335,16 @@ class MvccStore:
         """Return whether old key versions that a compaction has discarded still occupy memory."""
         return len(self._log) > self.revision - self.floor
 
-    def free(self, most: int = PAGE) -> bool:
+    def free(self, most: int | None = None) -> bool:
         """Release the memory of old key versions that a compaction has made unreadable.
 
-        One call processes at most `most` of them.  Return whether more remain.
+        One call processes at most `most` of them, or a page.  Return whether more remain.
         """
         if len(self._log) == self.revision - self.floor:
             return False
         floor = min([self.floor, *(copy.floor for copy in self._copies)])
         unwanted = len(self._log) - (self.revision - floor)
-        for _ in range(most):
+        for _ in range(PAGE if most is None else most):
             if not self._freeing:
                 if self._freed == unwanted:
                     break
