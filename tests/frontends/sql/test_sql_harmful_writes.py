@@ -9,9 +9,12 @@ from collections.abc import Callable
 
 import apsw
 import pytest
+from node_cluster import eventually
 from sql_cluster import Client, SqlCluster, shared_cluster
 
+from comitia.engine.sql import messages, single_writes
 from comitia.frontends.sql import free_space, transaction
+from comitia.frontends.sql.writing import writer
 from comitia.system import disk
 from comitia.wire import hrana
 from comitia.wire.hrana import HranaError
@@ -188,3 +191,43 @@ async def test_large_work_is_refused_if_another_member_lacks_the_space(
     with pytest.raises(HranaError, match="data directory of n2"):
         await import_file(db, file_with("x"))
     assert await db.rows("SELECT * FROM t") == []
+
+
+async def test_a_write_of_few_steps_and_many_pages_leaves_its_batch_at_any_page(
+    cluster: SqlCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    db, totals = cluster.client(), cluster.listener().databases.totals
+    await db.execute("CREATE TABLE t (x)")
+    for pages in range(8):
+        monkeypatch.setattr(single_writes, "MAX_IO_BYTES", pages * 4096)
+        before = totals["transactions"]
+        await db.execute("INSERT INTO t VALUES (zeroblob(40000))")
+        assert totals["transactions"] == before + 1
+    assert await db.value("SELECT count(*) FROM t") == 8
+    assert await db.value("PRAGMA integrity_check") == "ok"
+
+
+async def test_a_write_whose_batch_seems_to_hang_gets_a_transaction_of_its_own(
+    cluster: SqlCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.client().execute("SELECT 1")
+    leader = cluster.listener().cluster.view.leader
+    db, databases = cluster.client(leader), cluster.listener(leader).databases
+    await db.execute("CREATE TABLE t (x)")
+    ask, queue = databases.ask, databases.writer(cluster.database)
+
+    async def ask_late(database: str, batch: messages.WriteBatch) -> messages.Reply:
+        with monkeypatch.context() as patch:
+            patch.setattr(writer, "LEASE_MS", -(10**9))
+            await eventually(lambda: queue._claim is None)
+        return await ask(database, batch)
+
+    def slow_batches(database: str, request: messages.TenureRequest) -> object:
+        return (ask_late if type(request) is messages.WriteBatch else ask)(database, request)
+
+    monkeypatch.setattr(databases, "ask", slow_batches)
+    writing = asyncio.create_task(db.execute("INSERT INTO t VALUES (1)"))
+    await asyncio.sleep(0)
+    queue.queue[0].since_s -= 1000
+    await writing
+    assert await db.rows("SELECT * FROM t") == [(1,)]

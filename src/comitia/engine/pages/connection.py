@@ -80,6 +80,15 @@ class PageConnection:
         if not file.locked:
             file.forget()
 
+    def set_budget(self, size: float) -> None:
+        """Fail the statement with which SQLite's further reads and writes exceed `size` bytes."""
+        self._file.budget_bytes = size
+
+    @property
+    def is_over_budget(self) -> bool:
+        """Whether that has happened."""
+        return self._file.budget_bytes < 0
+
     @property
     def view(self) -> View:
         """What the connection reads, without the writes of an open transaction."""

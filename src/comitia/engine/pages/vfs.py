@@ -6,6 +6,7 @@ names of the methods are those of https://sqlite.org/c3ref/io_methods.html.
 
 from __future__ import annotations
 
+import math
 import threading
 from typing import Any, Final
 
@@ -64,6 +65,8 @@ class DatabaseFile(_PrivateFile):
         self.pinned = self.writable = self.locked = False
         self.schema_is_stale = False
         """Whether SQLite may have parsed another schema than that of `view`."""
+        self.budget_bytes = math.inf
+        """The read or write that takes this below 0 fails.  Later ones pass, for the rollback."""
         self._cached: object = None  # the stamp of the contents in SQLite's page cache
         self._cookie = b""
         self._cookie_epoch: int | None = None  # None if the log has decided that schema
@@ -111,9 +114,16 @@ class DatabaseFile(_PrivateFile):
         if offset == CHANGE_COUNTER and self._cached is not view.stamp:
             self._cached = view.stamp
             return b"\xfe" * amount
+        self._spend(amount)
         return read(self.draft or view, offset, amount)
 
+    def _spend(self, amount: int) -> None:
+        self.budget_bytes -= amount
+        if -amount <= self.budget_bytes < 0:
+            raise _error(apsw.SQLITE_FULL, "the transaction has exceeded its budget")
+
     def xWrite(self, data: bytes, offset: int) -> None:
+        self._spend(len(data))
         try:
             (self.draft or self._begin_draft()).write(offset, bytes(data))
         except OSError as error:

@@ -7,6 +7,7 @@ a few connections, with their parsed schemas and their caches.
 from __future__ import annotations
 
 import errno
+import math
 import re
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -110,6 +111,7 @@ class Connection:
     def release(self) -> None:
         """Roll back whatever is not published, and give up the snapshot."""
         should_stop, self.should_stop = self.should_stop, None
+        self.pages.set_budget(math.inf)
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
         if self._settings & messages.DEFER_FOREIGN_KEYS:  # SQLite may have reset it by itself

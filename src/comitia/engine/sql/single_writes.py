@@ -28,6 +28,8 @@ from comitia.wire.hrana import Call, Return
 
 MAX_CHECKS: Final = 10
 """How often SQLite may ask whether a write should stop: see `PROGRESS_STEPS`."""
+MAX_IO_BYTES = 16 << 20
+"""Steps alone do not bound the time: a single one empties a table, or writes a large value."""
 MAX_WRITTEN_BYTES: Final = 4 << 20
 MAX_RETURNED_BYTES: Final = 4 << 10
 MAX_OUTCOME_BYTES: Final = 64 << 10
@@ -76,6 +78,7 @@ class BatchRunner:
         self._checks = 0
         connection.release()
         self._groups.begin_write(self._batch.tenure, connection)
+        connection.pages.set_budget(MAX_IO_BYTES)
 
     def _run_together(self, connection: Connection, writes: list[Write]) -> bool:
         self._begin(connection)
@@ -90,7 +93,7 @@ class BatchRunner:
             connection.db.execute("COMMIT")
         except STATEMENT_ERRORS:
             return False
-        if connection.pages.written_bytes > MAX_WRITTEN_BYTES:
+        if _is_large(connection):
             return False
         self._publish(connection, writes, outcomes)
         return True
@@ -111,7 +114,7 @@ class BatchRunner:
                 outcome.failed_counts = connection.failed_counts(write.statements[0])
         needs_transaction = (
             self._checks > MAX_CHECKS
-            or connection.pages.written_bytes > MAX_WRITTEN_BYTES
+            or _is_large(connection)
             or (outcome.error is not None and outcome.error.errno == apsw.SQLITE_TOOBIG)
             or len(encode(outcome)) > MAX_OUTCOME_BYTES
         )
@@ -135,3 +138,7 @@ class BatchRunner:
         receipts = [Receipt(write.ticket, outcome) for write, outcome in pairs if write.ticket]
         reply.commit = self._groups.publish(self._batch.tenure, connection.pages.publish, receipts)
         reply.outcomes += [(reply.commit, outcome) for outcome in outcomes]
+
+
+def _is_large(connection: Connection) -> bool:
+    return connection.pages.is_over_budget or connection.pages.written_bytes > MAX_WRITTEN_BYTES

@@ -318,8 +318,10 @@ class Writer:
     def _retry_or_fail(self, waiters: list[Waiter], error: Error) -> None:
         limit_s = self._loop.time() - self._databases.backend.intake.deadline_ms / 1000
         for waiter in waiters:
-            if error != lock_lost().error or waiter.since_s < limit_s:
+            if error != lock_lost().error:
                 waiter.fail(error)
+            elif waiter.since_s < limit_s:  # it may be too slow for any batch
+                waiter.succeed(None)
             elif waiter.future is not None:  # it has had no effect, and its client has seen nothing
                 self._requeue([waiter])
         self.changed()
