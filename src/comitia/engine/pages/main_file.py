@@ -43,11 +43,11 @@ class MainFile:
         """Return the stored checksum of a page, or 0 beyond the end."""
         return int.from_bytes(self._checksums.read(4 * number, 4))
 
-    def sum_of_checksums(self, pages: int) -> int:
-        """Return the sum of `checksum` over the first `pages`."""
+    def sum_of_checksums(self, start: int, end: int) -> int:
+        """Return the sum of `checksum` over the pages from `start` to before `end`."""
         total = 0
-        for first in range(0, pages, _SUMMED_AT_ONCE):
-            count = min(_SUMMED_AT_ONCE, pages - first)
+        for first in range(start, end, _SUMMED_AT_ONCE):
+            count = min(_SUMMED_AT_ONCE, end - first)
             total += sum(struct.unpack(f">{count}I", self._checksums.read(4 * first, 4 * count)))
         return total
 

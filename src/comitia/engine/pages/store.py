@@ -93,13 +93,14 @@ class PageStore:
         self._match_main_file()
         self._publish()
 
-    def _stored_digest(self) -> int:
-        snapshot, main = self.snapshot, self._main
-        total = main.sum_of_checksums(snapshot.pages) if main else 0
+    def _stored_digest(self, first: int = 0) -> int:
+        """Return the sum of the checksums from the page `first` on; a write-back may be running."""
+        snapshot, main, total = self.snapshot, self._main, 0
         for number in union(each.newest for each in self._journals):
-            if number < snapshot.pages and (image := snapshot.journaled(number)) is not None:
-                total += checksum_of(number, image) - (main.checksum(number) if main else 0)
-        return total
+            if first <= number < snapshot.pages and (image := snapshot.journaled(number)):
+                total += main.sum_of_checksums(first, number) if main else 0
+                total, first = total + checksum_of(number, image), number + 1
+        return total + (main.sum_of_checksums(first, snapshot.pages) if main else 0)
 
     def _match_main_file(self) -> None:
         """Create or remove the main file, once a durable journal makes any old one dispensable."""
@@ -148,7 +149,8 @@ class PageStore:
             frames.append((number, checksum, image))
             digest += checksum
         if header.last:
-            digest -= sum(map(self._checksum, range(page_count(header.size), base.pages)))
+            if (pages := page_count(header.size)) < base.pages:
+                digest -= self._stored_digest(pages)
             version = Version(position.number, header.id, header.size, digest)
             journal.append(State(position, version), frames)
         else:
@@ -156,12 +158,6 @@ class PageStore:
             journal.file.pace()
             mark("pages.piece-staged")
         self._applied_s = time.monotonic()
-
-    def _checksum(self, number: int) -> int:
-        if (image := self.snapshot.journaled(number)) is not None:
-            return checksum_of(number, image)
-        assert self._main is not None
-        return self._main.checksum(number)
 
     def discard(self, position: Position) -> None:
         """Forget the pieces of an unfinished entry, and free their space."""
