@@ -9,7 +9,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from sql_members import PATIENT, SqlMembers, execute, sql_members, writing
+from sql_cluster import sql_cluster
+from sql_members import PATIENT, SqlMembers, execute, local_rows, sql_members, writing
 from timeouts import wait
 
 import comitia.sqlite
@@ -137,3 +138,11 @@ def test_large_jobs_need_little_memory_and_cause_no_election(tmp_path: Path) -> 
     # leader keep 256 MB of its log.
     for result in measure(tmp_path, rows=2_000_000, megabytes=1000):
         assert result.memory_mb < 500 and not result.elections, result
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
+async def test_a_member_that_stops_leaves_a_file_that_plain_sqlite_reads(tmp_path: Path) -> None:
+    async with sql_cluster(tmp_path, size=1) as cluster:
+        await cluster.client().execute("CREATE TABLE t AS SELECT 7")
+    assert local_rows(tmp_path / "n1" / "sql" / "main.sqlite", "SELECT * FROM t") == [(7,)]

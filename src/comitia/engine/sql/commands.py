@@ -40,6 +40,8 @@ def is_legacy(payload: bytes) -> bool:
     return payload[1] < 16
 
 
+WRITE_BACK: Final = "write back"
+"""A request to bring the main file up to date."""
 MEASURE: Final = "measure"
 """A request for the bytes of a database that awaits its conversion."""
 EXAMINE: Final = "examine"

@@ -40,6 +40,7 @@ class SqlDatabase:
     def __init__(self, host: DatabaseHost) -> None:
         """Open the files that exist.  Raises FileDamaged, PageError, apsw.Error and OSError."""
         self.name, self.path, self.options = host.name, host.path, host.options
+        self._fail = host.fail
         self.events: list[Any] = []
         self.aside = self.path.parent / DIVERGED / self.path.name
         self._files = Files(self.path, lambda text: host.fail(FileDamaged(text)))
@@ -95,6 +96,13 @@ class SqlDatabase:
             if decided.size or not source.db.pragma("page_count"):
                 return decided
             return view.of_file(decided, copies.copy_of_legacy(self._files, source.db))
+
+    def write_back(self) -> None:
+        """Bring the main file up to date."""
+        try:
+            self._store.write_back_all()
+        except OSError as error:  # a sync that has failed must not be tried again
+            self._fail(error)
 
     # -- commands --
 
@@ -260,4 +268,7 @@ class PageExecutor(BaseExecutor):
         return self.database.execute(commands)
 
     def read(self, request: Any, call: Call) -> Iterator[Any]:
-        return self.database.conversion_items(request)
+        if request == commands.WRITE_BACK:
+            self.database.write_back()
+        else:
+            yield from self.database.conversion_items(request)

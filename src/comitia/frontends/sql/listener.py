@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from comitia.engine.sql.commands import WRITE_BACK
 from comitia.engine.sql.machine import Sql
 from comitia.service.database_rights import DatabaseRight
 from comitia.service.listener import Listener
@@ -24,6 +26,7 @@ if TYPE_CHECKING:
     from comitia.wire.hrana import ClusterResult, Options
 
 SERVICE: Final = "sql"
+WRITE_BACK_S = 2.0
 MAX_STREAMS: Final = 10_000
 
 
@@ -219,3 +222,16 @@ class SqlListener(Listener["SqlConnection"]):
         if self._used:
             for writer in self.databases.writers.values():
                 writer.close()
+        if self._cluster is not None:  # until then, another thread may be restoring the files
+            await self._write_back()
+
+    async def _write_back(self) -> None:
+        """Leave files that plain SQLite can read, if that is quick; a restart needs none of it."""
+        names = list(self.machine.pages.versions)
+        ended: asyncio.Queue[str | None] = asyncio.Queue()
+        for name in names:
+            self.machine.request(name, WRITE_BACK, lambda items: None, ended.put_nowait)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(WRITE_BACK_S):
+                for _ in names:
+                    await ended.get()
