@@ -4,8 +4,10 @@ import asyncio
 import contextlib
 
 import pytest
+from scenario_helpers import redis_at
 
 from comitia.clients.couchdb import CouchClient
+from comitia.clients.errors import RequestRefused
 from comitia.clients.redis import RedisConnection
 from comitia.clients.streams import open_stream
 from comitia.node.flow_control import MIN_IN_FLIGHT_BYTES
@@ -84,5 +86,18 @@ def test_a_member_that_is_still_loading_answers_every_server_command(simulated, 
             if not {"PAUSE", "KILL"} & {*words}:
                 await redis.execute(draw_command(words, cluster.rng, spoil=0))
         assert 1 not in cluster.hosts()
+
+    simulated(scenario, seeds=1)
+
+
+def test_a_member_that_is_still_starting_refuses_a_new_memory_limit(simulated) -> None:
+    async def scenario(cluster) -> None:
+        for id in cluster.ids:
+            cluster.lose_power(id)
+        cluster.start(1)
+        await asyncio.sleep(0.2)
+        assert not cluster.hosts()
+        with pytest.raises(RequestRefused):
+            await redis_at(cluster, 1).execute(b"CONFIG", b"SET", b"maxmemory", b"1gb")
 
     simulated(scenario, seeds=1)

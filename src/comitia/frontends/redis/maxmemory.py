@@ -98,7 +98,8 @@ class MemoryLimiter:
 
     def check_soon(self) -> None:
         """Schedule an immediate check of memory use, because `maxmemory` has changed."""
-        asyncio.get_running_loop().call_soon(self.check, FIRST_SLICE_S)
+        if self._service.member:  # a member that is still starting cannot read its data yet
+            asyncio.get_running_loop().call_soon(self.check, FIRST_SLICE_S)
 
     def check(self, busy_s: float = SLICE_S) -> None:
         """Check the size of the Redis data; evict keys or refuse writes if it is too large.
