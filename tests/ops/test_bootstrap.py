@@ -24,10 +24,9 @@ def test_a_founding_that_fails_half_way_leaves_no_socket_open(
     fails: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sockets: list[socket.socket] = []
-    create_server = socket.create_server
 
-    def listening(address: tuple[str, int]) -> socket.socket:
-        sockets.append(create_server(address))
+    def listening(setting: str, address: str) -> socket.socket:
+        sockets.append(socket.create_server(("127.0.0.1", 0)))
         return sockets[-1]
 
     def make(id: int, voters: tuple[int, ...]) -> Node:
@@ -38,7 +37,7 @@ def test_a_founding_that_fails_half_way_leaves_no_socket_open(
     if fails == "in starting":  # as when the directory is that of another node
         (tmp_path / "n2" / "wal").mkdir(parents=True)
         (tmp_path / "n2" / "wal" / f"{1:016x}.wal").write_bytes(bytes(4096))
-    monkeypatch.setattr(socket, "create_server", listening)
+    monkeypatch.setattr("comitia.ops.bootstrap.listening", listening)
     made = Bootstrap(dataclasses.replace(PROTOCOL, make=make), "new", (1, 2, 3), tmp_path)
     with pytest.raises(Exception, match=r"no such member|wal"):
         asyncio.run(made.run(lambda: iter([b"state"]), b"mark"))

@@ -225,7 +225,9 @@ FOUND_BY_SIMULATION = [
 
 def of(server: type[ZabServer]) -> Protocol:
     def make(id: int, voters: tuple[int, ...], **options: Any) -> ZabServer:
-        return server(id, voters, Options(**options))
+        node = server(id, voters, Options(**options))
+        node.give_promise()  # in advance, because ZooKeeper has no disk write for it
+        return node
 
     return replace(PROTOCOL, make=make)
 
