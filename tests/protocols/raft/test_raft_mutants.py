@@ -15,7 +15,7 @@ import test_raft_membership as membership
 import test_raft_reads as reads
 import test_raft_replication as replication
 from campaign_seeds import campaign_seeds
-from mutants_by_rule import dies_by
+from mutants_by_rule import dies_by, uniform
 
 from comitia.protocols.raft import PROTOCOL, Raft
 from comitia.sim.mutants import Mutant, kill
@@ -294,7 +294,8 @@ def test_the_simulator_notices_without_knowing_the_rule(
     mutant: Mutant, settings: Settings, request: pytest.FixtureRequest
 ) -> None:
     first = known("raft", mutant, request)
-    failure = kill(PROTOCOL, mutant, 4000, settings, first=first)
+    protocol = uniform(PROTOCOL) if settings is DISKS else PROTOCOL  # for simultaneous candidates
+    failure = kill(protocol, mutant, 4000, settings, first=first)
     print(f"{mutant}: {failure.promise}, after {failure.seed + 1} seeds")
     tell("raft", [case[0] for case in BY_SIMULATION], mutant, settings, failure, request)
 
