@@ -3,19 +3,24 @@
 import asyncio
 import contextlib
 
+import msgspec
 import pytest
 from changed_data import IN_MEMORY, KEY, RIGHT, WRONG, change_redis, request
 from replicated_logs import every_log
 from scenario_helpers import roles, until
 
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused
+from comitia.cluster_sim.backups import take_backup
 from comitia.cluster_sim.disk import Fullness
 from comitia.machines.etcd.leases import Lease
+from comitia.machines.multiplexer import services_of
 from comitia.machines.redis.acl import AclUser
 from comitia.node import state_repair
+from comitia.node.admin.status import NodeStatus, unready
 from comitia.node.storage import damage_record
 from comitia.node.storage.compaction import SnapshotBusy
-from comitia.service.contents import check
+from comitia.ops.cluster_health import assess_health
+from comitia.service.contents import check, hashing
 
 pytestmark = pytest.mark.slow
 REDIS, ETCD = IN_MEMORY["redis"], IN_MEMORY["etcd"]
@@ -433,3 +438,80 @@ def test_a_full_disk_only_delays_a_repair(simulated, full, after_s):
         assert await values(cluster) == [RIGHT] * 3
 
     simulated(scenario, seeds=1)
+
+
+@pytest.mark.parametrize("end", ["refuted", "no witness"])
+def test_clients_wait_for_the_comparison_of_a_snapshot(simulated, monkeypatch, end):
+    async def scenario(cluster):
+        odd, sound, copy = await prepare(cluster)
+        with monkeypatch.context() as slow:
+            slow.setattr(hashing.ContentHasher, "advance", lambda self: True)
+            slow.setattr(hashing, "WAIT_S", 0.1)
+            await outrun(cluster, odd, copy)
+            await until(lambda: (host := cluster.hosts().get(copy)) and host.repair.installs)
+            assert await is_refused(cluster, REDIS, copy)
+            cluster.kill(copy)
+            cluster.start(copy)
+            await asyncio.sleep(2)
+            assert "compare its snapshot" in unready(cluster.members[copy].server.host)[0]
+            assert await is_refused(cluster, REDIS, copy)
+            if end == "no witness":
+                cluster.kill(sound)
+                assert await call(cluster, REDIS, [copy], "get", KEY) == WRONG
+                cluster.start(sound)
+        if end == "refuted":
+            assert await is_refused(cluster, REDIS, copy)
+            await until(lambda: cluster.members[copy].server.host.repair.damaged)
+        await call(cluster, REDIS, [odd], "put", KEY, RIGHT)
+
+    simulated(scenario, seeds=1)
+
+
+@pytest.mark.parametrize("when", ["before", "during"])
+def test_a_plain_request_gets_no_backup_of_changed_data(simulated, when):
+    async def scenario(cluster):
+        sound, odd, _ = await prepare(cluster)
+        assert await take_backup(cluster, sound)
+        member, snapshot = service(cluster, odd), service(cluster, odd).snapshot
+        if when == "before":
+            change_redis(member.machine)
+        else:
+            member.snapshot = lambda: (change_redis(member.machine), snapshot())[1]
+        assert await take_backup(cluster, odd) is None
+        await until(lambda: is_repaired(cluster, odd))
+
+    simulated(scenario, seeds=1, compare_ms=0)
+
+
+async def health(cluster):
+    decode = msgspec.json.Decoder(NodeStatus).decode
+    found = {id: decode(await cluster.download(id, "/status")) for id in cluster.ids}
+    return assess_health(found, {})
+
+
+def test_a_mismatch_is_in_the_status_until_the_comparison_that_it_begins(simulated):
+    async def scenario(cluster):
+        _, odd, _ = await prepare(cluster)
+        services_of(service(cluster, odd).machine)["redis"].mismatches = lambda: 1
+        assert "could not repeat" in str((await health(cluster)).notes)
+        await until(lambda: service(cluster, odd).content_report().comparisons)
+        assert "could not repeat" not in str((await health(cluster)).notes)
+
+    simulated(scenario, seeds=1, compare_ms=0)
+
+
+@pytest.mark.parametrize("compare_ms", [0, 1000])
+def test_only_an_overdue_comparison_changes_the_verdict(simulated, monkeypatch, compare_ms):
+    monkeypatch.setattr(check.Comparison, "tick", lambda self, interval_s: None)
+
+    async def scenario(cluster):
+        await prepare(cluster)
+        assert (await health(cluster)).verdict == "HEALTHY"
+        assert (await health(cluster)).data.unverified
+        with monkeypatch.context() as later:
+            later.setattr(check, "FIRST_COMPARISON_S", 0)
+            assert (await health(cluster)).verdict == ("UNVERIFIED" if compare_ms else "HEALTHY")
+            later.setattr(service(cluster, 1), "content_report", lambda: None)  # an older version
+            assert (await health(cluster)).verdict == "HEALTHY"
+
+    simulated(scenario, seeds=1, compare_ms=compare_ms)

@@ -71,6 +71,8 @@ class SortedStore:
             self.scanned += 1
             yield key, self.rows[key]
 
+    scan_in_background = scan
+
     def drop(self, begin, end) -> None:
         for key in [*self.rows.irange(begin, end, (True, False))]:
             del self.rows[key]

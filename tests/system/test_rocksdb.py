@@ -22,7 +22,7 @@ from timeouts import wait
 from comitia.machines.file_owner import FileDamaged, FileError
 from comitia.machines.redis.stored_machine import DAMAGED
 from comitia.machines.store import Checkpoint
-from comitia.system.rocksdb import checkpoints, database, disk, space
+from comitia.system.rocksdb import checkpoints, database, disk, read_ahead, space
 from comitia.system.rocksdb import store as rocks_store
 from comitia.system.rocksdb.database import Database
 from comitia.system.rocksdb.disk import RocksDisk
@@ -422,3 +422,23 @@ def test_a_member_without_the_extra_stops_with_advice(bench, monkeypatch) -> Non
 def test_a_member_with_keys_in_memory_does_not_load_rocksdb() -> None:
     code = "import sys, comitia.frontends.registry; sys.exit('rocksdict' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+@pytest.mark.parametrize("work", ["check", "comparison"])
+def test_background_scans_leave_the_disk_to_a_thread_and_eio_is_damage(bench, monkeypatch, work):
+    store, answers = bench.open(), threading.Event()
+    store.write(rows(200))
+    bench.save(store)
+    assert dict(filter(None, store.view().scan_in_background(*ALL))) == rows(200)
+
+    def read(path, offset):
+        assert path.exists() and answers.wait(60)
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(read_ahead, "_read", read)
+    steps = store.check_files() if work == "check" else store.view().scan_in_background(*ALL)
+    assert not any(next(steps) for _ in range(100))
+    answers.set()
+    with pytest.raises(FileDamaged, match="Input/output error"):
+        any(steps)
+    assert len(bench.host.damage) == 1

@@ -19,6 +19,7 @@ from comitia.machines.file_owner import FileError
 from comitia.machines.store import Changes
 from comitia.system import disk
 from comitia.system.fsync import sync
+from comitia.system.rocksdb.read_ahead import Table
 
 STALLS = 0.05
 """The probability that a write is refused, as if compactions had to catch up."""
@@ -64,6 +65,9 @@ class SimulatedDatabase:
 
     def iterator(self, end: bytes | None = None) -> RowView:
         return RowView(self._rows)
+
+    def tables(self) -> list[Table]:
+        return []  # all rows are in memory
 
     def flush(self) -> None:
         old, data = self._table, msgspec.msgpack.encode(dict(sorted(self._rows.items())))

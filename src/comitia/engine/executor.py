@@ -82,6 +82,10 @@ class BaseExecutor:
         """Return what `EngineMachine.adopt_file` needs to know of files that are just opened."""
         return b""
 
+    def mismatches(self) -> int:
+        """Return this database's part of `FileOwner.mismatches`."""
+        return 0
+
     def alarms(self) -> dict[str, str]:
         """Return what an operator must know of the files, by the name of the alarm."""
         return {}

@@ -358,6 +358,9 @@ class EngineMachine(FileOwner):
 
     # -- see `FileOwner` --
 
+    def mismatches(self) -> int:
+        return self._client.usage.mismatches if self._client and self._client.usage else 0
+
     def check_files(self) -> Iterator[int]:
         for name in list(self.databases):
             request = SteppedRequest(self._open(name), name, Kind.CHECK)

@@ -155,6 +155,7 @@ class Usage(Message):
     file_bytes: int
     disk_low: bool
     alarms: dict[str, str]
+    mismatches: int = 0
 
 
 class Fatal(Message):

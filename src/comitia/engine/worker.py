@@ -132,6 +132,7 @@ class Engine:
             sum(each.database.size() for each in opened),
             disk.free_bytes(self.directory) < directory.reserve_bytes(self.directory),
             {name: text for each in opened for name, text in each.executor.alarms().items()},
+            sum(each.executor.mismatches() for each in opened),
         )
         if usage != self._usage:
             self._usage = usage

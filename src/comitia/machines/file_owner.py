@@ -124,6 +124,13 @@ class FileOwner:
         """
         cast(StateMachine, self).restore(chunks)
 
+    def mismatches(self) -> int:
+        """Return how many commands had another result here than at their sender.
+
+        Either copy may be wrong, or neither, so the member asks for a comparison.
+        """
+        return 0
+
     def check_files(self) -> Iterator[int]:
         """Read and verify all files in short steps, while `apply` continues.
 

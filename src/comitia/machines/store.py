@@ -43,6 +43,13 @@ class View(Protocol):
         """
 
 
+class StoreView(View, Protocol):
+    """A `View` that the event loop can read without waiting for the disk."""
+
+    def scan_in_background(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes] | None]:
+        """Do what `scan` does, but yield None while the next rows are being loaded."""
+
+
 class Store(Protocol):
     """Ordered keys with their values; a read sees all earlier writes."""
 
@@ -67,7 +74,7 @@ class Store(Protocol):
     def drop(self, begin: bytes, end: bytes) -> None:
         """Free the space of the keys from `begin` to just before `end`, which nobody uses again."""
 
-    def view(self) -> View:
+    def view(self) -> StoreView:
         """Return the present contents, which later writes do not change."""
 
     def checkpoint(self, directory: str) -> Iterator[bytes]:

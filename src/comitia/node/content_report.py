@@ -8,6 +8,9 @@ import msgspec
 
 from comitia.kernel import NodeId, Slot
 
+COMPARING_LEVEL = 4
+"""The feature level of the first version that compares contents."""
+
 Verdict = Literal["agreed", "outvoted", "disputed", "unconfirmed"]
 """The result of comparing one service.
 
@@ -63,3 +66,9 @@ class ContentReport(msgspec.Struct, frozen=True):
     comparing: bool = False
     comparisons: int = 0
     """The comparisons that have ended since the member started."""
+    mismatched: tuple[str, ...] = ()
+    """The services in which a command had an unexpected result, until they are confirmed."""
+    expected: bool = False
+    """Whether comparisons are switched on, and the member has run long enough for its first."""
+    awaits_confirmation: bool = False
+    """Whether clients wait for the comparison of a snapshot that this member has installed."""

@@ -53,6 +53,8 @@ class StateRepair:
         self.io_thread = IOThread("damage record")
         self.on_change: Callable[[], None] = lambda: None
         """Called when a service becomes damaged, or is repaired without a restart."""
+        self.on_install: Callable[[], None] = lambda: None
+        """Called before the snapshot of a single peer replaces the state."""
         self.on_frame: Callable[[NodeId, int, bytes], None] = lambda src, kind, payload: None
         """Receives the frames of the kinds `frames.REPAIR`."""
         self.replay: list[tuple[Slot, bytes]] | None = None
@@ -162,6 +164,7 @@ class StateRepair:
         self.installs += 1
         if self._host.protocol.lies is None:  # otherwise a quorum has signed the snapshot
             self.update(source=src, replacement=slot if self.damaged else 0)
+            self.on_install()
 
     def finish_in_place(self) -> None:
         """End the damage in a host that cannot restart; its state must have been replaced."""

@@ -29,6 +29,8 @@ class Agreement(msgspec.Struct, frozen=True):
     """The differences that the members cannot repair."""
     unverified: tuple[int, ...] = ()
     """The members that the latest comparison, if there was one, has not found equal to a quorum."""
+    overdue: bool = False
+    """Whether one of those should have been compared by now, and no member is too old for it."""
 
     def line(self) -> str:
         """Return a summary for `comitia status`."""
@@ -56,13 +58,15 @@ def agreement_of(found: Mapping[int, NodeStatus], reference: NodeStatus) -> Agre
     agreed_ms = min(agreed.values(), default=0)
     now_ms = reference.now_ms - reference.clocks.get(f"n{reference.node}", 0)
     compares = bool(reports) and len(members) > 1
+    unverified = [id for id in sorted(members) if compares and not _agrees(id, reports, latest)]
     return Agreement(
         compares,
         agreed_ms,
         agreed_ms and max(0, now_ms - agreed_ms) // 1000,
         tuple(sorted(members - present)),
         tuple(disputes.values()),
-        tuple(id for id in sorted(members) if compares and not _agrees(id, reports, latest)),
+        tuple(unverified),
+        members <= reports.keys() and any(reports[id].expected for id in unverified),
     )
 
 
@@ -80,10 +84,15 @@ def _agrees(
 
 
 def repair_notes(found: Mapping[int, NodeStatus]) -> Iterator[str]:
-    """Yield a line for each repair that is in progress or recent."""
+    """Yield a line for each repair that is in progress or recent, and for each mismatch."""
     for id, report in _reports(found).items():
         for damage in report.damaged:
             yield f"n{id}: {damage.service}: {damage.reason}; repair: {report.repair}"
+        for service in report.mismatched:
+            yield (
+                f"n{id} could not repeat a transaction of {service}, so its data may differ: "
+                "start or upgrade the other members, and run `comitia verify`"
+            )
         recent = {
             d.service for d in report.repaired if found[id].now_ms < d.repaired_ms + RECENT_MS
         }

@@ -213,7 +213,8 @@ def _chunks(at: str) -> Iterator[bytes]:
     """Yield the backup that the node at `at` streams.  Raises DownloadFailed."""
     connection = http_connection(at, REPLY_TIMEOUT_S)
     try:
-        connection.request("POST", "/backup", "{}", credentials.headers)
+        # `_download` asks for the comparisons, since those of large data outlast a request.
+        connection.request("POST", "/backup?compare=false", "{}", credentials.headers)
         response = connection.getresponse()
         if response.status != 200:
             body = json.loads(response.read())

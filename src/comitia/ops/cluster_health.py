@@ -44,7 +44,7 @@ class ClusterHealth:
 
     @property
     def verdict(self) -> str:
-        """The overall state: HEALTHY, UNVERIFIED (some member's data are not known to agree),
+        """The overall state: HEALTHY, UNVERIFIED (some member's comparison is overdue),
         NO SPARE (no member may fail), DEGRADED or NOT SERVING.
         """
         if not self.serves:
@@ -53,7 +53,7 @@ class ClusterHealth:
             return "DEGRADED"
         if self.tolerates <= 0:
             return "NO SPARE"
-        return "UNVERIFIED" if self.data.unverified else "HEALTHY"
+        return "UNVERIFIED" if self.data.overdue else "HEALTHY"
 
     @property
     def healthy(self) -> bool:

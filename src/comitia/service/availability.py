@@ -40,10 +40,14 @@ class ServiceGate:
 
     def refuses(self, commands: Sequence[Command], done: ReplyCallback) -> bool:
         """Return whether any of `commands` is for an unavailable service; if so, fail them all."""
+        if (refusal := self.refusal(commands)) is not None:
+            outcomes = FailedOutcomes([refusal] * len(commands), refusal)
+            asyncio.get_running_loop().call_later(REFUSAL_DELAY_S, done, outcomes)
+        return refusal is not None
+
+    def refusal(self, commands: Sequence[Command]) -> NotExecuted | None:
+        """Return the error for `commands` if any of them is for an unavailable service."""
         for command in commands:
             if reason := self.closed.get(self._secondaries.get(command[0], self._primary)):
-                refusal = NotExecuted(Reason.LOADING, reason)
-                outcomes = FailedOutcomes([refusal] * len(commands), refusal)
-                asyncio.get_running_loop().call_later(REFUSAL_DELAY_S, done, outcomes)
-                return True
-        return False
+                return NotExecuted(Reason.LOADING, reason)
+        return None

@@ -176,6 +176,9 @@ class ReplicatedService(BaseService):
             await self.contents.comparison.compare()
         return self.content_report()
 
+    def _awaits_confirmation(self) -> bool:
+        return self.contents is not None and self.contents.awaits_confirmation
+
     def may_send_snapshot(self, peer: NodeId) -> bool:
         return self.contents is None or self.contents.may_send_snapshot(peer)
 
@@ -386,9 +389,13 @@ class ReplicatedService(BaseService):
         if not self.member:
             return []
         self._proposals.follow(None if self._outside else self._proposer)
-        if self._reads.awaited:
+        unconfirmed = self._awaits_confirmation()
+        if self._reads.awaited and not unconfirmed:
             self._submit_reads()
-        if len(self._writes) != 1 or not self._proposals.answers_soon():
+        if unconfirmed:  # the reply to a write shows the data too
+            self._hold_back()
+            self._blocked = False
+        elif len(self._writes) != 1 or not self._proposals.answers_soon():
             while self._writes and self._proposals.has_room and self.no_writes is None:
                 self._proposals.send(self._writes.popleft())
             if self._writes:
@@ -466,6 +473,9 @@ class ReplicatedService(BaseService):
     def _execute(self, reads: PendingBatch) -> None:
         if not reads.commands:
             self._reply_callback(reads)(())
+            return
+        if self.gate.closed and (refusal := self.gate.refusal(reads.commands)) is not None:
+            self._fail(reads, refusal)  # the damage was found while they waited
             return
         timed = self.stats.timed(reads, self._reply_callback(reads))
         replies = self.machine.read(reads.commands, self.host.now_ms(), timed.on_replies)
@@ -561,7 +571,7 @@ class ReplicatedService(BaseService):
             self._hold_back()
             if len(self._writes) < queued or not self._waits_for_outcome():
                 self.host.wake()
-        if self._confirmed:
+        if self._confirmed and not self._awaits_confirmation():
             answered, self._confirmed = self._confirmed, []
             for slot, reads in answered:
                 if slot <= self.host.applied:

@@ -21,6 +21,7 @@ from comitia.engine.pages.entries import Piece, decode_header
 from comitia.engine.pages.errors import Obsolete
 from comitia.engine.sql import commands, copies
 from comitia.engine.sql.database import SqlDatabase
+from comitia.engine.sql.legacy import log_writer
 from comitia.engine.sql.legacy.messages import Statement, Write
 from comitia.engine.sql.machine import CONVERTING, EXPIRED, OK, STALE, TOO_MANY_DATABASES, Sql
 from comitia.service.machine_files import offline_files
@@ -185,6 +186,14 @@ def test_statements_of_another_sqlite_are_replayed_even_if_they_return_other_val
     tried = encode(Write([encode(statement)], "3.40.0", tried=True))
     (member := opened("a")).run(legacy_write(CREATE), [b"write", b"main", b"3.40.0", tried])
     assert value(member.files) == 1
+
+
+def test_a_transaction_with_another_result_counts_as_a_mismatch(opened: Opener, monkeypatch):
+    monkeypatch.setattr(log_writer, "VERSION", "3.40.0")
+    statement = Statement("INSERT INTO t VALUES (1, 2) RETURNING a", dml=True, expected=b"other")
+    tried = encode(Write([encode(statement)], "3.40.0", tried=True))
+    (member := opened("a")).run(legacy_write(CREATE), [b"write", b"main", b"3.40.0", tried])
+    assert (value(member.files), member.files.mismatches) == (0, 1)
 
 
 def test_readers_and_copies_outlive_a_conversion(opened: Opener, tmp_path: Path) -> None:

@@ -3,7 +3,7 @@
 import json
 import signal
 from pathlib import Path
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 import pytest
 from changed_data import CASES, KEY, RIGHT, WRONG, request_at
@@ -70,11 +70,12 @@ def page(cluster, id, path):
 def test_verify_names_the_member_the_service_and_the_key_or_file(cluster, tmp_path):
     request_at(cluster, COUCHDB, cluster.ids, "put", KEY, RIGHT)
     assert "not known to agree yet" in comitia(cluster, "status", code=None)
-    wait(lambda: "UNVERIFIED" in comitia(cluster, "status", code=None), "a settled cluster")
+    wait(lambda: "HEALTHY" in comitia(cluster, "status", code=None), "a settled cluster")
     assert "couchdb are equal at n1, n2, n3" in comitia(cluster, "verify")
-    wait(lambda: "HEALTHY" in comitia(cluster, "status", code=None), "all results")
-    assert "last agreed" in comitia(cluster, "status", code=None)
-    assert 'comitia_contents_agreed_seconds{service="redis"} 0.0' not in page(cluster, 1, "metrics")
+    wait(lambda: "last agreed" in comitia(cluster, "status", code=None), "the results")
+    gauge = 'comitia_contents_agreed_seconds{service="redis"}'
+    wait(lambda: cluster.status(1).integrity.contents.comparisons, "the result at n1")
+    assert f"{gauge} 0.0" not in page(cluster, 1, "metrics")
 
     change_key(cluster, odd := cluster.leader())
     assert damage(cluster) == [([odd], "redis", [REDIS.where])]
@@ -121,6 +122,10 @@ def test_a_backup_without_a_comparison_says_so_or_is_refused(cluster, tmp_path, 
     assert "NOT CONFIRMED" in comitia(cluster, "backup", "--only-confirmed", str(path), code=1)
     assert not any(tmp_path.glob("*backup*"))
     assert "NOT CONFIRMED" in comitia(cluster, "backup", str(path))
+    for query, confirmed in ("", "true"), ("?compare=false", "false"):
+        url = f"http://{cluster.http(1)}/backup{query}"
+        with urlopen(Request(url, b"{}", {"Content-Type": "application/json"})) as answer:
+            assert RIGHT in answer.read() and answer.headers["Comitia-Confirmed"] == confirmed
 
 
 def test_a_protocol_without_comparisons_is_never_sound_and_the_password_is_needed(tmp_path):
@@ -130,6 +135,7 @@ def test_a_protocol_without_comparisons_is_never_sound_and_the_password_is_neede
     try:
         cluster.start_all()
         wait(lambda: (status := cluster.status(1)) and not status.outside, "the member")
+        assert "data: not compared between members" in comitia(cluster, "status", code=None)
         assert "needs the password" in comitia(cluster, "verify", code=1)
         output = comitia(cluster, "verify", f"--password-file={secret}", code=1)
         assert "files are intact" in output and "abd cluster cannot compare" in output

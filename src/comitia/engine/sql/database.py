@@ -142,6 +142,12 @@ class SqlDatabase:
         legacy = self._legacy
         return legacy is not None and legacy.file.position.number > 0
 
+    @property
+    def mismatches(self) -> int:
+        """Those of the legacy file; its conversion makes the members equal."""
+        legacy = self._legacy
+        return legacy.mismatches if legacy else 0
+
     def legacy(self) -> LegacyDatabase:
         """Open or create the file on which statements are executed.  Raises Obsolete."""
         from comitia.engine.sql.legacy.database import LegacyDatabase
@@ -257,6 +263,9 @@ class PageExecutor(BaseExecutor):
 
     def describe(self) -> bytes:
         return encode(None if self.database.is_legacy else self.database.version.id)
+
+    def mismatches(self) -> int:
+        return self.database.mismatches
 
     def alarms(self) -> dict[str, str]:
         if not (aside := self.database.aside).exists():

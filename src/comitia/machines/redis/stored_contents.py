@@ -14,7 +14,7 @@ from comitia.machines.redis.key_contents import key_contents
 from comitia.machines.redis.snapshot_chunks import Values
 from comitia.machines.redis.store_layout import EARLIEST, KEY_AT, PREFIX
 from comitia.machines.snapshot_chunks import as_chunk
-from comitia.machines.store import View
+from comitia.machines.store import StoreView
 
 RANGES: Final = 256
 MAX_NAMED_KEYS: Final = 10_000
@@ -22,7 +22,7 @@ MAX_NAMED_KEYS: Final = 10_000
 
 
 def stored_contents(
-    view: View, prefix: bytes, large: Values, number: int, counts: tuple[int, int], part: str
+    view: StoreView, prefix: bytes, large: Values, number: int, counts: tuple[int, int], part: str
 ) -> Contents:
     """Yield the database `number`, which lies under `prefix`, or else the keys of its `part`.
 
@@ -32,7 +32,11 @@ def stored_contents(
     if part and (part not in names or counts[0] > RANGES * MAX_NAMED_KEYS):
         return
     cursor = names.index(part) * layout.CURSORS // RANGES if part else 0
-    for address, data in view.scan(*layout.key_range(prefix, cursor)):
+    for found in view.scan_in_background(*layout.key_range(prefix, cursor)):
+        if found is None:
+            yield None
+            continue
+        address, data = found
         name, key = names[address[PREFIX + 1]], address[KEY_AT:]
         if part and name != part:
             return
@@ -48,5 +52,5 @@ def stored_contents(
     if not part:
         name = f"db{number} totals and index of deadlines"
         yield name, as_chunk(counts)
-        for entry, _ in view.scan(*layout.index_range(prefix, EARLIEST, b"")):
-            yield name, entry[PREFIX:]
+        for found in view.scan_in_background(*layout.index_range(prefix, EARLIEST, b"")):
+            yield None if found is None else (name, found[0][PREFIX:])

@@ -331,13 +331,19 @@ class AdminApi:
             )
         try:
             await asyncio.wait_for(self._host.operations.catch_up(), OPERATION_S)
-            pieces = backup_file.stream(self._host)
+            compares = request.query_params.get("compare") != "false"
+            confirm = await self.verifications.confirm_backup() if compares else None
+            pieces = backup_file.stream(self._host, confirm)
             head = await anext(pieces)
         except SnapshotBusy as error:
             return error_response(409, str(error), again=not self._host.repair.doubt)
         except TimeoutError:
             return error_response(504, "no quorum answers: a copy might lack what was acknowledged")
-        return StreamingResponse(_joined(head, pieces), media_type="application/octet-stream")
+        return StreamingResponse(
+            _joined(head, pieces),
+            headers={"Comitia-Confirmed": "true" if confirm else "false"},
+            media_type="application/octet-stream",
+        )
 
     def _refusal(self, request: Request) -> Response | None:
         """Return an error response for an unauthorized user or a cross-site request, else None."""

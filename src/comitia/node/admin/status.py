@@ -222,6 +222,8 @@ def unready(host: Host) -> list[str]:
         reasons.append("no leader is known")
     elif not host.caught_up:
         reasons.append(f"n{host.id} is catching up")
+    elif (contents := host.application.content_report()) and contents.awaits_confirmation:
+        reasons.append(f"n{host.id} is catching up: the members compare its snapshot")
     if not isinstance(host.node, Replica) and health(host).tolerates < 0:
         reasons.append("too many members are in trouble: no quorum answers")
     if host.repair.damaged:

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
 from comitia.node.admin.integrity import Integrity, integrity
+from comitia.node.content_report import COMPARING_LEVEL
+from comitia.node.storage.compaction import SnapshotBusy
 from comitia.system import random
 
 if TYPE_CHECKING:
     from comitia.node.host import Host
 
-COMPARING_LEVEL = 4
-"""The feature level of the first version that compares contents."""
+BEFORE_BACKUP_S, AFTER_BACKUP_S = 15.0, 45.0
+"""How long a backup waits for each comparison; its clients give up after a minute of silence."""
 MAX_TICKETS = 64
 WAIT_S = 0.2
 """A request waits this long for the result, so that a small cluster needs no second one."""
@@ -70,6 +73,33 @@ class Verifications:
         except TimeoutError as error:
             return str(error)
         return integrity(host)
+
+    async def confirm_backup(self) -> Callable[[], Awaitable[None]] | None:
+        """Compare before a copy, because a client may overwrite a wrong value during it.
+
+        Return None if no majority confirms the data.  Otherwise return the comparison for the end
+        of the copy, which raises SnapshotBusy unless it confirms them again.
+        """
+        repair = self._host.repair
+        before = repair.installs, repair.record.repaired
+
+        async def confirm_again() -> None:
+            confirmed = await self._confirms(AFTER_BACKUP_S)
+            if not confirmed or before != (repair.installs, repair.record.repaired):
+                raise SnapshotBusy(repair.doubt or "no majority has confirmed the copied data")
+
+        return confirm_again if await self._confirms(BEFORE_BACKUP_S) else None
+
+    async def _confirms(self, within_s: float) -> bool:
+        if self._host.no_writes or self._host.repair.doubt:
+            return False
+        try:
+            result = await asyncio.wait_for(self._run("contents"), within_s)
+        except TimeoutError:
+            return False
+        if isinstance(result, str) or result.contents is None or self._host.repair.doubt:
+            return False
+        return {each.confirmed for each in result.contents.services.values()} == {True}
 
     def close(self) -> None:
         """Cancel all tasks."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 import io
 import itertools
 import os
-from collections.abc import AsyncGenerator, Iterable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -76,9 +76,11 @@ _header = msgspec.msgpack.Decoder(BackupHeader).decode
 _seal = msgspec.msgpack.Decoder(Seal).decode
 
 
-async def stream(host: Host) -> AsyncGenerator[bytes]:
+async def stream(
+    host: Host, confirm: Callable[[], Awaitable[None]] | None = None
+) -> AsyncGenerator[bytes]:
     """Yield the bytes of a backup of the state of `host`: the header first, and without the final
-    `Seal` record.
+    `Seal` record.  The backup is complete only if `confirm` returns after the copy.
 
     Raises SnapshotBusy, possibly after some bytes have been yielded.
     """
@@ -104,6 +106,8 @@ async def stream(host: Host) -> AsyncGenerator[bytes]:
                 yield head + data
             data, crc = framed(chunk, crc)
             yield data
+    if confirm is not None:
+        await confirm()
     yield framed(b"", crc)[0]
 
 

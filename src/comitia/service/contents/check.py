@@ -12,7 +12,7 @@ from comitia.kernel import NodeId, Slot
 from comitia.machines.contents import USERS
 from comitia.machines.multiplexer import services_of
 from comitia.machines.state_machine import StateMachine
-from comitia.node.content_report import ContentReport, Damage
+from comitia.node.content_report import COMPARING_LEVEL, ContentReport, Damage
 from comitia.service.availability import ServiceGate
 from comitia.service.contents import messages
 from comitia.service.contents.comparison import Comparison
@@ -32,6 +32,10 @@ CONFIRM_S = 3.0
 """How long a snapshot for a lagging member waits for a comparison.  It is then sent all the same,
 since the cluster may need that member; its vote does not count until the state is confirmed.
 """
+FIRST_COMPARISON_S = 60.0
+"""For this long after a start, the lack of a comparison does not change the cluster's verdict."""
+CONNECT_S = 1.0
+"""For this long after a start, a voter without a connection may still be running."""
 TRANSFER_GAP_S = 5.0
 """A request for a snapshot after a pause this long belongs to a new transfer."""
 
@@ -59,11 +63,16 @@ class ContentCheck:
         self._snapshot_wanted_s: dict[NodeId, float] = {}
         self._closed = False
         self._checked_repair: Damage | None = None
+        self._started_s = time.monotonic()
+        self._checked_mismatches: object = None
+        self._confirming: asyncio.Task[None] | None = None
         self._timer = PeriodicTimer(lambda: min(TICK_S, self._interval_s or TICK_S), self._tick)
         self._timer.start()
         host.repair.on_frame = self._repair.transfers.on_frame
         host.repair.on_change = self._on_damage
+        host.repair.on_install = self._on_install
         self._on_damage()
+        self._on_install()
 
     async def close(self) -> None:
         """Stop all work.  Damage still closes the gate."""
@@ -80,8 +89,46 @@ class ContentCheck:
         if recent and recent[-1] != self._checked_repair and self._host.caught_up:
             self._checked_repair = recent[-1]
             self.compare_soon()
+        if mismatches := self.comparison.mismatches():
+            circumstances = mismatches, self._host.view.leader, peers_of(self._host)
+            if circumstances != self._checked_mismatches and not self.comparison.running:
+                self._checked_mismatches = circumstances
+                self.compare_soon()
+        if self._confirming is not None:
+            self._host.wake()  # the voter for which clients wait may be gone
         if self._interval_s:
             self.comparison.tick(self._interval_s)
+
+    @property
+    def awaits_confirmation(self) -> bool:
+        """Whether clients must wait, because another voter can still refute a peer's snapshot."""
+        host = self._host
+        if self._confirming is None or not (source := host.repair.record.source):
+            return False
+        old = {id for id, report in host.links.reports.items() if report.knows < COMPARING_LEVEL}
+        witnesses = {*host.view.voters} - {host.id, source} - old
+        if time.monotonic() > self._started_s + CONNECT_S:
+            witnesses &= {*host.reachable}
+        return bool(witnesses) and host.view.leader not in old
+
+    def _on_install(self) -> None:
+        if self._host.repair.record.source and self._interval_s and not self._closed:
+            if self._confirming is not None:
+                self._confirming.cancel()
+            self._confirming = self._tasks.start(self._confirm_snapshot())
+
+    async def _confirm_snapshot(self) -> None:
+        """Wait for one comparison.  Give up if none begins, unless the member is catching up."""
+        host = self._host
+        while True:
+            applied = host.applied
+            with contextlib.suppress(TimeoutError):
+                await self.comparison.compare()
+                break
+            if host.caught_up or host.applied == applied:
+                break
+        self._confirming = None
+        host.wake()
 
     @property
     def users_damaged(self) -> bool:
@@ -165,4 +212,7 @@ class ContentCheck:
             record.repaired,
             comparison.running,
             comparison.count,
+            tuple(comparison.mismatches()),
+            bool(self._interval_s) and time.monotonic() > self._started_s + FIRST_COMPARISON_S,
+            self.awaits_confirmation,
         )

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from comitia.kernel import NodeId, Slot
 from comitia.machines.contents import ContentQuery, ContentSource
+from comitia.machines.file_owner import FileOwner
 from comitia.machines.multiplexer import Multiplexer, services_of
 from comitia.machines.state_machine import StateMachine
 from comitia.node.content_report import ServiceComparison
@@ -78,6 +79,14 @@ class Comparison:
         self._asked: tuple[int, ...] = ()  # the `_circumstances` of the last request
         self._answered: tuple[int, ...] = ()  # the same, once a round has followed it
         self._asked_after: Slot = 0
+        self._settled: dict[str, int] = {}  # the mismatches before the last confirmation
+
+    def mismatches(self) -> dict[str, int]:
+        """Return `FileOwner.mismatches` of the services that were not confirmed after the last."""
+        services = services_of(self._machine).items()
+        counts = {name: each.mismatches() for name, each in services if isinstance(each, FileOwner)}
+        self._settled = {name: n for name, n in self._settled.items() if n == counts[name]}
+        return {name: n for name, n in counts.items() if n and name not in self._settled}
 
     @property
     def running(self) -> bool:
@@ -182,6 +191,7 @@ class Comparison:
 
     async def _run(self, round: Round, services: Collection[str]) -> None:
         host, self._answered = self._host, self._asked
+        mismatches = self.mismatches()
         await round.collect(self.lagging)
         self._last_s, self._rest_s = time.monotonic(), REST_FACTOR * round.hashing_s
         if round.installs != host.repair.installs:
@@ -194,6 +204,8 @@ class Comparison:
         for name, result in results.items():
             self._conclude(name, replace(result, confirmed=self._confirms(result, round)))
             self._withdraw_copy(name, result, round)
+            if name in mismatches and self._confirms(result, round):
+                self._settled[name] = mismatches[name]
         confirmed = all(not r.agreeing or self._confirms(r, round) for r in results.values())
         self._compared = confirmed
         host.repair.update(

@@ -12,6 +12,7 @@ The binding (0.3.29) has four traps, which this module avoids and the tests demo
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -20,6 +21,7 @@ import rocksdict
 
 from comitia.machines.file_owner import FileDamaged, FileError
 from comitia.machines.store import Changes
+from comitia.system.rocksdb.read_ahead import Table
 
 WRITE_BUFFER_BYTES = 32 << 20
 """The size of a memtable; there are at most two."""
@@ -31,11 +33,11 @@ OPEN_FILES: Final = 256
 """Part of the descriptors that `comitia.service.file_descriptors` keeps from clients."""
 
 _STALL: Final = "Result incomplete"
-_DAMAGE: Final = ("Corruption", "No such file or directory")
+_DAMAGE: Final = re.compile("Corruption|No such file or directory|While p?read.*Input/output error")
 
 
 def _failure(directory: Path, error: Exception) -> FileError:
-    damaged = any(words in str(error) for words in _DAMAGE)
+    damaged = _DAMAGE.search(str(error))
     return (FileDamaged if damaged else FileError)(f"{directory}: {error}")
 
 
@@ -122,6 +124,18 @@ class Database:
     def iterator(self, end: bytes | None = None) -> DatabaseIterator:
         """Return a view of the present contents, or of those before `end`."""
         return DatabaseIterator(self._db, self.directory, end)
+
+    def tables(self) -> list[Table]:
+        """Return the present table files."""
+        return [
+            Table(
+                each["start_key"] or b"",
+                each["end_key"] or b"",
+                each["level"],
+                self.directory / each["name"].lstrip("/"),
+            )
+            for each in self._db.live_files()
+        ]
 
     def flush(self) -> None:
         """Write the memtables to table files, and sync them; other threads run meanwhile."""

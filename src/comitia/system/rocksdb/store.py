@@ -22,10 +22,11 @@ from sortedcontainers import SortedDict
 
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileDamaged, FileError, FileHost
-from comitia.machines.store import Changes, DiskSpace, View
+from comitia.machines.store import Changes, DiskSpace, StoreView, View
 from comitia.system import time
 from comitia.system.io_thread import CLOSING_S, IOJob, IOThread
 from comitia.system.rocksdb import checkpoints, verification
+from comitia.system.rocksdb.read_ahead import Table, read_ahead
 from comitia.system.rocksdb.space import SpaceKeeper
 
 if TYPE_CHECKING:
@@ -104,9 +105,10 @@ class RocksStore:
         finally:
             self._waited(time.monotonic() - before_s)
 
-    def view(self) -> View:
+    def view(self) -> StoreView:
         self._check()
-        return _StoreView(self._database.iterator(), self._backlog.copy(), self._fail)
+        database = self._database
+        return _StoreView(database.iterator(), database.tables(), self._backlog.copy(), self._fail)
 
     @property
     def size(self) -> int:
@@ -232,14 +234,21 @@ class _StoreView:
     def __init__(
         self,
         stored: View,
+        tables: list[Table],
         backlog: SortedDict[bytes, bytes | None],
         fail: Callable[[FileError], FileError],
     ) -> None:
-        self._stored, self._backlog, self._fail = stored, backlog, fail
+        self._stored, self._tables, self._backlog, self._fail = stored, tables, backlog, fail
 
     def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         try:
             yield from _overlaid(self._stored.scan(begin, end), self._backlog, begin, end)
+        except FileError as error:
+            raise self._fail(error) from None
+
+    def scan_in_background(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes] | None]:
+        try:
+            yield from read_ahead(self.scan(begin, end), self._tables, begin, end)
         except FileError as error:
             raise self._fail(error) from None
 

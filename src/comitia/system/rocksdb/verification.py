@@ -6,6 +6,7 @@ check opens a copy of hard links, as a restart would.
 
 from __future__ import annotations
 
+import errno
 import shutil
 import tempfile
 from collections.abc import Callable, Generator, Iterator
@@ -18,6 +19,7 @@ from comitia.machines.file_owner import FileDamaged
 from comitia.system import seams
 from comitia.system.io_thread import IOThread
 from comitia.system.rocksdb import checkpoints
+from comitia.system.rocksdb.read_ahead import read_ahead
 
 STEP_BYTES: Final = 256 << 10
 ROW_BYTES: Final = 128
@@ -44,9 +46,11 @@ def _read(source: Path, scratch: Path, link: Callable[[Path, Path], None]) -> Ge
     copy = Path(tempfile.mkdtemp(prefix="work-", dir=scratch))
     try:
         link(source, copy)
-        size = 0
-        for key, value in Database(copy, create=False, readonly=True).iterator().scan(b"", _END):
-            if (size := size + max(ROW_BYTES, len(key) + len(value))) >= STEP_BYTES:
+        size, database = 0, Database(copy, create=False, readonly=True)
+        for row in read_ahead(database.iterator().scan(b"", _END), database.tables(), b"", _END):
+            if row is None:
+                yield 0
+            elif (size := size + max(ROW_BYTES, len(row[0]) + len(row[1]))) >= STEP_BYTES:
                 yield size
                 size = 0
         yield size
@@ -56,6 +60,10 @@ def _read(source: Path, scratch: Path, link: Callable[[Path, Path], None]) -> Ge
         raise FileDamaged(f"{source}: the name of its manifest is damaged") from error
     except FileDamaged as error:
         raise FileDamaged(str(error).replace(str(copy), str(source))) from error
+    except OSError as error:
+        if error.errno == errno.EIO:
+            raise FileDamaged(f"{source}: {error.strerror}") from error
+        raise
     finally:
         shutil.rmtree(copy, ignore_errors=True)
 

@@ -49,6 +49,11 @@ class LegacyDatabase:
         pairs = zip(commands, self._writer.execute(commands), strict=True)
         return [encode(outcome) if command.wanted else None for command, outcome in pairs]
 
+    @property
+    def mismatches(self) -> int:
+        """See `LogWriter.mismatches`."""
+        return self._writer.mismatches
+
     def digest(self, db: apsw.Connection) -> bytes:
         """Return a digest of all rows; `db` is a connection for this purpose alone."""
         with self._digesting:

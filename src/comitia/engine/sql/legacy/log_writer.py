@@ -34,6 +34,8 @@ from comitia.wire.hrana import Error, HranaError, Return, StmtResult
 
 VERSION = apsw.sqlite_lib_version()
 
+_NOT_REPEATED = "the members could not repeat the transaction, so it was rolled back"
+
 log = Logger("comitia.sql")
 
 
@@ -49,11 +51,15 @@ class LogWriter:
         self._connection: Connection | None = None  # it is in a transaction
         self._budgeted = BudgetedConnection(database.connect(readonly=False))
         self._group: list[tuple[EngineCommand, Write, list[Statement]]] = []  # not committed yet
+        self.mismatches = 0
+        """Counts the transactions whose result here was not the one that their client saw."""
 
     def execute(self, commands: Sequence[EngineCommand]) -> list[Outcome]:
         """Execute and commit `commands`.  Any exception means that this member must stop."""
         outcomes = [self._execute(command) for command in commands]
         self._commit_group()
+        errors = (each.error.message for each in outcomes if each.error)
+        self.mismatches += sum(text.startswith(_NOT_REPEATED) for text in errors)
         return outcomes
 
     def close(self) -> None:
@@ -297,9 +303,9 @@ def _commit_refusal(connection: Connection, flush: bool) -> Error | None:
 def _mismatch(result: StmtResult | Error) -> Outcome:
     """Return the outcome of a transaction that does not do what its client has seen it do."""
     cause = result.message if isinstance(result, Error) else "a statement had another result"
-    text = f"the members could not repeat the transaction, so it was rolled back: {cause}"
-    # All members may have rolled it back, so only their next comparison tells whether one is wrong.
-    log.error("transaction not repeated: run `comitia verify`", sqlite=VERSION, reason=cause)
+    text = f"{_NOT_REPEATED}: {cause}"
+    # All members may have rolled it back, so only a comparison tells whether one is wrong.
+    log.error("transaction not repeated", sqlite=VERSION, reason=cause)
     return Outcome(error=failure("SQLITE_ERROR", text).error)
 
 
