@@ -176,8 +176,9 @@ def test_a_backup_that_is_terminated_leaves_nothing(
         os.kill(os.getpid(), signal.SIGTERM)
         yield b"and more"
 
-    monkeypatch.setattr(backup, "_candidates", lambda nodes: ["anywhere"])
+    monkeypatch.setattr(backup, "_candidates", lambda nodes: {1: "anywhere"})
     monkeypatch.setattr(backup, "_chunks", half)
+    monkeypatch.setattr(backup, "_compared", lambda id, at: "no leader")
     assert "Aborted" in comitia("backup", str(tmp_path / "x"), code=1)
     assert modes == [0], "not for everybody"
     assert not list(tmp_path.iterdir())

@@ -20,6 +20,7 @@ from comitia.machines.redis import Redis
 from comitia.node.storage import compaction
 from comitia.node.storage.backup_file import Backup, BackupError, stream
 from comitia.node.storage.compaction import Compaction, SnapshotBusy
+from comitia.node.storage.damage_record import DamageRecord
 from comitia.node.storage.wal_segment import Identity
 from comitia.ops import backup
 from comitia.ops.backup import BackupFailed, BackupSummary, verify_backup
@@ -38,6 +39,7 @@ class Copied:
         self.links = SimpleNamespace(identity=Identity("old", 1, "raft", 1), gate=None)
         self.view = View("leader", 2, 1, 5, 5, (1, 2, 3))
         self.storage, self.node = SimpleNamespace(written_bytes=0), PROTOCOL.make(1, (1, 2, 3))
+        self.repair = SimpleNamespace(doubt=None, damaged={}, record=DamageRecord())
         self.compaction = Compaction(self, directory)  # type: ignore[arg-type]
 
     async def settled(self) -> None:
@@ -222,14 +224,15 @@ def test_a_backup_waits_while_all_nodes_take_snapshots_of_their_own(
         yield b"copy"
 
     monkeypatch.setattr(backup, "_chunks", pieces)
+    monkeypatch.setattr(backup, "_compared", lambda id, at: "no leader")
     monkeypatch.setattr(backup, "RETRY_DELAY_S", 0.0)
-    backup._download(["a", "b"], tmp_path / "part")
+    backup._download({1: "a", 2: "b"}, tmp_path / "part")
     assert asked == ["a", "b", "a", "b"]
     assert (tmp_path / "part").read_bytes() == b"copy"
     monkeypatch.setattr(backup, "RETRY_TIMEOUT_S", 0.0)
     asked.clear()
     with pytest.raises(BackupFailed, match="a: another snapshot is being taken"):
-        backup._download(["a", "b"], tmp_path / "part")
+        backup._download({1: "a", 2: "b"}, tmp_path / "part")
     assert asked == ["a", "b"]
 
 
