@@ -53,6 +53,14 @@ def test_a_password_is_asked_of_who_comes_and_none_is_believed(
     assert not stage.front.admits("default", "")
 
 
+def test_wrong_passwords_lock_out_no_user_who_needs_none(stage: Stage) -> None:
+    for number in range(DIFFERENT):
+        assert not stage.front.admits("nobody", f"guess {number}", "127.0.0.1")
+    with pytest.raises(TooManyAttempts):
+        stage.front.admits("nobody", "guess", "127.0.0.1")
+    assert stage.front.admits("default", "", "127.0.0.1")
+
+
 def test_who_guesses_passwords_waits_and_who_repeats_an_old_one_hinders_nobody(
     stage: Stage, client: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:

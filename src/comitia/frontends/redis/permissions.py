@@ -167,11 +167,13 @@ class AccessControl:
 
         Raises TooManyAttempts after too many wrong passwords from the host `source`.
         """
-        self._throttle.check(source, name, password)
         user = self.all_users.get(name)
+        if user is not None and user.on and user.nopass:  # there is nothing to guess
+            return user
+        self._throttle.check(source, name, password)
         given = hash_password(password)
         right = [compare_digest(given, each) for each in (user.passwords if user else ())]
-        if user is None or not user.on or not (user.nopass or any(right)):
+        if user is None or not user.on or not any(right):
             self._throttle.wrong(source, name, password)
             return None
         return user
