@@ -168,7 +168,7 @@ def test_an_edited_rule_breaks_an_invariant_and_its_link_asks_first(loaded: Any,
 
     tab.route("**/runtime/worker.js?*", lambda route: None)  # this tab needs no Python
     tab.goto(loaded.url)
-    expect(tab.get_by_role("dialog")).to_contain_text("granted = self.is_up_to_date(")
+    expect(tab.get_by_role("dialog")).to_contain_text("granted = up_to_date")
     tab.get_by_role("button", name="Keep the original").click()
     assert tab.evaluate("async () => (await import('run')).ui.scenario.edits") == {}
 
