@@ -58,6 +58,8 @@ def test_a_replica_recovers_with_a_new_key_and_the_old_one_opens_nothing(
         at = ("--node", f"127.0.0.1:{cluster.http[2]}")
         wait(lambda: cluster.status(4), "n4")
         assert "accepts the new key of" in comitia("members", "recover", "n4", *at, "--yes")
+        # Until it is admitted, it has the role of a new replica, and does not know of its loss.
+        wait(lambda: (s := cluster.status(4)) and s.applied, "n4 to fetch the state")
         wait(lambda: (s := cluster.status(4)) and s.role in ("backup", "primary"), "n4 to vote")
         cluster.signal(3, signal.SIGKILL)  # so nothing is served without n4
         wait(lambda: served(client), "the next primary")  # if it was n3
