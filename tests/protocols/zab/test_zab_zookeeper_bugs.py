@@ -229,7 +229,7 @@ def of(server: type[ZabServer]) -> Protocol:
         node.give_promise()  # in advance, because ZooKeeper has no disk write for it
         return node
 
-    return replace(PROTOCOL, make=make)
+    return replace(uniform(PROTOCOL), make=make)
 
 
 class Ticket(Mutant):
