@@ -21,6 +21,8 @@ from comitia.node.storage import damage_record
 from comitia.node.storage.compaction import SnapshotBusy
 from comitia.ops.cluster_health import assess_health
 from comitia.service.contents import check, hashing
+from comitia.service.contents.comparison import Comparison
+from comitia.service.contents.messages import Marker, MarkerRequest
 
 pytestmark = pytest.mark.slow
 REDIS, ETCD = IN_MEMORY["redis"], IN_MEMORY["etcd"]
@@ -515,3 +517,20 @@ def test_only_an_overdue_comparison_changes_the_verdict(simulated, monkeypatch, 
             assert (await health(cluster)).verdict == "HEALTHY"
 
     simulated(scenario, seeds=1, compare_ms=compare_ms)
+
+
+def test_the_key_is_named_although_another_comparison_begins_first(simulated, monkeypatch):
+    narrow = Comparison._narrow
+
+    async def overtaken(self, request, *rest):
+        self.request(MarkerRequest(request.after, Marker(urgent=True)))
+        await narrow(self, request, *rest)
+
+    async def scenario(cluster):
+        odd = (await prepare(cluster))[1]
+        REDIS.change(service(cluster, odd).machine)
+        await until(lambda: is_repaired(cluster, odd))
+        assert service(cluster, odd).content_report().repaired[0].where == (REDIS.where,)
+
+    monkeypatch.setattr(Comparison, "_narrow", overtaken)
+    simulated(scenario, seeds=1, compare_ms=1000)

@@ -69,8 +69,8 @@ class Comparison:
         self.count = 0
         self.lagging: set[NodeId] = set()
         """The members that wait for a snapshot from this one, and so cannot vote."""
-        self.narrowing = False
-        """Whether the members are looking for the keys in which they differ."""
+        self.narrowing: set[Slot] = set()
+        """The rounds for which the members are looking for the keys in which they differ."""
         self._rounds: dict[Slot, Round] = {}
         self._concluded: Slot = 0
         self._last_s, self._rest_s = time.monotonic(), 0.0
@@ -142,7 +142,8 @@ class Comparison:
         if slot <= host.applied or marker.time_ms < host.now_ms() - STALE_MS:
             return
         for each in self._like(marker):
-            each.cancel()
+            if each.slot not in self.narrowing:  # an outvoted member takes part in no later round
+                each.cancel()
         for each in self._like(marker)[: 1 - KEPT_ROUNDS]:
             del self._rounds[each.slot]
         sources = self._sources()
@@ -213,14 +214,15 @@ class Comparison:
             source=0 if confirmed else host.repair.record.source,
         )
         if parts := {name: each.where[0] for name, each in results.items() if each.where}:
-            self.narrowing = True
+            self.narrowing.add(round.slot)
             try:
                 with contextlib.suppress(TimeoutError):  # then the report names only the parts
                     async with asyncio.timeout(BEGIN_S + round.hashing_s):
-                        await self._narrow(MarkerRequest(round.slot, Marker(0, True, parts)))
+                        request = MarkerRequest(round.slot, Marker(0, True, parts))
+                        await self._narrow(request, results)
             finally:
-                self.narrowing = False
-        self._concluded = round.slot
+                self.narrowing.discard(round.slot)
+        self._concluded = max(self._concluded, round.slot)
         self.count += 1
 
     def _conclude(self, service: str, result: ServiceComparison) -> None:
@@ -266,7 +268,7 @@ class Comparison:
         enough = group == voters or witnesses(group, round.votes) >= self.quorum(len(voters))
         return enough and self._host.id in result.agreeing
 
-    async def _narrow(self, request: MarkerRequest) -> None:
+    async def _narrow(self, request: MarkerRequest, results: dict[str, ServiceComparison]) -> None:
         """Compare the keys of the parts that differ, and add those that differ to the reports."""
         while not (later := [r for r in self._like(request.marker) if r.slot > request.after]):
             self.request(request)
@@ -275,12 +277,13 @@ class Comparison:
             await asyncio.sleep(POLL_S)
         votes, repair = later[-1].votes, self._host.repair
         for name, part in later[-1].marker.parts.items():
-            if (result := self.results.get(name)) is None or part not in result.where:
+            if (result := results.get(name)) is None or part not in result.where:
                 continue
             cast = [votes[id].services for id in result.agreeing + result.differing if id in votes]
             if keys := differing_parts([each[name] for each in cast if name in each]):
                 where = (*keys, *(other for other in result.where if other != part))
-                self.results[name] = replace(result, where=where)
+                if self.results[name].slot == result.slot:
+                    self.results[name] = replace(self.results[name], where=where)
                 if self._host.id in result.differing and (damage := repair.damaged.get(name)):
                     repair.update(damaged={**repair.damaged, name: replace(damage, where=where)})
 
