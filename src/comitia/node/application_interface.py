@@ -19,6 +19,7 @@ from comitia.kernel import Node, NodeId, Request, Slot, View
 from comitia.node.application_files import ApplicationFiles
 from comitia.node.content_report import ContentReport
 from comitia.node.flow_control import FlowControl
+from comitia.node.stall_report import Stall
 from comitia.node.transport.peer_status import MemoryReport
 from comitia.system.operator_statistics import Reporter, Usage
 
@@ -161,6 +162,21 @@ class Application:
         Raises TimeoutError if the cluster does not begin the comparison, as without a leader.
         """
         return None
+
+    @property
+    def stalled(self) -> Mapping[str, Stall]:
+        """The services that cannot apply their commands here, except those that await a repair."""
+        return {}
+
+    def stall(self, service: str, reason: str) -> None:
+        """Take `service` out of use, close its files, and let it catch up from its snapshot."""
+
+    async def skip_command(self, service: str, command: str) -> None:
+        """Let all members skip the `Stall.command` of `service`.
+
+        Raises ValueError unless it fails at every member, and TimeoutError.
+        """
+        raise ValueError(f"{service} is not stalled at this member")
 
     def may_send_snapshot(self, peer: NodeId) -> bool:
         """Return whether `peer` may get this node's snapshot now; if not, the host asks again."""

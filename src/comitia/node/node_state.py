@@ -142,6 +142,7 @@ class NodeState:
             self._held_up,
             self.application.memory,
             damaged=tuple(self.repair.damaged),
+            stalled=tuple(self.application.stalled.values()),
         )
 
     def at_work(self) -> None:

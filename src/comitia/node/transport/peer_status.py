@@ -9,6 +9,7 @@ import msgspec
 from comitia.kernel import NodeId
 from comitia.kernel.admission import Introduction
 from comitia.kernel.message import Record
+from comitia.node.stall_report import Stall
 from comitia.system.addresses import Address
 
 
@@ -74,6 +75,8 @@ class PeerReport(Record):
     """The sender's memory limit and quotas; None from a version without quotas."""
     damaged: tuple[str, ...] = ()
     """The services whose data are wrong at the sender: see `comitia.node.state_repair`."""
+    stalled: tuple[Stall, ...] = ()
+    """The services that cannot apply their commands at the sender."""
 
 
 class ReportError(ValueError):

@@ -1,0 +1,30 @@
+"""What peers and operators learn about a stalled service: see `comitia.service.stalls`."""
+
+from __future__ import annotations
+
+import msgspec
+
+
+class Stall(msgspec.Struct, frozen=True):
+    """A service that cannot apply its commands at one member."""
+
+    service: str
+    reason: str
+    """The latest error."""
+    since_ms: int
+    catching_up: bool = False
+    """Whether an attempt to catch up is running."""
+    attempts: int = 0
+    replayed: int = 0
+    """The slot that the latest attempt has reached."""
+    command: str = ""
+    """The command at which the attempts fail, as `SLOT.INDEX`; empty if there is none."""
+
+    @property
+    def remedy(self) -> str:
+        """What an operator can do."""
+        remedy = "remove the cause, and the service catches up by itself"
+        if not self.command:
+            return remedy
+        skip = f"comitia skip {self.service} {self.command}"
+        return f"{remedy}; if a bug makes this command fail at every member, run `{skip}`"
