@@ -224,7 +224,7 @@ class Connection:
             SimpleNamespace(protected=False, follow_users=lambda changed: None),
             Config(),
         )
-        door = SimpleNamespace(intake=SimpleNamespace(full=False, size=0))
+        door = SimpleNamespace(intake=SimpleNamespace(full=False, size=0), unavailable=None)
         door.cluster, door.budget, door.strangers = None, ClientBudget(), {}
         door.budget.scheduler.allowance = lambda connection, size: size  # whatever the clock says
         door.budget.scheduler.write = lambda writer, at_once: writer()

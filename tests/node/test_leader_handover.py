@@ -16,7 +16,7 @@ from comitia.kernel import Propose, View
 from comitia.node import leader_handover
 from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.host import Host
-from comitia.node.leader_handover import FULL_CHECKS, SLOW_CHECKS, LeaderHandover
+from comitia.node.leader_handover import FULL_CHECKS, IMPAIRED_CHECKS, SLOW_CHECKS, LeaderHandover
 from comitia.node.transport.peer_status import PeerReport
 from comitia.protocols import load
 from comitia.system.latency_histogram import Durations
@@ -41,6 +41,9 @@ def looks(
         view=View("leader", 2, more.get("leader", 1), 60, 50, (1, 2, 3), (4,)),
         storage=storage,
         repair=SimpleNamespace(damaged={}),
+        backlog=SimpleNamespace(stuck=more.get("paused", False)),
+        application=SimpleNamespace(unavailable=more.get("unavailable", ())),
+        unavailable_at=lambda id: reports[id].unavailable,
         sync_ms=sync_ms,
         links=SimpleNamespace(reports=reports, connected=more.get("connected", [2, 3, 4])),
         compaction=SimpleNamespace(running=more.get("snapshot", False)),
@@ -81,6 +84,23 @@ def test_a_slow_disk_hands_over_when_it_lasts_and_another_is_several_times_as_fa
     assert (
         looks({2: PeerReport(committed=50)}, 100, sync_ms=20.0) is None
     )  # it has written nothing yet
+
+
+def lacking(*services: str) -> PeerReport:
+    return PeerReport(sync_ms=0.5, committed=50, unavailable=services)
+
+
+def test_a_leader_hands_over_only_to_a_voter_that_serves_more() -> None:
+    assert looks({2: lacking("sql"), 3: SOUND}, IMPAIRED_CHECKS, unavailable=["sql"]) == 3
+    assert looks({2: SOUND}, IMPAIRED_CHECKS - 1, unavailable=["sql"]) is None
+    assert looks({2: lacking("sql"), 3: lacking("etcd")}, 100, unavailable=["sql"]) is None
+    assert looks({2: lacking("sql")}, 100, sync_ms=20.0) is None  # it would hand back
+    assert looks({2: PeerReport(committed=50, stuck=True)}, 100, paused=True) is None
+
+
+def test_a_leader_that_holds_up_all_services_hands_over_to_a_voter_that_lacks_one() -> None:
+    assert looks({2: lacking("sql")}, IMPAIRED_CHECKS, paused=True) == 2
+    assert looks({2: lacking("sql")}, FULL_CHECKS, low=FULL) == 2
 
 
 def test_only_handovers_that_the_protocol_has_accepted_are_counted() -> None:

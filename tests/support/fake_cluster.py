@@ -65,6 +65,11 @@ class FakeHost:
     def reachable(self) -> set[NodeId]:
         return self.cluster.up - {self.id}
 
+    leader_impaired = False
+
+    def unavailable_at(self, peer: NodeId) -> tuple[str, ...]:
+        return ()
+
     def served_by(self, frontend: str) -> dict[NodeId, Address | None]:
         running = sorted(self.cluster.up | {self.id})
         closed = self.cluster.without_redis

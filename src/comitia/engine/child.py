@@ -13,13 +13,20 @@ import threading
 import time
 import traceback
 
-from comitia.engine.messages import FrameBuffer, Start, ToMember, decode_to_engine, framed
+from comitia.engine.messages import (
+    FrameBuffer,
+    Heartbeat,
+    Start,
+    ToMember,
+    decode_to_engine,
+    framed,
+)
 from comitia.engine.scheduler import Scheduler
 from comitia.engine.worker import Engine
 from comitia.system.logging import Logger
 
 CHECK_S = 1.0
-"""How often the engine checks its files, and that its parent is alive."""
+"""How often the engine checks its files and its jobs, and that its parent is alive."""
 COALESCED_BYTES = 2048
 """Answers leave once they have this size, so that the member can work on them meanwhile."""
 
@@ -57,10 +64,11 @@ class MemberConnection:
         self._check_s = time.monotonic() + CHECK_S
         if self._engine is not None:
             self._engine.check_files()
+            self._send(Heartbeat(self._engine.jobs.check()))
         # A fork of the member may hold the other end of the socket, so its end does not suffice.
         return os.getppid() == self._parent
 
-    def _send(self, message: ToMember) -> None:
+    def _send(self, message: ToMember | Heartbeat) -> None:
         data = framed([message])
         with self._sending:
             self._unsent += data

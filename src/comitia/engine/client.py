@@ -29,6 +29,7 @@ from comitia.engine.messages import (
     weight,
 )
 from comitia.machines.file_owner import FileDamaged, FileError
+from comitia.system.watchdog import Watchdog
 
 POLL_S = 0.05
 LINGER_BYTES = 256 << 10
@@ -47,6 +48,8 @@ NO_RESULT: Final = NoResult.NO_RESULT
 
 class Observer(Protocol):
     """The callbacks through which an `EngineClient` informs its state machine."""
+
+    watchdog: Watchdog
 
     def engine_progressed(self, database: str, events: list[Any]) -> None:
         """Called when commands of `database` are committed, with the events that they published."""
@@ -124,7 +127,10 @@ class EngineClient:
         """Why the engine no longer runs."""
         self._link: Link | None = None
         try:
-            self._link = (InProcessLink if in_process else ChildLink)(start, self._receive)
+            if in_process:
+                self._link = InProcessLink(start, self._receive)
+            else:
+                self._link = ChildLink(start, self._receive, observer.watchdog)
         except OSError as error:
             raise FileError(f"{start.directory}: the engine does not start: {error}") from error
         self.pid = self._link.pid

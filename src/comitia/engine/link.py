@@ -9,6 +9,7 @@ import select
 import socket
 import subprocess
 import sys
+import threading
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
@@ -16,6 +17,7 @@ from typing import Protocol
 from comitia.engine.messages import (
     Fatal,
     FrameBuffer,
+    Heartbeat,
     Start,
     ToEngine,
     ToMember,
@@ -24,8 +26,10 @@ from comitia.engine.messages import (
     encode,
     framed,
 )
-from comitia.system import random, seams
+from comitia.system import random, seams, time
 from comitia.system.io_thread import CLOSING_S
+from comitia.system.periodic import PeriodicTimer
+from comitia.system.watchdog import CHECK_S, Watchdog
 
 Receiver = Callable[[ToMember], None]
 
@@ -53,8 +57,8 @@ class Link(Protocol):
 class ChildLink:
     """A `Link` to an engine in a child process."""
 
-    def __init__(self, start: Start, receive: Receiver) -> None:
-        """Start the process.  Raises OSError."""
+    def __init__(self, start: Start, receive: Receiver, watchdog: Watchdog) -> None:
+        """Start the process, which is killed if `watchdog` finds that it hangs.  Raises OSError."""
         self._receive, self._directory = receive, start.directory
         self._socket, theirs = socket.socketpair()
         # SQLite's 'localtime' must mean the same on all members.
@@ -78,11 +82,15 @@ class ChildLink:
         self._frames, self._unsent = FrameBuffer(), bytearray(framed([start]))
         self._loop: asyncio.AbstractEventLoop | None = None
         self._awaits_room = self._closed = False
+        self._watchdog, self._checked_s = watchdog, time.monotonic()
+        self._timer = PeriodicTimer(lambda: CHECK_S, self._check)
+        watchdog.watch(self._process.pid)
 
     def attach(self, loop: asyncio.AbstractEventLoop) -> None:
         if not self._closed:
             self._loop = loop
             loop.add_reader(self._socket, self._read)
+            self._timer.start()
             self._write()
 
     def send(self, messages: Sequence[ToEngine]) -> None:
@@ -116,8 +124,18 @@ class ChildLink:
             how = f"by signal {-code}" if code < 0 else f"with status {code}"
             self._receive(Fatal(f"{self._directory}: the engine's process has ended {how}"))
         for payload in payloads or ():
-            if not self._closed:
-                self._receive(decode_to_member(payload))
+            if self._closed:
+                return
+            if type(message := decode_to_member(payload)) is Heartbeat:
+                self._watchdog.silent_checks, self._watchdog.standstill = 0, message.standstill
+            else:
+                self._receive(message)
+
+    def _check(self) -> None:
+        self._checked_s = time.monotonic()
+        if not self._closed and (hang := self._watchdog.check()) is not None:
+            self.close(wait_s=0)  # the other services must not wait for its disk
+            self._receive(Fatal(f"{self._directory}: the engine hangs, and was killed: {hang}"))
 
     def poll(self, timeout_s: float) -> None:
         if self._closed:
@@ -127,20 +145,23 @@ class ChildLink:
         if ready.poll(timeout_s * 1000):
             self._write()
             self._read()
+        if timeout_s and time.monotonic() > self._checked_s + CHECK_S:  # no timer fires meanwhile
+            self._check()
 
-    def close(self) -> None:
+    def close(self, wait_s: float = CLOSING_S) -> None:
         if self._closed:
             return
         self._closed = True
+        self._timer.stop()
         if self._loop is not None and not self._loop.is_closed():
             self._loop.remove_reader(self._socket)
             self._loop.remove_writer(self._socket)
         self._socket.close()
         self._process.kill()  # the log has every command that it has not committed
         try:
-            self._process.wait(CLOSING_S)
-        except subprocess.TimeoutExpired:
-            return  # its disk hangs; its lock keeps the next engine waiting
+            self._process.wait(wait_s)
+        except subprocess.TimeoutExpired:  # its lock keeps the next engine waiting
+            threading.Thread(target=self._process.wait, daemon=True).start()
 
 
 class InProcessLink:

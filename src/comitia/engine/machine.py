@@ -24,6 +24,7 @@ from comitia.machines.file_owner import FileDamaged, FileError, FileHost, FileOw
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command, Millis, OnReplies
 from comitia.system import seams
+from comitia.system.watchdog import Watchdog
 
 MAX_DATABASES = 64
 """The most databases of one machine; the limit is part of the replicated behaviour."""
@@ -66,6 +67,7 @@ class EngineMachine(FileOwner):
         """Called with the events that committed commands of a database have published."""
         self.on_room: list[Callable[[], None]] = []
         """Called whenever the engine has made progress and is not `busy`."""
+        self.watchdog = Watchdog()
         self._host: FileHost | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._client: EngineClient | None = None

@@ -10,6 +10,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from comitia.system.watchdog import Standstill
+
 WINDOW_BYTES = 256 << 10
 """A request pauses when it has produced this much, until the member asks for more."""
 _LENGTH = struct.Struct("<Q")
@@ -158,6 +160,12 @@ class Usage(Message):
     mismatches: int = 0
 
 
+class Heartbeat(Message):
+    """Reports once a second whether the jobs advance; see `comitia.system.watchdog`."""
+
+    standstill: Standstill
+
+
 class Fatal(Message):
     """Reports that the engine has stopped."""
 
@@ -171,7 +179,7 @@ ToMember = Opened | Executed | Items | Usage | Fatal
 
 encode = msgspec.msgpack.Encoder().encode
 decode_to_engine = msgspec.msgpack.Decoder(ToEngine).decode
-decode_to_member = msgspec.msgpack.Decoder(ToMember).decode
+decode_to_member = msgspec.msgpack.Decoder(ToMember | Heartbeat).decode
 
 
 def framed(messages: Iterable[Message]) -> bytes:

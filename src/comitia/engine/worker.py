@@ -45,6 +45,7 @@ from comitia.engine.scheduler import Job, Pool, Scheduler
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileDamaged, FileError
 from comitia.system import disk
+from comitia.system.watchdog import JobMonitor
 
 READER_THREADS = 32
 URGENT_THREADS = 64
@@ -65,8 +66,9 @@ class Engine:
         self.send, self._scheduler = send, scheduler
         self._writers: dict[str, DatabaseWriter] = {}
         self.requests: dict[int, RunningRequest] = {}
-        self.on_reader = self.pool(READER_THREADS, self.directory)
-        self.on_urgent = self.pool(URGENT_THREADS, self.directory)
+        self.jobs = JobMonitor()
+        self.on_reader = self.pool(READER_THREADS, self.directory, essential=False)
+        self.on_urgent = self.pool(URGENT_THREADS, self.directory, essential=False)
         self._usage: Usage | None = None
         self._failed = False
         self._lock_fd: int | None = None
@@ -76,12 +78,21 @@ class Engine:
         self.executor_class: type[BaseExecutor] = pkgutil.resolve_name(executor)
         self._lock_fd = directory.lock(self.directory)
 
-    def pool(self, size: int, path: Path) -> Callable[[Job], object]:
-        """Return a function that runs jobs about `path` on up to `size` threads, oldest first."""
+    def pool(self, size: int, path: Path, essential: bool = True) -> Callable[[Job], object]:
+        """Return a function that runs jobs about `path` on up to `size` threads, oldest first.
+
+        The engine hangs if an `essential` job does.  The others may wait for their clients.
+        """
         if self._scheduler is None:
             return partial(self._guarded, path)
         pool = Pool(self._scheduler, size)
-        return lambda job: pool.submit(partial(self._guarded, path, job))
+        return lambda job: pool.submit(partial(self._monitored, path, job, essential))
+
+    def _monitored(self, path: Path, job: Job, essential: bool) -> None:
+        running, thread = self.jobs.running, threading.get_ident()
+        running[thread] = job, essential
+        self._guarded(path, job)
+        del running[thread]
 
     def _guarded(self, path: Path, job: Job) -> None:
         """Run `job`; if it raises, stop the engine, because a command may be half executed."""
@@ -290,6 +301,7 @@ class RunningRequest:
     def _produce(self) -> Generator[Any]:
         writer = self._writer
         if self.kind is Kind.SYNC:
+            self._engine.jobs.mark_essential()
             writer.database.sync()
         elif self.kind is Kind.COPY:
             yield from writer.database.copy()

@@ -71,6 +71,11 @@ class Application:
         """
         return 0
 
+    @property
+    def unavailable(self) -> Mapping[str, str]:
+        """The services whose commands this node cannot execute now, each with the reason."""
+        return {}
+
     def awaits_clients(self, heard: bool) -> bool:
         """Return whether clients are likely to send more requests in a moment.
 
@@ -228,6 +233,10 @@ class HostAPI(Protocol):
 
     def reports_below(self, level: int) -> bool:
         """Return whether a member has reported that it does not support the feature `level`."""
+
+    @property
+    def leader_impaired(self) -> bool:
+        """Whether another member leads although it does not apply the commands of some service."""
 
     def members_without(self, library: str) -> Sequence[NodeId]:
         """Return the other members that have reported that `library` is not installed."""

@@ -13,6 +13,8 @@ from comitia.system import time
 
 SLICE_S = 0.01
 """How long effects may run before the event loop handles other events again."""
+STUCK_S = 3.0
+"""A node whose effects have waited this long for the end of a pause counts as not applying."""
 
 Effect = tuple[Callable[..., None], tuple[Any, ...]]
 
@@ -26,6 +28,13 @@ class EffectQueue(deque[Effect]):
 
     paused = False
     """Whether the application has asked for a pause, because its files are behind."""
+    _waiting_since_s: float | None = None
+
+    @property
+    def stuck(self) -> bool:
+        """Whether effects wait, and none has run for `STUCK_S`."""
+        since_s = self._waiting_since_s
+        return self.paused and since_s is not None and time.monotonic() > since_s + STUCK_S
 
     def add(self, held: list[Effect]) -> None:
         """Append the callbacks in `held`, which are (function, arguments) pairs.
@@ -43,6 +52,10 @@ class EffectQueue(deque[Effect]):
         At least one runs, unless the queue is empty or paused.
         """
         until_s = time.monotonic() + SLICE_S
+        if not self.paused:
+            self._waiting_since_s = None
+        elif self and self._waiting_since_s is None:
+            self._waiting_since_s = time.monotonic()
         while self and not self.paused:
             act, arguments = self.popleft()
             act(*arguments)

@@ -1,4 +1,4 @@
-"""Transfers leadership away from a leader whose disk is full or slow, or that is stopping.
+"""Transfers leadership away from a leader that cannot do its work well, or that is stopping.
 
 Members report the state of their disks once a second (`PeerReport`), and the leader checks these
 reports once a second.  It hands over only to a voter that has kept up with the log and has a better
@@ -9,12 +9,17 @@ several times as fast.  Slowness during a snapshot does not count.
 
 A stopping leader hands over as well: otherwise all clients would wait for an election.  So does
 one with damaged data, at once: it can neither expire leases nor send snapshots.
+
+A leader with unavailable services hands over to a voter with fewer of them, and one that applies
+nothing to any voter that does.  Each such step lowers that number, so the leadership comes to rest
+even if all members are in trouble.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections import deque
 from typing import TYPE_CHECKING
 
@@ -30,6 +35,10 @@ if TYPE_CHECKING:
 CHECK_S = 1.0
 FULL_CHECKS = 3
 """A leader hands over after this many checks of a full disk, so that peers can report theirs."""
+IMPAIRED_CHECKS = 3
+"""A voter must have had fewer unavailable services in this many checks in a row.  A cause that
+hits all members has reached it by then.
+"""
 SLOW_CHECKS = 20
 """A leader hands over after this many checks in a row have found its disk slow under writes."""
 SLOWER, SLOWER_MS = 4.0, 5.0
@@ -42,18 +51,17 @@ log = Logger("comitia.host")
 
 
 class LeaderHandover:
-    """Monitors the leader's disk.  If that disk is full or slow, transfers leadership to a peer
-    with a better one.
-    """
+    """Monitors the leader's disk and services, and transfers leadership to a better peer."""
 
     def __init__(self, host: Delivery) -> None:
         self._host = host
         self._task: asyncio.Task[None] | None = None
         self._full = self._slow = 0  # checks in a row
+        self._healthier: dict[NodeId, int] = {}  # the same, for each voter that serves more
         self._syncs = 0
         self._committed: deque[int] = deque([0], maxlen=3)  # the results of the last checks
         self.count = 0
-        """How often this member has handed over because of its disk."""
+        """How often this member has handed over because of its disk or its services."""
 
     def start(self) -> None:
         """Start the periodic check of the leader's disk, if the protocol has a leader."""
@@ -78,7 +86,7 @@ class LeaderHandover:
             return  # the node takes no steps any more
         if not (disks := self._better_disks()):
             return
-        to = min(disks, key=lambda id: (disks[id], id))
+        to = self._best(disks)
         with contextlib.suppress(OperationRefused, TimeoutError):
             async with asyncio.timeout(LEAVE_S):
                 await host.operations.transfer(to)
@@ -107,7 +115,7 @@ class LeaderHandover:
             self.count += 1
 
     def check(self) -> tuple[NodeId, str] | None:
-        """Check whether this member should give up leadership because its disk is full or slow.
+        """Check whether this member should give up leadership.
 
         Return (the member that should take over, the reason), or None if no transfer is called for.
         """
@@ -115,16 +123,24 @@ class LeaderHandover:
         storage, view = host.storage, host.view
         self._committed.append(view.committed)
         syncs, self._syncs = self._syncs, storage.syncs.count
+        healthier, self._healthier = self._healthier, {}
         if view.leader != host.id or storage.stuck is not None:  # a stuck node cannot transfer
             self._full = self._slow = 0
             return None
         disks = self._better_disks()
         if host.repair.damaged and disks:
-            return min(disks, key=lambda id: (disks[id], id)), "its data are damaged"
+            return self._best(disks), "its data are damaged"
         self._full = self._full + 1 if storage.low is not None else 0
         if storage.low is not None and self._full >= FULL_CHECKS and disks:
-            return min(disks, key=lambda id: (disks[id], id)), storage.low
-        disks = {id: sync_ms for id, sync_ms in disks.items() if sync_ms}
+            return self._best(disks), storage.low
+        own = math.inf if host.backlog.stuck else len(host.application.unavailable)
+        lacking = {id: len(host.unavailable_at(id)) for id in disks}
+        self._healthier = {id: healthier.get(id, 0) + 1 for id in disks if lacking[id] < own}
+        if proven := {id: disks[id] for id, n in self._healthier.items() if n >= IMPAIRED_CHECKS}:
+            self._healthier = {}
+            what = "the log" if host.backlog.stuck else ", ".join(host.application.unavailable)
+            return self._best(proven), f"it does not apply the commands of {what}"
+        disks = {id: sync_ms for id, sync_ms in disks.items() if sync_ms and lacking[id] <= own}
         own_ms = host.sync_ms
         to = min(disks, key=lambda id: (disks[id], id), default=host.id)
         fastest_ms = disks.get(to, own_ms)
@@ -137,6 +153,9 @@ class LeaderHandover:
             return None
         return to, f"syncs take {own_ms:.1f} ms here and {fastest_ms:.1f} ms there"
 
+    def _best(self, disks: dict[NodeId, float]) -> NodeId:
+        return min(disks, key=lambda id: (len(self._host.unavailable_at(id)), disks[id], id))
+
     def _better_disks(self) -> dict[NodeId, float]:
         """Return the fsync latency in ms of each voter that could take over: it is connected,
         accepts writes and has kept up with the log.
@@ -148,7 +167,7 @@ class LeaderHandover:
             if id in host.view.voters
             and id in host.links.connected
             and report.disk is None
-            and not report.damaged
+            and not (report.damaged or report.stuck)
             and self.kept_up(report)
         }
 

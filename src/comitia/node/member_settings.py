@@ -16,14 +16,13 @@ from comitia import extension
 from comitia.kernel import Node, NodeId, Protocol
 from comitia.kernel.uniformity import Equal
 from comitia.node.config import Config, ConfigError
-from comitia.node.setting_rules import COMPARED, LIBRARIES
+from comitia.node.setting_rules import COMPARED, LIBRARIES, NOT_INSTALLED
 from comitia.node.storage import datadir
 from comitia.node.tls.keyring import write_atomically
 from comitia.system import seams
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
 
-NOT_INSTALLED: Final = "not installed"
 OPTION_PREFIX: Final = "options."
 _UNEXPLAINED: Final = Equal("", "Stop all members, and start them with the new value.")
 """The rule of an option that a protocol lists only in `Protocol.alike`."""

@@ -17,7 +17,8 @@ from comitia.kernel import (
 )
 from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
-from comitia.node.member_settings import NOT_INSTALLED
+from comitia.node.effect_queue import EffectQueue
+from comitia.node.setting_rules import NOT_INSTALLED
 from comitia.node.state_repair import StateRepair
 from comitia.node.storage.durable_state import Storage
 from comitia.node.tls.certificates import Certificates
@@ -51,6 +52,7 @@ class NodeState:
     storage: Storage
     links: PeerLinks
     application: Application
+    backlog: EffectQueue
     clocks: Clocks
     repair: StateRepair
     applied: Slot
@@ -142,6 +144,8 @@ class NodeState:
             self._held_up,
             self.application.memory,
             damaged=tuple(self.repair.damaged),
+            unavailable=tuple(self.application.unavailable),
+            stuck=self.backlog.stuck,
             stalled=tuple(self.application.stalled.values()),
         )
 
@@ -191,6 +195,18 @@ class NodeState:
         peers = {} if self.links.settings is None else self.links.settings.peers
         members = (*self.view.voters, *self.view.learners)
         return [id for id in members if peers.get(id, {}).get(library) == NOT_INSTALLED]
+
+    def unavailable_at(self, peer: NodeId) -> tuple[str, ...]:
+        """Return the services that `peer` cannot serve, according to its latest report."""
+        report = self.links.reports.get(peer)
+        return () if report is None else report.unavailable
+
+    @property
+    def leader_impaired(self) -> bool:
+        """Whether another member leads although it does not apply the commands of some service."""
+        leader = self.node.leader if isinstance(self.node, Replica) else None
+        report = self.links.reports.get(leader or 0)
+        return report is not None and (report.stuck or bool(report.unavailable))
 
     @property
     def memories(self) -> list[MemoryReport]:

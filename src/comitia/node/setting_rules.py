@@ -79,6 +79,8 @@ RUNTIME: Final[Mapping[str, Uniformity]] = {
     "extension": Free("The extension in C stores what the Python code stores."),
 }
 
+NOT_INSTALLED: Final = "not installed"
+"""The version that a member reports for a library that it lacks."""
 LIBRARIES: Final[Mapping[str, Uniformity]] = {
     "apsw": Free("One member executes a SQL write, and the others copy the changed bytes."),
     "lupa": Free("Every version embeds Lua 5.1, which no longer changes."),

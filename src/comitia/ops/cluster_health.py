@@ -11,6 +11,7 @@ from comitia.node.admin.fault_tolerance import silent, spare
 from comitia.node.admin.service_summary import ServiceSummary, services
 from comitia.node.admin.status import NodeStatus
 from comitia.ops.agreement import Agreement, agreement_of, repair_notes
+from comitia.system.operator_statistics import UNAVAILABLE
 
 SLOW_SYNC_MS = 50.0
 """A disk counts as slow if at least one sync in ten takes longer than this."""
@@ -57,10 +58,11 @@ class ClusterHealth:
 
     @property
     def healthy(self) -> bool:
-        """Whether the cluster serves clients, no member has a problem, no data differ, and
+        """Whether all members serve all services and have no problem, no data differ, and
         `stale_nodes` is empty.
         """
-        return self.serves and not self.troubles and not (self.stale_nodes or self.data.disputes)
+        serves = self.serves and UNAVAILABLE not in self.alarms
+        return serves and not self.troubles and not (self.stale_nodes or self.data.disputes)
 
 
 def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) -> ClusterHealth:

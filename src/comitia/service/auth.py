@@ -18,7 +18,7 @@ from typing import Final, Protocol, runtime_checkable
 from comitia.node.config import DOORS, ConfigError, invisible_in, passwords_in
 from comitia.service.database_rights import DatabaseRight
 from comitia.system.logging import Logger
-from comitia.system.login_throttle import LoginThrottle
+from comitia.system.login_throttle import LoginThrottle, scoped
 from comitia.system.periodic import aligned_delay
 
 RELOAD_S: Final = 5.0
@@ -141,19 +141,19 @@ class Authenticator:
             return self._rights.database_right(user, database)
         return DatabaseRight.WRITE if self.right("sql", user) else DatabaseRight.NONE
 
-    def verifies(self, user: str, password: str, source: str = "") -> bool:
+    def verifies(self, user: str, password: str, source: str = "", service: str = "") -> bool:
         """Return whether `user` has this password.
 
-        Raises TooManyAttempts after too many wrong passwords from the address `source`.
+        Raises TooManyAttempts after too many wrong passwords for `service` from the host `source`.
         """
-        return self._source.verifies(user, password, source)
+        return self._source.verifies(user, password, scoped(source, service))
 
     def admits_operator(self, user: str, password: str, source: str = "") -> bool:
         """Return whether `password` is correct for `user`, and that user is an operator.
 
         Raises TooManyAttempts after too many wrong passwords from the address `source`.
         """
-        verified = self.verifies(user, password, source)
+        verified = self.verifies(user, password, source, "operators")
         return verified and self.right("", user) is AccessLevel.OPERATOR
 
     def sasl_keys(self, user: str) -> Sequence[bytes]:

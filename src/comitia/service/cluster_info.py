@@ -116,6 +116,15 @@ class ClusterInfo:
         """Whether this node takes no part in the cluster: it was removed, or not admitted yet."""
         return self.id not in self.members or fault_tolerance.outside(self._host) is not None
 
+    @property
+    def not_applying(self) -> str | None:
+        """Why this member applies no commands of any service, or None."""
+        return fault_tolerance.NOT_APPLYING if self._host.backlog.stuck else None
+
+    def is_available(self, service: str, peer: NodeId) -> bool:
+        """Return whether `peer` can serve the clients of `service`, as far as it has reported."""
+        return service not in self._host.unavailable_at(peer)
+
     def is_healthy(self, id: NodeId) -> bool:
         """Return whether member `id` answers, has caught up with the log, and can write."""
         return fault_tolerance.trouble(self._host, id) is None

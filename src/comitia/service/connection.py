@@ -58,6 +58,10 @@ class ListenerAPI(Protocol):
     def strangers(self) -> Mapping[int, Any]:
         """The connections that have not authenticated yet, by ID."""
 
+    @property
+    def unavailable(self) -> str | None:
+        """Why this member refuses all clients of the service, or None."""
+
     def welcome(self, connection: Any, transport: asyncio.Transport) -> None:
         """Register a new connection."""
 

@@ -319,6 +319,8 @@ class HttpResponder:
         headers = [("Content-Type", response.content_type), *response.headers, *more]
         if self._connection.closing or self._receiving:  # or the client would lose a request
             headers.append(("Connection", "close"))
+        elif self._connection.port.unavailable and ("Connection", "close") not in headers:
+            headers.append(("Connection", "close"))  # a load balancer can then pick another member
         reason = HTTPStatus(response.status).phrase
         return h11.Response(status_code=response.status, headers=headers, reason=reason)
 

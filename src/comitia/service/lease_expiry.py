@@ -95,13 +95,11 @@ class LeaseExpiry:
         for name, renewal in deadlines.in_turn(min(2 * (len(deadlines) - older), older)):
             if self._machine.expire(name, renewal) is None:
                 deadlines.forget(name)
-        # The gate refuses the expiries of a damaged leader, so its followers propose them.
-        proposes = service.leads or (service.contents and service.contents.leader_damaged)
         for name, renewal in deadlines.over(MAX_EXPIRING - self._expiring):
             command = self._machine.expire(name, renewal)
             if command is None:
                 deadlines.forget(name)
-            elif proposes and self._served:
+            elif self._served and service.proposes_expiry:
                 mark("lease.expired")
                 self._expiring += 1
                 service.write([command], sum(map(len, command)), self._expired)

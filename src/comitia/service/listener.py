@@ -43,6 +43,10 @@ class Listener(Reporter, Generic[C]):
 
     full = b""
     """The error that a client receives if there are too many clients."""
+    refuses_requests = False
+    """Whether connections themselves refuse requests while the service is `unavailable`, and go on
+    answering health checks.  Otherwise each new client gets `unavailable_reply`.
+    """
 
     def __init__(self, intake: FlowControl, max_clients: int = 10_000) -> None:
         """Create a listener for at most `max_clients` clients.  `intake` counts the member's
@@ -68,7 +72,6 @@ class Listener(Reporter, Generic[C]):
         self._cluster: ClusterInfo | None = None
         self._closed = False
         self._last_id = 0
-        self._unavailable: str | None = None
         intake.on_room(lambda: self.budget.scheduler.wake())
 
     def connection(self) -> C:
@@ -105,8 +108,13 @@ class Listener(Reporter, Generic[C]):
         assert self._cluster is not None, "the member does not serve yet"
         return self._cluster
 
+    @property
+    def awaited(self) -> str | None:
+        """What `prepare` will wait for, if anything; the other listeners then open first."""
+        return None
+
     async def prepare(self) -> None:
-        """Do what must precede the first client of any listener; the member has caught up by now.
+        """Do what must precede the first client; the member has caught up by now.
 
         Every member does this, even if the port is off.
         """
@@ -204,11 +212,18 @@ class Listener(Reporter, Generic[C]):
             await asyncio.sleep(0.01)
 
     def set_unavailable(self, reason: str | None) -> None:
-        """Disconnect all clients at once, and reject new ones, until the `reason` is None."""
-        self._unavailable = reason
-        if reason is not None:
+        """Give clients their protocol's temporary error, until the `reason` is None.
+
+        Connected clients are disconnected first: their writes in flight may still take effect, and
+        their watches would miss events.
+        """
+        before, self.unavailable = self.unavailable, reason
+        if reason is not None and before is None:
             for connection in list(self.connections.values()):
                 connection.abort()
+
+    def unready(self) -> str | None:
+        return self.unavailable or (self._cluster.not_applying if self._cluster else None)
 
     def unavailable_reply(self, reason: str) -> bytes:
         """Return the error for a client of an unavailable service, if its protocol has one."""
@@ -217,11 +232,6 @@ class Listener(Reporter, Generic[C]):
     def welcome(self, connection: C, transport: asyncio.Transport) -> None:
         """Register a new connection, or reject it if there are too many."""
         if self._closed:  # the loop accepted it just before the listener closed
-            connection.close()
-            return
-        if self._unavailable is not None:
-            self.failures += 1
-            transport.write(self.unavailable_reply(self._unavailable))
             connection.close()
             return
         if not self._makes_room():
@@ -236,6 +246,10 @@ class Listener(Reporter, Generic[C]):
         connection.address = address_of(transport.get_extra_info("peername"))
         connection.local_address = address_of(transport.get_extra_info("sockname"))
         self.connections[connection.id] = connection
+        if self.unavailable is not None and not self.refuses_requests:
+            self.failures += 1
+            transport.write(self.unavailable_reply(self.unavailable))
+            connection.finish_after_input()
 
     def _makes_room(self) -> bool:
         """Return whether another client can be accepted.

@@ -125,6 +125,10 @@ class MachineBackend:
         """
         return self.service.usable < self._needs
 
+    def unready(self) -> str | None:
+        """Return why the commands are refused, if this backend is `outdated`."""
+        return self.refusal.text if self.outdated else None
+
     def report(self, summary: operator_statistics.Summary, listens: bool) -> None:
         """Add the size of this state machine's data, and its quota, to the status report `summary`.
 
@@ -137,7 +141,7 @@ class MachineBackend:
             summary.stored["quota_bytes"] = self.quota.limit
         if self.quota.safe:
             summary.stored["safe_bytes"] = self.quota.safe
-        if listens and self.outdated:
+        if listens and self.outdated and self.refusal is OUTDATED:
             summary.alarms[operator_statistics.OUTDATED] = (
                 "its clients are refused until every member has a version that knows the service"
             )

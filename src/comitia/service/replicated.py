@@ -300,6 +300,15 @@ class ReplicatedService(BaseService):
         return self._node.leader == self.member
 
     @property
+    def proposes_expiry(self) -> bool:
+        """Whether this member expires leases and keys: it leads, or its leader cannot do that."""
+        return self.leads or self.host.leader_impaired
+
+    @property
+    def unavailable(self) -> Mapping[str, str]:
+        return self.gate.closed
+
+    @property
     def takes_writes(self) -> bool:
         """Whether writes can succeed now: this member knows a leader, and no full disk blocks its
         writes.
@@ -634,7 +643,7 @@ class ReplicatedService(BaseService):
         if not self.member:
             return  # the host runs, but clients are not served yet
         now_ms, waiting = self.host.now_ms(), self._proposals.batches
-        leads = self.leads and self.no_writes is None
+        leads = self.proposes_expiry and self.no_writes is None
         behind = sum(not each.pending.commands for each in waiting) >= MAX_EMPTY_BATCHES
         if leads and not behind and self.machine.due(now_ms):
             self._writes.append(PendingBatch(now_ms))

@@ -11,12 +11,10 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Mapping
-from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from comitia.machines.state_machine import LeaseOwner
 from comitia.service.auth import Authenticator
-from comitia.service.availability import ServiceGate
 from comitia.service.backend import BaseService
 from comitia.service.client_budget import ClientBudget
 from comitia.service.cluster_info import ClusterInfo
@@ -34,6 +32,8 @@ if TYPE_CHECKING:
 
 CATCH_UP_S = 5.0
 """How long clients wait for a starting member to catch up with the log, which needs a majority."""
+PREPARE_S = 3.0
+"""A listener that needs longer to open counts as unavailable, and the member as started."""
 RETRY_S = 0.1
 """The pause between two attempts to catch up."""
 
@@ -61,15 +61,17 @@ class Server:
         """Limits the data of each service, if the protocol has a log."""
         if isinstance(application, ReplicatedService):
             self.quotas = QuotaManager(application)
-            application.gate.on_change.append(partial(self._follow, application.gate))
+            application.gate.on_change.append(self._update_availability)
             if isinstance(application.machine, LeaseOwner):
                 self.leases = LeaseExpiry(application, application.machine)
         self._lease_recovery: LeaseRecovery | None = None
         self._waited = False
+        self._preparing: dict[str, str] = {}  # what each listener that opens late waits for
 
-    def _follow(self, gate: ServiceGate) -> None:
+    def _update_availability(self) -> None:
+        reasons = {**self._preparing, **self.application.unavailable}
         for name, listener in self.listeners.items():
-            listener.set_unavailable(gate.closed.get(name))
+            listener.set_unavailable(reasons.get(name))
 
     def encrypt(self, tls: ssl.SSLContext, optional: bool = False) -> None:
         """Use TLS on all listeners; if it is `optional`, clients may also connect without."""
@@ -132,13 +134,30 @@ class Server:
         if self.leases is not None and isinstance(self.application, ReplicatedService):
             self._lease_recovery = LeaseRecovery(self.application, self.leases.present)
             self._lease_recovery.start()
-        for listener in self.listeners.values():
+        cluster, sockets = ClusterInfo(host), dict(self._bound(listen))
+
+        async def open_listener(listener: Listener[Any]) -> None:
             await listener.prepare()
-        cluster = ClusterInfo(host)
-        for listener in self.listeners.values():
             listener.join(cluster)
-        for listener, at in self._bound(listen):
-            await listener.open(host, at)
+            if listener in sockets:
+                await listener.open(host, sockets[listener])
+
+        late = {name: what for name, each in self.listeners.items() if (what := each.awaited)}
+        for name, listener in self.listeners.items():
+            if name not in late:
+                await open_listener(listener)
+        # A short wait is part of the start, and no reason for an alarm.
+        timer = asyncio.get_running_loop().call_later(PREPARE_S, self._report_open, late)
+        try:
+            for name in late:
+                await open_listener(self.listeners[name])
+        finally:
+            timer.cancel()
+        self._report_open({})
+
+    def _report_open(self, preparing: dict[str, str]) -> None:
+        self._preparing = preparing
+        self._update_availability()
         self.application.reporters = self.reporters()
         self.application.budget_usage = self._budget_usage
 

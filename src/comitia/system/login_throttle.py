@@ -1,7 +1,8 @@
 """Throttles password guessing: after many different wrong passwords, a client address must wait.
 
 Repeating the same wrong password does not count, so a program with an outdated password does not
-lock out other clients at its address.
+lock out other clients at its address.  Each service counts by itself (`scoped`), so that the
+visitors of one, behind a proxy, do not lock the proxy's machine out of the others.
 """
 
 from __future__ import annotations
@@ -52,16 +53,22 @@ class LoginThrottle:
         self._wrong.setdefault(home, {}).setdefault(hash((user, password)), time.monotonic())
 
 
+def scoped(source: str, scope: str) -> str:
+    """Return a source whose wrong passwords count apart from the others of the address `source`."""
+    return f"{source or 'there'} for {scope}" if scope else source
+
+
 def _home(source: str) -> str:
     """Return the key under which failed logins from the IP address `source` are counted.
 
     That is the address itself for IPv4, and its /64 prefix for IPv6, where one client controls a
     whole /64.
     """
+    host, _, scope = source.partition(" ")
     try:
-        address = ip_address(source.partition("%")[0])
+        address = ip_address(host.strip("[]").partition("%")[0])
     except ValueError:  # a Unix socket of this machine has no address
         return source
-    if not isinstance(address, IPv6Address):
-        return source
-    return str(address.ipv4_mapped or address.packed[:8])
+    if isinstance(address, IPv6Address):
+        host = str(address.ipv4_mapped or address.packed[:8])
+    return f"{host} {scope}"

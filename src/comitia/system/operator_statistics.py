@@ -24,6 +24,8 @@ EXAMINED: Final = 5000
 """The most entries that a service examines for the keys of an excerpt, and for its locks."""
 OUTDATED: Final = "OUTDATED"
 """The alarm of a service that waits for the end of an upgrade."""
+UNAVAILABLE: Final = "UNAVAILABLE"
+"""The alarm of a service that refuses all its clients at some member."""
 
 
 class Summary(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -99,6 +101,13 @@ class Excerpt(msgspec.Struct, kw_only=True):
 
 class Reporter:
     """Reports on one service to operators; a subclass overrides the methods that it needs."""
+
+    unavailable: str | None = None
+    """Why this member refuses all clients of the service; anybody may read the text."""
+
+    def unready(self) -> str | None:
+        """Return why the service's clients should go to another member, or None."""
+        return self.unavailable
 
     def summary(self) -> Summary:
         """Return the service's current statistics and alarms, which anybody may read."""

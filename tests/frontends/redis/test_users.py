@@ -75,6 +75,8 @@ def test_who_guesses_passwords_waits_and_who_repeats_an_old_one_hinders_nobody(
     for password in ("guess", "secret"):
         with pytest.raises(redis.AuthenticationError, match=r"not looked at: .*try again in"):
             client(password=password).ping()
+    for number in range(DIFFERENT):  # the admin port counts by itself
+        assert not stage.front.admits("default", f"guess {number}", "127.0.0.1")
     with pytest.raises(TooManyAttempts):
         stage.front.admits("default", "secret", "127.0.0.1")
     assert stage.front.admits("default", "secret", "127.0.0.2")

@@ -11,14 +11,17 @@ import msgspec
 from comitia.engine.checksummed_database import ChecksummedDatabase
 from comitia.engine.couchdb import blobs
 from comitia.engine.couchdb import messages as m
+from comitia.engine.couchdb.machine import NO_JAVASCRIPT
 from comitia.engine.couchdb.reads import answer
+from comitia.engine.couchdb.sandbox import has_javascript
 from comitia.engine.couchdb.snapshot_reader import SnapshotReader
 from comitia.engine.couchdb.tables import SCHEMA, Tables
 from comitia.engine.couchdb.trees import Trees, remove_bodies
+from comitia.engine.couchdb.validation import validators
 from comitia.engine.database import Database
 from comitia.engine.executor import Call, Executor
 from comitia.engine.messages import EngineCommand
-from comitia.wire.couchdb.documents import USERS
+from comitia.wire.couchdb.documents import DESIGN, USERS
 from comitia.wire.couchdb.errors import CouchError, ErrorFields
 
 SWEEP_ROWS: Final = 1000
@@ -42,6 +45,25 @@ class CouchExecutor(Executor):
             self._sql(f"BEGIN; {SCHEMA} COMMIT")
         self._reader = SnapshotReader(database)
         self._swept = False
+        self._unvalidated: set[int] = set()  # the databases whose validation cannot run here
+        self._changed_designs: set[int] = set()
+        if not has_javascript():
+            self._changed_designs = {db for (db,) in self._sql("SELECT db FROM dbs")}
+            self._note_validators()
+
+    def _note_validators(self) -> None:
+        """Update `_unvalidated`.  Only some members do this, so it is no part of a command."""
+        while self._changed_designs:
+            db = self._changed_designs.pop()
+            exists = self._sql("SELECT name FROM dbs WHERE db = ?", (db,)).get
+            if exists and validators(Tables(self._sql, db)):
+                self._unvalidated.add(db)
+            else:
+                self._unvalidated.discard(db)
+
+    def alarms(self) -> dict[str, str]:
+        advice = "writes that validate_doc_update must check are refused: pip install 'comitia[js]'"
+        return {NO_JAVASCRIPT: advice} if self._unvalidated else {}
 
     @classmethod
     def open_database(cls, directory: Path, name: str, options: dict[str, Any]) -> Database:
@@ -50,6 +72,7 @@ class CouchExecutor(Executor):
     def execute_batch(self, commands: Sequence[EngineCommand]) -> list[Any]:
         self._swept = False
         results = super().execute_batch(commands)
+        self._note_validators()
         if self._swept:  # the file shrinks at a checkpoint, and a full disk admits no more writes
             self._sql("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
         return results
@@ -100,6 +123,7 @@ class CouchExecutor(Executor):
             case m.Drop(db):
                 sql("UPDATE dbs SET name = NULL, compacted = NULL WHERE db = ?", (db,))
                 self.database.publish(db)
+                self._unvalidated.discard(db)
             case m.Alter(db, security, revs_limit):
                 sql(
                     "UPDATE dbs SET security = coalesce(?, security), "
@@ -123,6 +147,8 @@ class CouchExecutor(Executor):
             except CouchError as error:
                 results.append(error.args)
         trees.save()
+        if not has_javascript() and any(each.id.startswith(DESIGN) for each in command.documents):
+            self._changed_designs.add(command.db)
         if trees.seq != seq:
             self.database.publish(command.db)
         return results

@@ -25,6 +25,8 @@ RULES_CHANGED: Final = "RULES_CHANGED"
 """The reply to a command that was checked against outdated rules, and has no effect."""
 VERSIONS: Final = 1024
 """Keys share this many versions, so the state in memory is small with any number of databases."""
+NO_JAVASCRIPT = "NOJS"
+"""The alarm of a member that lacks the extra `js`, while a database has a validation function."""
 
 
 class CouchDb(EngineMachine):

@@ -16,7 +16,7 @@ from comitia.frontends.couchdb.settings import MAX_ITERATIONS, Settings
 from comitia.service.auth import AccessLevel, Authenticator
 from comitia.system import random, time
 from comitia.system.http_authorization import parse_authorization
-from comitia.system.login_throttle import LoginThrottle, TooManyAttempts
+from comitia.system.login_throttle import LoginThrottle, TooManyAttempts, scoped
 from comitia.wire.couchdb.errors import forbidden, unauthorized, unavailable
 
 SERVICE: Final = "couchdb"
@@ -120,7 +120,7 @@ class Logins:
             if caller is not None and (
                 await self._verifies(account, name, password, source)
                 if account
-                else self._guard.verifies(_cluster_name(name), password, source)
+                else self._guard.verifies(_cluster_name(name), password, source, SERVICE)
             ):
                 return caller
         except TooManyAttempts as error:  # the password may be right, so the client must go on
@@ -150,7 +150,7 @@ class Logins:
 
     async def _verifies(self, account: Account, name: str, password: str, source: str) -> bool:
         # Behind a proxy all users have one address, and one user must not lock out the others.
-        attempt = f"{source} for {name}".replace("%", "%25"), name.encode(), password.encode()
+        attempt = scoped(source, name), name.encode(), password.encode()
         self._throttle.check(*attempt)
         login = hmac.digest(self._pepper, msgspec.msgpack.encode((account, password)), "sha256")
         if login in self._verified:

@@ -11,7 +11,7 @@ from comitia.frontends.couchdb.call import Call, Service, reply
 from comitia.frontends.couchdb.server_api import VERSION
 from comitia.service.http import HttpConnection, HttpRequest, HttpResponder, HttpResponse
 from comitia.system.addresses import Address
-from comitia.wire.couchdb.errors import CouchError, bad_request, forbidden
+from comitia.wire.couchdb.errors import CouchError, bad_request, forbidden, unavailable
 
 if TYPE_CHECKING:
     from comitia.frontends.couchdb.listener import CouchListener
@@ -54,6 +54,9 @@ class CouchConnection(HttpConnection):
         origin = request.headers.get("origin")
         preflight = request.method == "OPTIONS" and origin is not None
         if not (preflight and service.hub.last_settings.allows_origin(origin or "")):
+            is_probe = request.path == "/_up"
+            if (reason := listener.unready() if is_probe else listener.unavailable) is not None:
+                raise unavailable(reason)
             await service.hub.barrier()  # otherwise a browser could not show a 503 to its page
             settings = await service.hub.settings()
             reads = request.method in ("GET", "HEAD")

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from typing import TYPE_CHECKING
 
-from comitia.engine.couchdb.machine import CouchDb
+from comitia.engine.couchdb.machine import NO_JAVASCRIPT, CouchDb
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.operator_statistics import Summary
@@ -18,6 +17,8 @@ if TYPE_CHECKING:
 
 class CouchListener(Listener["CouchConnection"]):
     """Accepts the CouchDB clients of one member."""
+
+    refuses_requests = True
 
     def __init__(self, backend: MachineBackend, machine: CouchDb) -> None:
         super().__init__(backend.intake)
@@ -32,16 +33,20 @@ class CouchListener(Listener["CouchConnection"]):
         self._service = self._service or Service(self.backend, self.machine)
         return CouchConnection(self, self._service)
 
-    def unavailable_reply(self, reason: str) -> bytes:
-        body = json.dumps({"error": "service_unavailable", "reason": reason}).encode()
-        return (
-            b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\n"
-            b"Connection: close\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
-        )
-
     def welcome(self, connection: CouchConnection, transport: asyncio.Transport) -> None:
         super().welcome(connection, transport)
         self.note_stranger(connection.id, self.backend.guard.protected)
+
+    def unready(self) -> str | None:
+        return super().unready() or self.backend.unready() or self._lacks_javascript()
+
+    def _lacks_javascript(self) -> str | None:
+        """Return the alarm about JavaScript, unless no other member would serve clients better."""
+        if (alarm := self.machine.alarms.get(NO_JAVASCRIPT)) is None:
+            return None
+        others = {*self.cluster.members}.intersection(self.cluster.connected)
+        lacking = self.backend.service.host.members_without("quickjs-ng")
+        return alarm if others.difference(lacking) else None
 
     def summary(self) -> Summary:
         summary = super().summary()
@@ -49,6 +54,7 @@ class CouchListener(Listener["CouchConnection"]):
         summary.local["feeds"] = len(self._service.watchers) if self._service else 0
         self.backend.report(summary, bool(self.port))
         summary.stored["size_bytes"] = self.machine.file_bytes
+        summary.alarms |= self.machine.alarms
         if self.machine.disk_low:
             summary.alarms["NOSPACE"] = "writes are refused: make room on the disk of this member"
         return summary

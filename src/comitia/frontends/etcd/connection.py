@@ -253,6 +253,10 @@ class EtcdConnection(ClientConnection):
             if len(data) < 4 and PREFACE.startswith(data):
                 self._first = data
                 return
+            if self.port.unavailable is not None and data[:4] == PREFACE[:4]:
+                # gRPC reports UNAVAILABLE, and picks another member only if the handshake fails.
+                self.close()
+                return
             self._http = self._transport_for(self, data)
         unwritten = self._http.feed(data)
         if self._batches:

@@ -97,7 +97,7 @@ class CredentialChecker:
         user, backend = user or "default", self._backend
         right = backend.guard.right(SERVICE, user) if backend.guard.protected else AccessLevel.NONE
         least = AccessLevel.SERVICE if backend.usable >= 3 else AccessLevel.OPERATOR
-        if right < least or not backend.guard.verifies(user, password, host_of(client)):
+        if right < least or not backend.guard.verifies(user, password, host_of(client), "etcd"):
             return None
         self._rights[user] = right
         logins = self._logins.setdefault(client, {})

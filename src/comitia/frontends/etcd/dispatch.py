@@ -91,7 +91,7 @@ class Dispatcher:
         etcd = MachineClient(backend, machine)
         self._reads = ReadService(etcd, writer, sliced_reads, self._start, self.respond)
         self.watches = WatchService(backend, machine, writer, self.spawn)
-        self._pages = HealthPages(etcd, cluster, self.spawn)
+        self._pages = HealthPages(etcd, listener, self.spawn)
         self._async_handlers: dict[str, AsyncHandler] = (
             AuthService(etcd, self._checker).handlers
             | MaintenanceService(etcd, cluster, writer, sliced_reads, reclaim_space).handlers
@@ -127,7 +127,9 @@ class Dispatcher:
         """
         name = call.method.name
         judged = call.credentials or (self._machine.users.secret and name in _LOGGED)
-        if judged and name not in _UNAUTHENTICATED and self._checker.refusal(call.credentials):
+        if self._listener.unavailable is not None:
+            call.end(NOT_SENT)
+        elif judged and name not in _UNAUTHENTICATED and self._checker.refusal(call.credentials):
             # Keep unauthenticated requests out of the log.  This member may not know the user yet,
             # so it catches up before it refuses.
             call.pending += 1

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 from urllib.parse import parse_qs
 
 import msgspec
@@ -12,7 +13,7 @@ from comitia.frontends.etcd.command_submission import MachineClient
 from comitia.frontends.etcd.monitoring import CLUSTER_VERSION, VERSION, alarm_name, alarms
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import EtcdError
-from comitia.service.cluster_info import ClusterInfo
+from comitia.service.listener import Listener
 
 JSON, TEXT = "application/json", "text/plain; charset=utf-8"
 CHECKS = {
@@ -31,8 +32,9 @@ _json = msgspec.json.encode
 class HealthPages:
     """Serves the HTTP endpoints of one member; they need no credentials and reveal no keys."""
 
-    def __init__(self, etcd: MachineClient, cluster: ClusterInfo, spawn: Spawn) -> None:
-        self._etcd, self._cluster, self._spawn = etcd, cluster, spawn
+    def __init__(self, etcd: MachineClient, listener: Listener[Any], spawn: Spawn) -> None:
+        self._etcd, self._cluster, self._spawn = etcd, listener.cluster, spawn
+        self._listener = listener
 
     def serve(self, path: str, query: str, answer: SendPage) -> None:
         """Serve an HTTP request for a health, version or metrics endpoint.
@@ -94,6 +96,8 @@ class HealthPages:
     async def _read_failure(self) -> str | None:
         if self._cluster.view.leader is None:  # a probe would time out before the read fails
             return errors.NO_LEADER.text
+        if reason := self._listener.unavailable or self._cluster.not_applying:
+            return reason
         try:
             await self._etcd.sync()
         except EtcdError as refused:

@@ -29,6 +29,8 @@ carries gRPC.
 class EtcdListener(Listener["EtcdConnection"]):
     """Accepts the etcd clients of one member; also compacts history and enforces the quota."""
 
+    refuses_requests = True
+
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
@@ -57,6 +59,9 @@ class EtcdListener(Listener["EtcdConnection"]):
     @property
     def _watch_count(self) -> int:
         return self._dispatcher.watches.count if self._dispatcher else 0
+
+    def unready(self) -> str | None:
+        return super().unready() or self.backend.unready()
 
     def summary(self) -> Summary:
         summary, counted = super().summary(), {"requests": 0, "errors": 0, "failures": 0}

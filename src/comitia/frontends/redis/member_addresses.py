@@ -2,7 +2,7 @@
 
 Every member gives the same answer, in Redis' terms: the leader is the master, and the others are
 its replicas, although all of them accept all commands.  If the protocol has no leader, or the
-leader has no Redis port, the first running member with such a port counts as the master.
+leader serves no Redis clients, the first running member that does counts as the master.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class ReplicationView:
         self.min_replicas = (view.quorum or len(view.voters) // 2 + 1) - 1
         if running[self.id] is None:
             return  # this member has no address to announce, so `here` is the only one
-        members = {*view.voters, *view.learners, self.id}
+        members = {id for id in (*cluster.members, self.id) if cluster.is_available("redis", id)}
         self.addresses = {id: at for id, at in running.items() if id in members and at is not None}
         if view.leader in self.addresses:
             self.leader = view.leader

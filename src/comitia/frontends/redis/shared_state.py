@@ -20,7 +20,7 @@ from comitia.frontends.redis.memory_usage import used_bytes
 from comitia.frontends.redis.permissions import AccessControl, plain_commands
 from comitia.frontends.redis.pipeline_abort import NOT_LOADED
 from comitia.frontends.redis.stats_command_names import RedisCommandNaming
-from comitia.frontends.redis.store_setting import apply_store_setting
+from comitia.frontends.redis.store_setting import apply_store_setting, awaited_store
 from comitia.frontends.redis.subscriptions import Subscriptions
 from comitia.machines.redis.command_spec import OUT_OF_MEMORY, CommandTable
 from comitia.machines.redis.databases import COUNT
@@ -32,6 +32,7 @@ from comitia.service.listener import Listener
 from comitia.service.replicated import ReplicatedService
 from comitia.system.addresses import Address
 from comitia.system.operator_statistics import Reporter, Summary
+from comitia.wire.redis.outcomes import not_executed
 
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
@@ -95,6 +96,13 @@ class ServerState(Listener[ClientState]):
         """
         self.load(True)
         await self.start(listen)
+
+    @property
+    def awaited(self) -> str | None:
+        service = self._restored
+        if not isinstance(service, ReplicatedService):
+            return None
+        return awaited_store(service, databases_of(service))
 
     async def prepare(self) -> None:
         service = self._restored
@@ -188,7 +196,7 @@ class ServerState(Listener[ClientState]):
         self.backend = RefusingBackend(NOT_LOADED) if loading else self._restored
 
     def unavailable_reply(self, reason: str) -> bytes:
-        return b"-LOADING %b\r\n" % reason.encode()
+        return b"-%b\r\n" % not_executed("LOADING", " ".join(reason.split())).encode()
 
     def welcome(self, connection: ClientState, transport: asyncio.Transport) -> None:
         """Register a new client, and log it in if no password is needed."""

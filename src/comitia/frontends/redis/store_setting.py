@@ -30,6 +30,16 @@ class StoreConflict(Error, ValueError):
         )
 
 
+def awaited_store(service: ReplicatedService, machine: Redis) -> str | None:
+    """Return what `apply_store_setting` would wait for, or None."""
+    if service.settings.store != "disk" or machine.store == "disk":
+        return None
+    return (
+        "store = disk waits until all members run, are upgraded and have the extra `store`; "
+        "leave the setting out if the cluster has Redis keys already"
+    )
+
+
 async def apply_store_setting(service: ReplicatedService, machine: Redis) -> None:
     """Return once the cluster uses the store that this member's settings name, if they name one.
 

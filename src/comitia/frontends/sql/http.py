@@ -13,7 +13,7 @@ from comitia.frontends.sql.http_errors import error_response, refusal
 from comitia.service.http import HttpRequest, HttpResponder, HttpResponse
 from comitia.system.addresses import Address
 from comitia.system.http_authorization import parse_authorization
-from comitia.wire.hrana import HranaError
+from comitia.wire.hrana import UNAVAILABLE, Error, HranaError
 
 if TYPE_CHECKING:
     from comitia.frontends.sql.connection import SqlConnection
@@ -32,6 +32,8 @@ _ROUTES: Final = {
 }
 """The methods of each endpoint."""
 _VERSIONS: Final = ("v1", "v2", "v3")
+_HEALTH: Final = ("health", "readyz")
+"""The health checks of libSQL's server and of rqlite."""
 _NOT_FOUND: Final = (
     "this is Comitia's SQL port: it serves Hrana (/v2/pipeline) and rqlite's API (/db/query)"
 )
@@ -55,6 +57,8 @@ class HttpSession(HttpResponder):
             return refusal(400, "there are no WebSockets here: use a URL that begins with http")
         if request.method == "GET" and endpoint in _VERSIONS:  # clients probe for versions
             return HttpResponse(200, b"{}")
+        if request.method in ("GET", "HEAD") and not api and endpoint in _HEALTH:
+            return self._health()
         if (methods := _ROUTES.get((api, endpoint))) is None or len(prefix) > 3:
             return refusal(404, _NOT_FOUND)
         if request.method not in methods:
@@ -69,6 +73,12 @@ class HttpSession(HttpResponder):
             return await self._hrana.serve(request, user, database, endpoint)
         except HranaError as failure:
             return error_response(failure.error)
+
+    def _health(self) -> HttpResponse:
+        reason = self._listener.unready()
+        if reason is None and self._listener.cluster.view.leader is None:
+            reason = "no leader is known"
+        return error_response(Error(reason, UNAVAILABLE)) if reason else HttpResponse(200, b"{}")
 
     def _refuse_browser(self, request: HttpRequest) -> HttpResponse | None:
         """Refuse what a page of any site can make its visitor's browser send to this port."""

@@ -33,6 +33,8 @@ MAX_STREAMS: Final = 10_000
 class SqlListener(Listener["SqlConnection"]):
     """Accepts the SQL clients of one member, and opens their streams."""
 
+    refuses_requests = True
+
     def __init__(self, backend: MachineBackend, machine: Sql) -> None:
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
@@ -63,6 +65,20 @@ class SqlListener(Listener["SqlConnection"]):
         super().welcome(connection, transport)
         self.note_stranger(connection.id, self.backend.guard.protected)
 
+    def set_unavailable(self, reason: str | None) -> None:
+        super().set_unavailable(reason)
+        if reason is not None:  # streams of HTTP outlive their connections
+            for stream in self._streams:
+                asyncio.get_running_loop().call_soon(stream.close)  # after this batch of the log
+
+    def _check_available(self) -> None:
+        if self.unavailable is not None:
+            from comitia.engine.sql.errors import failure
+            from comitia.wire.hrana import UNAVAILABLE
+
+            self.failures += 1
+            raise failure(UNAVAILABLE, self.unavailable)
+
     # -- legacy databases --
 
     def start_maintenance(self) -> None:
@@ -84,13 +100,14 @@ class SqlListener(Listener["SqlConnection"]):
         """Raise HranaError unless the credentials allow SQL.  `source` is the client's host."""
         from comitia.engine.sql.errors import failure
 
+        self._check_available()
         guard, user = self.backend.guard, user or "default"
         if user == "default" and not guard.protected:
             return
         if not password:
             raise failure("UNAUTHORIZED", "this cluster needs a password")
         try:
-            if self.may_use(user) and guard.verifies(user, password, source):
+            if self.may_use(user) and guard.verifies(user, password, source, SERVICE):
                 return
         except TooManyAttempts as error:
             raise failure("UNAUTHORIZED", str(error)) from None
@@ -136,6 +153,7 @@ class SqlListener(Listener["SqlConnection"]):
         from comitia.frontends.sql.stream import Stream
         from comitia.wire.hrana import UNAVAILABLE, Options
 
+        self._check_available()
         options = options or Options()
         database = options.database.lower()
         if (right := self._right(user, database)) is DatabaseRight.NONE:
@@ -178,6 +196,9 @@ class SqlListener(Listener["SqlConnection"]):
         return sqlite_version().encode() if question == b"sqlite" else b""
 
     # -- operators --
+
+    def unready(self) -> str | None:
+        return super().unready() or self.backend.unready()
 
     def summary(self) -> Summary:
         summary, machine = super().summary(), self.machine

@@ -120,7 +120,9 @@ class ClientAuthenticator:
         right, digest = self._right(user), acl.digest_of(secret)
         words = user.decode("utf-8", "replace"), password.decode("utf-8", "replace")
         try:
-            logs_in = right > AccessLevel.NONE and self._guard.verifies(*words, _source(client))
+            logs_in = right > AccessLevel.NONE and self._guard.verifies(
+                *words, _source(client), "zookeeper"
+            )
         except TooManyAttempts as error:  # the client tries again, as after any lost connection
             self._warn(str(error))
             client.close()

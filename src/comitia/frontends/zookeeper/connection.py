@@ -193,6 +193,10 @@ class ZooKeeperConnection(ClientSession):
             return
         if found is None:
             return
+        if self.server.unavailable is not None:  # as in ZooKeeper, the client sees ConnectionLoss
+            self.server.failures += 1
+            self.close()
+            return
         connect, self._first = found
         settings = self.server.backend.settings
         timeout_ms = max(connect.timeout_ms, settings.zookeeper_min_session_timeout_ms)

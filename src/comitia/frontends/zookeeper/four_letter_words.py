@@ -250,7 +250,7 @@ def answer(info: ServerInfo, word: bytes) -> Answer | None:
         return None
     if word in _PRIVATE and info.backend.guard.protected:
         return word + b" is not executed because this cluster has a password.\n"
-    if word != b"envi" and (info.backend.outdated or not info.backend.facts()["leader"]):
+    if word != b"envi" and (info.listener.unready() or not info.backend.facts()["leader"]):
         return b"null" if word == b"isro" else NOT_SERVING.encode() + b"\n"
     steps = _joined(lines(info), "\n" * (word != b"isro"))
     return steps if word in _LONG else run_to_completion(steps)

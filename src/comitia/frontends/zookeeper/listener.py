@@ -49,6 +49,8 @@ log = Logger("comitia")
 class ZooKeeperListener(Listener["ZooKeeperConnection"]):
     """Accepts the ZooKeeper clients of one member, and holds the state that they share."""
 
+    refuses_requests = True
+
     def __init__(self, backend: MachineBackend, machine: ZooKeeper) -> None:
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
@@ -173,6 +175,9 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
             log.warning("ZooKeeper clients refused", reason=reason)
 
     # -- for operators --
+
+    def unready(self) -> str | None:
+        return super().unready() or self.backend.unready()
 
     def summary(self) -> Summary:
         summary = super().summary()

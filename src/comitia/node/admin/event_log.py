@@ -21,6 +21,7 @@ from comitia import __version__
 from comitia.kernel.cluster_time import AGREE_MS
 from comitia.node.admin.fault_tolerance import troubles_of
 from comitia.node.admin.integrity import content_facts
+from comitia.node.admin.service_health import summaries
 from comitia.node.host import Host
 from comitia.system.io_thread import IOThread
 from comitia.system.periodic import PeriodicTimer
@@ -115,8 +116,8 @@ class EventLog:
         error_ms = host.clocks.error_ms
         ahead = "ahead" if error_ms > 0 else "behind"
         yield "clock", f"the clock is {ahead} of the others'" if abs(error_ms) > AGREE_MS else ""
-        for name, reporter in host.application.reporters.items():
-            alarms = ", ".join(reporter.summary().alarms)
+        for name, summary in summaries(host).items():
+            alarms = ", ".join(summary.alarms)
             yield f"alarm {name}", alarms and f"{name} has the alarm {alarms}"
         yield from content_facts(host)
         troubles = [each for each in troubles_of(host) if not each.startswith("the disk")]

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 SILENT_S: Final = 2.5
 """A member that has answered no ping for this long is unhealthy, though still connected."""
+NOT_APPLYING: Final = "it has stopped applying the log, because a service waits for its files"
 
 
 class MemberHealth(Record):
@@ -75,6 +76,8 @@ def troubles_of(host: Host) -> Iterator[str]:
         yield reason
     if (reason := host.storage.stuck or host.storage.low) is not None:
         yield f"the disk takes no writes: {reason}"
+    if host.backlog.stuck:
+        yield NOT_APPLYING
     yield from damage_of(host)
 
 
@@ -130,6 +133,8 @@ def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
         yield reason
     if report.disk is not None:
         yield f"the disk takes no writes: {report.disk}"
+    if report.stuck:
+        yield NOT_APPLYING
     if report.damaged:
         yield damaged_services(report.damaged)
     if not host.handover.kept_up(report):

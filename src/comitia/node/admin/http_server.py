@@ -20,6 +20,7 @@ from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
+from starlette.types import Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from comitia.kernel import Replica, replace
@@ -30,6 +31,7 @@ from comitia.node.admin.integrity import repair_events
 from comitia.node.admin.json_http import error_response, json_response, read_body, reject_cross_site
 from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
 from comitia.node.admin.profiling import sample_stacks, set_log_level
+from comitia.node.admin.service_health import unready_services
 from comitia.node.admin.status import status, unready
 from comitia.node.admin.verification import Verifications, VerifyRequest
 from comitia.node.application_files import whole_digest
@@ -44,6 +46,7 @@ from comitia.system.addresses import Address
 from comitia.system.fork import compute_in_fork
 from comitia.system.http_authorization import parse_authorization
 from comitia.system.io_thread import IOThread
+from comitia.system.logging import Logger
 from comitia.system.login_throttle import TooManyAttempts
 
 OPERATION_S = 15.0
@@ -55,6 +58,8 @@ CONNECTIONS = 128
 """Beyond this many connections, idle ones are closed; fewer if the limit on open files is low."""
 LISTEN_BACKLOG = 32
 """How many connections may wait to be accepted."""
+
+log = Logger("comitia.host")
 
 
 class MembersChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -128,6 +133,7 @@ class AdminApi:
             routes=[
                 Route("/livez", self.livez),
                 Route("/readyz", self.readyz),
+                Route("/readyz/{service}", self.readyz),
                 Route("/metrics", self.metrics),
                 Route("/status", self.status),
                 Route("/events", self.happened),
@@ -157,14 +163,21 @@ class AdminApi:
     async def readyz(self, request: Request) -> Response:
         """Answer a readiness probe: 200 if this node is ready for clients, else 503.
 
-        With `?verbose`, the body says why the node is not ready; if it is ready, the body lists the
-        unhealthy members.
+        The path may name one service.  With `?verbose`, the body says why the node is not ready;
+        if it is ready, the body lists the unhealthy members and services.
         """
-        reasons = unready(self._host)
+        reasons, services = unready(self._host), unready_services(self._host)
+        if (name := request.path_params.get("service")) is not None:
+            if name not in services:
+                return PlainTextResponse(f"this node serves only {', '.join(services)}\n", 404)
+            if not reasons and (reason := services[name]) is not None:
+                reasons.append(reason)
         text = "ok\n" if not reasons else "not ready\n"
         if "verbose" in request.query_params:
-            members = [] if reasons else health(self._host).troubles
-            notes = reasons or [f"n{id} is in trouble: {reason}" for id, reason in members]
+            notes = reasons or [
+                *(f"n{id} is in trouble: {why}" for id, why in health(self._host).troubles),
+                *(f"{each} is not ready: {why}" for each, why in services.items() if why),
+            ]
             text += "".join(f"- {note}\n" for note in notes)
         return PlainTextResponse(text, 503 if reasons else 200)
 
@@ -339,7 +352,7 @@ class AdminApi:
             return error_response(409, str(error), again=not self._host.repair.doubt)
         except TimeoutError:
             return error_response(504, "no quorum answers: a copy might lack what was acknowledged")
-        return StreamingResponse(
+        return _BackupResponse(
             _joined(head, pieces),
             headers={"Comitia-Confirmed": "true" if confirm else "false"},
             media_type="application/octet-stream",
@@ -384,6 +397,16 @@ class AdminApi:
         except OSError as error:
             return error_response(500, f"not done: {error}")
         return json_response({"done": True})
+
+
+class _BackupResponse(StreamingResponse):
+    """Stays incomplete if the node gives the backup up, so that every HTTP client sees an error."""
+
+    async def stream_response(self, send: Send) -> None:
+        try:
+            await super().stream_response(send)
+        except (SnapshotBusy, OSError) as error:
+            log.warning("backup aborted", reason=str(error) or type(error).__name__)
 
 
 async def _joined(head: bytes, pieces: AsyncGenerator[bytes]) -> AsyncIterator[bytes]:

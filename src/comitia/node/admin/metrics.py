@@ -19,6 +19,7 @@ from prometheus_client.core import (
 
 from comitia import __version__
 from comitia.node.admin.fault_tolerance import health
+from comitia.node.admin.service_health import summaries, unready_services
 from comitia.node.admin.status import unready
 from comitia.node.content_report import ContentReport
 from comitia.node.host import Host
@@ -88,7 +89,7 @@ class Metrics:
             ("comitia_commands", "Commands of clients that were answered", intake.total),
             (
                 "comitia_hand_overs",
-                "Times this node led and handed over because of its disk",
+                "Times this node led and handed over because of its disk or its services",
                 host.handover.count,
             ),
             ("comitia_messages_shed", "Messages dropped while the disk was full", host.shed),
@@ -123,8 +124,7 @@ class Metrics:
         alarms = GaugeMetricFamily(
             "comitia_service_alarm", "1 for each alarm that is raised", labels=["service", "alarm"]
         )
-        for service, reporter in self._host.application.reporters.items():
-            summary = reporter.summary()
+        for service, summary in summaries(self._host).items():
             for figures, kind, scope in (
                 (summary.local, GaugeMetricFamily, "at this member"),
                 (summary.stored, GaugeMetricFamily, "in the cluster"),
@@ -137,9 +137,16 @@ class Metrics:
                     families[name].add_metric([service], value)
             for name in summary.alarms:
                 alarms.add_metric([service, name], 1)
-            yield from reporter.metrics()
+            yield from self._host.application.reporters[service].metrics()
         yield from families.values()
         yield alarms
+        ready = GaugeMetricFamily(
+            "comitia_service_ready", "Whether its clients may be sent here", labels=["service"]
+        )
+        node_is_ready = not unready(self._host)
+        for service, reason in unready_services(self._host).items():
+            ready.add_metric([service], float(node_is_ready and reason is None))
+        yield ready
 
     def _integrity(self) -> Iterator[Metric]:
         checks = self._host.file_checks

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 import msgspec
 
 from comitia.node.admin.status import NodeStatus
+from comitia.system.operator_statistics import UNAVAILABLE
 
 
 class ServiceSummary(msgspec.Struct, kw_only=True):
@@ -45,6 +46,8 @@ def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[Servi
             local.update(summary.local)
             totals.update(summary.totals)
             alarms |= summary.alarms
+        if places := _where_unavailable(name, found, lookout):
+            alarms[UNAVAILABLE] = places
         addresses = [status.doors[port] for status in members if port in status.doors]
         notes = next((summary.notes for summary in told if summary.notes), [])
         if addresses or alarms or notes:
@@ -60,6 +63,19 @@ def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[Servi
                 )
             )
     return result
+
+
+def _where_unavailable(name: str, found: Mapping[int, NodeStatus], lookout: NodeStatus) -> str:
+    """Name the members at which a service is unavailable, with their reasons."""
+    members: dict[str, list[str]] = {}
+    for id, status in sorted(found.items()):
+        summary = status.services.get(name) if status.outside is None else None
+        if summary is not None and UNAVAILABLE in summary.alarms:
+            members.setdefault(summary.alarms[UNAVAILABLE], []).append(f"n{id}")
+    for peer in lookout.peers:
+        if peer.node not in found and name in peer.unavailable:
+            members.setdefault("the log there has the reason", []).append(f"n{peer.node}")
+    return "; ".join(f"at {', '.join(ids)}: {reason}" for reason, ids in members.items())
 
 
 def described(figures: Mapping[str, float], unit: str = "") -> list[str]:

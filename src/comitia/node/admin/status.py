@@ -10,9 +10,10 @@ import msgspec
 
 from comitia import __version__, extension
 from comitia.kernel import Replica
-from comitia.node.admin.fault_tolerance import health, outside
-from comitia.node.admin.integrity import Integrity, damaged_services, integrity
+from comitia.node.admin.fault_tolerance import NOT_APPLYING, health, outside
+from comitia.node.admin.integrity import Integrity, integrity
 from comitia.node.admin.password_consistency import difference
+from comitia.node.admin.service_health import serves_nothing, summaries
 from comitia.node.tls.certificates import expiry_advice
 from comitia.system.operator_statistics import Summary, Usage
 
@@ -46,6 +47,8 @@ class PeerStatus(msgspec.Struct, kw_only=True):
     """The feature level that the peer supports, if it has reported one."""
     progressing: bool = False
     """Whether a long operation for the peer advances, such as the transfer of a snapshot."""
+    unavailable: tuple[str, ...] = ()
+    """The services that the peer cannot serve."""
 
 
 class NodeStatus(msgspec.Struct, kw_only=True):
@@ -155,6 +158,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
                 passwords=_passwords(host, place.id),
                 level=said.knows if said else None,
                 progressing=place.id in connected and _is_progressing(host, place.id),
+                unavailable=host.unavailable_at(place.id) if place.id in connected else (),
             )
             for place in links.book.places
             if place.id != host.id and not place.gone
@@ -177,7 +181,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         settings={} if links.settings is None else links.settings.values(),
         budget=dict(host.application.budget_usage()),
         level=host.application.supported_level,
-        services={name: each.summary() for name, each in host.application.reporters.items()},
+        services=summaries(host),
         tolerates=members.tolerates,
         commands=host.application.intake.total,
         revenants=tuple(reason for reason, at_s in links.predecessors.items() if at_s > heard_s),
@@ -210,7 +214,7 @@ def _numbers(host: Host) -> set[int]:
 
 
 def unready(host: Host) -> list[str]:
-    """Return the reasons why this node is not ready for clients; an empty list if it is ready."""
+    """Return the reasons why this node is ready for no clients at all, or an empty list."""
     reasons = []
     if host.failure.done():
         reasons.append("the node has stopped")
@@ -226,8 +230,8 @@ def unready(host: Host) -> list[str]:
         reasons.append(f"n{host.id} is catching up: the members compare its snapshot")
     if not isinstance(host.node, Replica) and health(host).tolerates < 0:
         reasons.append("too many members are in trouble: no quorum answers")
-    if host.repair.damaged:
-        reasons.append(damaged_services(host.repair.damaged))
+    if host.backlog.stuck:
+        reasons.append(NOT_APPLYING)
     if host.no_writes is not None:
         reasons.append(f"the disk takes no writes: {host.no_writes}")
-    return reasons
+    return reasons or serves_nothing(host)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
+from comitia.node.admin.service_health import unready_services
 from comitia.node.admin.status import unready
 from comitia.node.host import Host
 from comitia.system.periodic import PeriodicTimer
@@ -35,6 +36,9 @@ class StatusNotifier:
         """Notify systemd if the status or the readiness has changed."""
         reasons = unready(self._host)
         state = f"STATUS=not serving: {'; '.join(reasons)}" if reasons else "STATUS=serving clients"
+        lacking = [name for name, reason in unready_services(self._host).items() if reason]
+        if lacking and not reasons:
+            state += f", except those of {', '.join(lacking)}"
         if self._host.listens:
             state += "\nREADY=1"
         if state != self._said:

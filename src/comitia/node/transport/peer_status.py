@@ -75,6 +75,10 @@ class PeerReport(Record):
     """The sender's memory limit and quotas; None from a version without quotas."""
     damaged: tuple[str, ...] = ()
     """The services whose data are wrong at the sender: see `comitia.node.state_repair`."""
+    unavailable: tuple[str, ...] = ()
+    """The services that the sender cannot serve, for whatever cause."""
+    stuck: bool = False
+    """Whether the sender has stopped applying the log, for all services."""
     stalled: tuple[Stall, ...] = ()
     """The services that cannot apply their commands at the sender."""
 

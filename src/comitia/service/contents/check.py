@@ -136,12 +136,6 @@ class ContentCheck:
         return any(USERS in each.where for each in self._host.repair.damaged.values())
 
     @property
-    def leader_damaged(self) -> bool:
-        """Whether another member leads although it is damaged, as when none can take over."""
-        report = self._host.links.reports.get(self._host.view.leader or 0)
-        return report is not None and bool(report.damaged)
-
-    @property
     def doubtful(self) -> bool:
         """Whether some data of this member are damaged or disputed."""
         return self._host.repair.doubt is not None

@@ -12,7 +12,11 @@ from comitia.node.admin.service_summary import ServiceSummary, described
 from comitia.node.admin.status import NodeStatus
 from comitia.ops.cluster_health import ClusterHealth, assess_health, extension_usage
 from comitia.ops.cluster_status import cluster_status
-from comitia.ops.setting_differences import describe_differences, setting_differences
+from comitia.ops.setting_differences import (
+    describe_differences,
+    describe_software,
+    setting_differences,
+)
 from comitia.system.operator_statistics import OUTDATED
 
 
@@ -22,7 +26,7 @@ from comitia.system.operator_statistics import OUTDATED
 @click.option(
     "--ignore-alarms",
     is_flag=True,
-    help="Ignore the alarms of services for the exit code, as rolling restarts should.",
+    help="Ignore all alarms but UNAVAILABLE for the exit code, as rolling restarts should.",
 )
 def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) -> None:
     """Show every node and service, and how many more nodes may fail.
@@ -97,7 +101,8 @@ def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int
         )
     _print_aligned(rows)
     _print_aligned([_service_row(service) for service in health.services])
-    for line in (health.data.line(), *extension_usage(found), *describe_differences(found)):
+    click.echo(health.data.line())
+    for line in (*describe_software(found), *extension_usage(found), *describe_differences(found)):
         click.echo(line)
     for note in health.notes:
         click.echo(f"! {note}")

@@ -187,19 +187,26 @@ def run_member(config: Config, protocol: Protocol, front: Callable[[], Server]) 
         raise OutdatedDataError(f"{error}; do not start it again with these data") from error
     except _corruption_errors() as error:
         raise click.ClickException(
-            f"{error}\nthis node cannot start from these data: while a majority of the others "
-            f"serves, empty {config.data}, start the node again, and replace it: comitia members "
-            f"replace n{config.node}; else make a new cluster of all data that are left: comitia "
-            "rescue"
+            f"{error}\nthis node cannot start from these data: {_replacement_advice(config)}"
         ) from error
     except FileError as error:
         raise click.ClickException(
             f"{error}\nstart this node again when the cause is removed; if a file is damaged or "
-            f"lost, empty {config.data} first, and replace the node: comitia members replace "
-            f"n{config.node}"
+            f"lost, {_replacement_advice(config)}"
         ) from error
     except _startup_errors() as error:
         raise click.ClickException(str(error)) from error
+
+
+def _replacement_advice(config: Config) -> str:
+    """Return advice that destroys nothing: a stopped node cannot know what the others have."""
+    rescue = "make a new cluster of all data that are left: comitia rescue"
+    return (
+        f"keep {config.data}, which may hold the only copy of some writes. Only if `comitia "
+        "status` shows a majority that serves every service without this node, move the directory "
+        f"aside, start the node again, and replace it: comitia members replace n{config.node}; "
+        f"else {rescue}"
+    )
 
 
 class OutdatedDataError(click.ClickException):

@@ -1,0 +1,38 @@
+"""Says which services of a node cannot serve their clients, for status, metrics and probes."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from comitia.system.operator_statistics import UNAVAILABLE, Summary
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
+
+
+def summaries(host: Host) -> dict[str, Summary]:
+    """Return the summary of each service, with the alarm `UNAVAILABLE` where it applies."""
+    reporters = host.application.reporters
+    found = {name: reporter.summary() for name, reporter in reporters.items()}
+    for name, summary in found.items():
+        if (reason := reporters.get(summary.port, reporters[name]).unavailable) is not None:
+            summary.alarms[UNAVAILABLE] = reason
+    return found
+
+
+def serves_nothing(host: Host) -> list[str]:
+    """Return why none of the node's ports serves clients; an empty list if one does.
+
+    A load balancer has one probe for all ports, so a single service must not fail it.
+    """
+    reporters = host.application.reporters
+    if host.served and not reporters:
+        return [f"n{host.id} has not opened its ports yet"]
+    reasons = {name: reporters[name].unavailable for name in host.served if name in reporters}
+    return [f"{name}: {why}" for name, why in reasons.items()] if all(reasons.values()) else []
+
+
+def unready_services(host: Host) -> dict[str, str | None]:
+    """Return, for each service with a port, its own reason to send clients elsewhere, or None."""
+    reporters = host.application.reporters
+    return {name: reporters[name].unready() if name in reporters else None for name in host.served}
