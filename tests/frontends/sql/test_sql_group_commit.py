@@ -252,3 +252,39 @@ async def test_an_export_under_the_lock_has_all_earlier_commits(
     export = await log.held(cluster.client().handle(Export(0)))
     await log.decide()
     assert b"the last commit" in (await export).data
+
+
+@pytest.mark.parametrize("last_commits", [True, False])
+async def test_a_group_waits_for_queued_transactions_but_not_for_long(
+    cluster: SqlCluster, log: SlowLog, monkeypatch: pytest.MonkeyPatch, last_commits: bool
+) -> None:
+    monkeypatch.setattr(tenure, "BACKLOG_S", 1000 if last_commits else 0.01)
+    await log.decide()
+    groups = log.databases.totals["groups"]
+    await (holder := cluster.client()).execute("BEGIN IMMEDIATE")
+    scripts = []
+    for n in range(4):
+        ending = "COMMIT" if n < 3 or last_commits else ""
+        script = cluster.client().script(f"BEGIN; INSERT INTO w VALUES ({n}); {ending}")
+        scripts.append(asyncio.create_task(script))
+        await eventually(lambda: len(log.writer.queue) == len(scripts))
+    await holder.execute("ROLLBACK")
+    await asyncio.gather(*scripts)
+    assert await holder.value("SELECT count(*) FROM w") == 4 + last_commits
+    assert log.databases.totals["groups"] == groups + 1 or not last_commits
+
+
+async def test_single_writers_that_begin_apart_end_in_one_batch(
+    cluster: SqlCluster, log: SlowLog, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    expect = log.writer._expect_writes
+    monkeypatch.setattr(log.writer, "_expect_writes", lambda count, _: expect(count, 1000))
+    monkeypatch.setattr(tenure, "EARLY_S", 0)
+    await eventually(lambda: not log.tenure.answers_early)
+    groups, insert = log.databases.totals["groups"], "INSERT INTO child VALUES (1);"
+    first = await log.held(cluster.client().script(4 * insert))
+    second = asyncio.create_task(cluster.client().script(3 * insert))
+    await eventually(lambda: log.writer.queue)
+    await log.decide()
+    await asyncio.gather(first, second)
+    assert log.databases.totals["groups"] == groups + 4

@@ -36,6 +36,11 @@ EARLY_S = 0.03
 """Early answers stay announced for this long after they were last needed, and two more rounds."""
 MAX_ROUND_S = 0.05
 """A longer round of the log counts as this long, so that one stall causes no further delays."""
+BACKLOG_S = 0.01
+"""While writers queue for the lock, a group stays open for this long even if rounds are shorter.
+
+A round takes more processor time than a short transaction, so fewer rounds shorten the queue.
+"""
 
 
 class _Announcement(Enum):
@@ -68,6 +73,7 @@ class Tenure:
         self._announcement, self._needed_s = _Announcement.NONE, 0.0
         self._round_s = 0.0
         self._due = 0  # the group leaves once it has this commit
+        self._has_backlog = False
         self._gathering: asyncio.Future[None] | None = None
         self._loop = asyncio.get_running_loop()
         self._sender: asyncio.Task[None] | None = self._loop.create_task(self._begin())
@@ -121,6 +127,19 @@ class Tenure:
             self._sender = self._loop.create_task(self._send_groups(reply.piece))
         return reply
 
+    def note_transaction(self, others_wait: bool) -> None:
+        """Note that a transaction takes the local lock."""
+        if self.published > self.decided:
+            self._expect_successor()
+        self._has_backlog = others_wait and self._may_gather
+        if self._has_backlog:
+            self._due = max(self._due, self.published + 2)  # its commit, and its successor's
+
+    @property
+    def _may_gather(self) -> bool:
+        """Whether writers can go on without the open group's decision."""
+        return self.answers_early and self._awaited <= self.sent
+
     def hurry(self) -> None:
         """Let the open group leave without waiting for further commits."""
         self._due = 0
@@ -133,7 +152,8 @@ class Tenure:
         Otherwise clients split into two groups that take turns, and each commit takes two rounds.
         """
         self._gathering = self._loop.create_future()
-        timer = self._loop.call_later(self._round_s, self.hurry)
+        limit_s = max(self._round_s, BACKLOG_S if self._has_backlog else 0)
+        timer = self._loop.call_later(limit_s, self.hurry)
         await self._gathering
         timer.cancel()
 
@@ -173,8 +193,8 @@ class Tenure:
         if self.is_ahead:
             self._needed_s = self._loop.time()
         self._round_s = min(self._loop.time() - sent_s, MAX_ROUND_S)
-        if self.answers_early and self._awaited <= self.sent:
-            self._due = self.published + self.sent - self.decided
+        if self._may_gather:
+            self._due = self.published + max(self.sent - self.decided, 2 * self._has_backlog)
         self.decided = self.sent
         self._databases.totals["groups"] += 1
         self._wake()
@@ -239,7 +259,7 @@ class Tenure:
             raise lock_lost() from None
         self._needed_s = self._loop.time()
 
-    def expect_successor(self) -> None:
+    def _expect_successor(self) -> None:
         """Announce early answers, because transactions follow each other closely."""
         self._needed_s = self._loop.time()
         if self._announcement is _Announcement.NONE and not self.claim.released:

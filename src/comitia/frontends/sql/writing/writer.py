@@ -35,6 +35,8 @@ PATIENCE_S = 0.2
 """A single write or a read that has waited this long for another member claims the database."""
 MAX_BATCH = 128
 """The most single writes in one request to the engine, or in one message to the holder."""
+MAX_RETURN_S = 0.005
+"""A batch waits for the clients of its predecessor as long as that has taken, up to this limit."""
 _REFUSAL_S: Final = 0.1
 _TICK_S: Final = 0.025
 
@@ -60,6 +62,8 @@ class Writer:
         self._lock: LocalLock | None = None
         self._executing = False  # a batch of single writes has the lock
         self._batches: set[asyncio.Task[None]] = set()  # those that are not decided yet
+        self._expected = 0  # the queue's length once the last batch's clients have returned
+        self._return_timer: asyncio.TimerHandle | None = None
         self._last_turn_s = math.inf  # who has come later waits for the next tenure
         self._serials: dict[bytes, int] = {}  # of the last `Forward` of each sender
         self._used_s = self._refusal_s = 0.0
@@ -271,17 +275,38 @@ class Writer:
             queue.popleft().succeed(None)
             self.changed()
         elif queue[0].write is not None:
+            if self._batch_may_grow(tenure):
+                return
             self._executing = True
             batch = self._loop.create_task(self._execute(tenure, self._take_single_writes()))
             self._batches.add(batch)
             batch.add_done_callback(self._batches.remove)
         elif (future := queue.popleft().future) is not None and not future.done():
-            if tenure.published > tenure.decided:
-                tenure.expect_successor()
+            tenure.note_transaction(others_wait=bool(queue))
             self._lock = LocalLock(tenure)
             future.set_result(self._lock)
         else:  # its task was cancelled
             self.changed()
+
+    def _batch_may_grow(self, tenure: Tenure) -> bool:
+        """Return whether the queue should wait for the last batch's decision, and for its clients.
+
+        Otherwise clients split into two batches that take turns, and each write takes two rounds.
+        Neither a transaction nor another member's claim waits for that.
+        """
+        queue = self.queue
+        if len(queue) >= MAX_BATCH or tenure.answers_early or self._last_turn_s < math.inf:
+            return False
+        is_early = tenure.published > tenure.decided or len(queue) < self._expected
+        return is_early and all(waiter.write is not None for waiter in queue)
+
+    def _expect_writes(self, count: int, within_s: float) -> None:
+        if self._return_timer is not None:
+            self._return_timer.cancel()
+        self._expected = count
+        if count > 1:
+            self._return_timer = self._loop.call_later(within_s, self._expect_writes, 0, 0)
+        self.changed()
 
     def _take_single_writes(self) -> list[Waiter]:
         taken: list[Waiter] = []
@@ -291,7 +316,7 @@ class Writer:
 
     async def _execute(self, tenure: Tenure, waiters: list[Waiter]) -> None:
         writes = [waiter.write for waiter in waiters if waiter.write is not None]
-        now_ms = self._databases.now_ms()
+        now_ms, began_s = self._databases.now_ms(), self._loop.time()
         for write in writes:
             for statement in write.statements:
                 statement.time_ms = now_ms
@@ -314,6 +339,8 @@ class Writer:
                 waiter.succeed(outcome)
             except HranaError as failed:
                 self._retry_or_fail([waiter], failed.error)
+        expected = len(self.queue) + sum(waiter.future is not None for waiter in waiters)
+        self._expect_writes(expected, min(self._loop.time() - began_s, MAX_RETURN_S))
 
     def _retry_or_fail(self, waiters: list[Waiter], error: Error) -> None:
         limit_s = self._loop.time() - self._databases.backend.intake.deadline_ms / 1000
