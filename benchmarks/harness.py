@@ -41,12 +41,13 @@ class ComitiaLauncher(ServerLauncher):
             [first_port + offset + id for id in (1, 2, 3)] if first_port else free_ports(3)
             for offset in (0, 10, 20)
         )
-        self._frontend = frontend
+        self._frontend, self._advertised_ports = frontend, self._peer_ports
         if frontend == "redis":
             self.ports = self.redis_ports
 
     def command(self, index: int) -> list[str]:
-        members = ",".join(f"{id}=127.0.0.1:{at}" for id, at in enumerate(self._peer_ports, 1))
+        peers = enumerate(self._advertised_ports, 1)
+        members = ",".join(f"{id}=127.0.0.1:{at}" for id, at in peers)
         ports = {"redis": self.redis_ports, "peer": self._peer_ports, "http": self.http_ports}
         flags = f"--node {index + 1} --members {members} --data data --log-level warning"
         for name, each in (ports | {self._frontend: self.ports}).items():

@@ -1,12 +1,13 @@
 """Measures replicated SQLite beside Comitia's own SET and GET, and beside PostgreSQL.
 
-    python benchmarks/sql.py [--seconds 5] [--no-postgres]
+    python benchmarks/sql.py [--seconds 5] [--no-postgres] [--delays ROUND_TRIP_MS SYNC_MS]
     python benchmarks/sql.py --gigabytes 10
 
 The first form runs three members, and PostgreSQL with two standbys, of which one must confirm each
 commit.  It needs Debian's postgresql.  An INSERT adds a row of 100 bytes with an index on a random
 key.  A transfer is an interactive transaction that reads two of 1,000 accounts and updates both.
-The processor time is that of all three servers together.
+The processor time is that of all three servers together.  `--delays` slows down the links between
+the servers and their syncs, and needs a C compiler.
 
 The second form fills one member's database, and measures its memory and the time of a restart.
 """
@@ -29,6 +30,7 @@ from itertools import repeat
 from pathlib import Path
 
 from harness import CLIENTS, ComitiaLauncher, argument_parser, cpu_seconds, loopback, memory_bytes
+from testbed import Testbed
 
 import comitia.sqlite
 from comitia.bench.drivers.interface import Driver
@@ -43,7 +45,7 @@ ACCOUNTS, TRANSFER_CLIENTS, VALUE = 1000, 8, "x" * 100
 SCHEMA = f"""
     CREATE TABLE t (id {{key}} PRIMARY KEY, k TEXT, v TEXT);
     CREATE INDEX by_k ON t (k);
-    CREATE TABLE account (id INTEGER PRIMARY KEY, money INTEGER);
+    CREATE TABLE account (id INTEGER PRIMARY KEY, money INTEGER) {{storage}};
     WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {ACCOUNTS})
     INSERT INTO account SELECT i, 100 FROM n;
     ANALYZE account;
@@ -112,16 +114,30 @@ def report(
     print(line + (f", {refused:.1%} refused" if refused else ""), flush=True)
 
 
-def measure_comitia(directory: Path, seconds: float) -> None:
-    with ComitiaLauncher(directory, "sql") as launcher:
+class DelayedLauncher(ComitiaLauncher):
+    """Three members with the links and disks of a testbed."""
+
+    def __init__(self, directory: Path, testbed: Testbed) -> None:
+        super().__init__(directory, "sql")
+        self._testbed = testbed
+        self._advertised_ports = testbed.delayed(self._peer_ports)
+
+    def command(self, index: int) -> list[str]:
+        return self._testbed.on_slow_disk(*super().command(index))
+
+
+def measure_comitia(directory: Path, seconds: float, testbed: Testbed | None) -> None:
+    launcher = DelayedLauncher(directory, testbed) if testbed else ComitiaLauncher(directory, "sql")
+    with launcher:
         leader = launcher.leader()
         port, redis = launcher.ports[leader], loopback(launcher.redis_ports[leader])
         with closing(comitia.sqlite.connect(f"comitia://127.0.0.1:{port}")) as db:
-            db.executescript(SCHEMA.format(key="INTEGER"))
+            db.executescript(SCHEMA.format(key="INTEGER", storage=""))
         sets = iter(lambda: bulk_command([b"SET", os.urandom(2), VALUE.encode()]), None)
         loads: list[tuple[str, int, Callable[[], Driver]]] = [
             ("SET", CLIENTS, partial(RedisDriver, redis, sets)),
             ("INSERT", CLIENTS, partial(SqlDriver, port, INSERT)),
+            ("INSERT", 1, partial(SqlDriver, port, INSERT)),
             ("transfer", TRANSFER_CLIENTS, partial(SqlDriver, port, TRANSFER)),
             ("transfer", CLIENTS, partial(SqlDriver, port, TRANSFER)),
             ("GET", 1, partial(RedisDriver, redis, repeat(bulk_command([b"GET", b"ab"])))),
@@ -141,22 +157,26 @@ def measure_comitia(directory: Path, seconds: float) -> None:
 class Postgres:
     """A primary and two standbys.  They run as the user postgres if this process is root's."""
 
-    def __init__(self, directory: Path, stack: ExitStack) -> None:
+    def __init__(self, directory: Path, stack: ExitStack, testbed: Testbed | None) -> None:
         self._tools = max(Path("/usr/lib/postgresql").glob("*/bin"))
-        self._directory, self._stack = directory, stack
+        self._directory, self._stack, self._testbed = directory, stack, testbed
         self._user = "postgres" if os.geteuid() == 0 else None
         if self._user:
-            shutil.chown(directory, self._user)
+            for path in (directory, testbed.directory, testbed.delays) if testbed else (directory,):
+                shutil.chown(path, self._user)
         ports = free_ports(3)
         self._primary = f"--host=127.0.0.1 --port={ports[0]}"
         self._run("initdb --no-sync --auth=trust n0")
         self.pids = [self._serve(0, ports[0])]
         while self._run(f"pg_isready {self._primary}", check=False).count("accepting") == 0:
             time.sleep(0.1)
+        source = f"--host=127.0.0.1 --port={testbed.delayed(ports[:1])[0] if testbed else ports[0]}"
         for index in (1, 2):
-            self._run(f"pg_basebackup {self._primary} -R --no-sync --checkpoint=fast -D n{index}")
+            self._run(f"pg_basebackup {source} -R --no-sync --checkpoint=fast -D n{index}")
             self.pids.append(self._serve(index, ports[index]))
-        self._run(f"psql {self._primary} postgres", SCHEMA.format(key="BIGSERIAL"))
+        # Updates that leave their page touch the index, and make unrelated transfers conflict.
+        schema = SCHEMA.format(key="BIGSERIAL", storage="WITH (fillfactor = 50)")
+        self._run(f"psql {self._primary} postgres", schema)
 
     def _run(self, command: str, given: str = "", check: bool = True) -> str:
         tool, *words = command.split()
@@ -168,6 +188,8 @@ class Postgres:
     def _serve(self, index: int, port: int) -> int:
         words = f"-D n{index} -h 127.0.0.1 -p {port} -k {self._directory}".split()
         command = [self._tools / "postgres", *words, "--synchronous_standby_names=ANY 1 (*)"]
+        if self._testbed:
+            command = self._testbed.on_slow_disk(*command)
         server = subprocess.Popen(
             command, cwd=self._directory, user=self._user, stderr=subprocess.DEVNULL
         )
@@ -197,10 +219,11 @@ class Postgres:
         report(f"PostgreSQL, {name}", clients, rate, cpu_us, 0, failed / (done + failed))
 
 
-def measure_postgres(directory: Path, seconds: float) -> None:
+def measure_postgres(directory: Path, seconds: float, testbed: Testbed | None) -> None:
     with ExitStack() as stack:
-        postgres = Postgres(directory, stack)
+        postgres = Postgres(directory, stack, testbed)
         postgres.measure("INSERT", CLIENTS, INSERT, seconds)
+        postgres.measure("INSERT", 1, INSERT, seconds)
         serializable = ["BEGIN ISOLATION LEVEL SERIALIZABLE", *TRANSFER]
         postgres.measure("transfer", TRANSFER_CLIENTS, serializable, seconds)
 
@@ -236,15 +259,20 @@ def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("--seconds", type=float, default=5)
     parser.add_argument("--no-postgres", action="store_true")
+    parser.add_argument("--delays", type=float, nargs=2, metavar=("ROUND_TRIP_MS", "SYNC_MS"))
     parser.add_argument("--gigabytes", type=float)
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory:
+    with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         if arguments.gigabytes:
             measure_large_database(Path(directory), arguments.gigabytes)
             return
-        measure_comitia(Path(directory), arguments.seconds)
+        testbed = None
+        if arguments.delays:
+            testbed = stack.enter_context(Testbed(directory))
+            testbed.set_delays(*arguments.delays)
+        measure_comitia(Path(directory), arguments.seconds, testbed)
         if not arguments.no_postgres:
-            measure_postgres(Path(directory), arguments.seconds)
+            measure_postgres(Path(directory), arguments.seconds, testbed)
 
 
 if __name__ == "__main__":

@@ -2,17 +2,21 @@
 
     python benchmarks/sql_large_jobs.py [--rows 2000000] [--megabytes 1000]
 
-Meanwhile one client reads another table of the same database, and one sets a Redis key.  The memory
-is the largest sum of the peaks of a member and its engine so far.
+Meanwhile one client reads another table of the same database, one sets a Redis key, and one keeps
+an etcd lease of two seconds alive at a follower.  The memory is the largest sum of the peaks of a
+member and its engine so far.
 """
 
 from __future__ import annotations
 
+import json
 import tempfile
 import time
+import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -25,6 +29,7 @@ from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
 
 NUMBERS = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {})"
+LEASE_S = 2
 
 
 class Result(NamedTuple):
@@ -34,6 +39,7 @@ class Result(NamedTuple):
     seconds: float
     longest_select_s: float
     longest_set_s: float
+    longest_renewal_s: float
     memory_mb: int
     elections: int
 
@@ -60,10 +66,19 @@ def longest_s(action: Callable[[], object], job: Future) -> float:
     return longest
 
 
+def call_lease(port: int, method: str, **request: int) -> None:
+    """Grant or renew the lease, and assert that it is alive."""
+    url, body = f"http://127.0.0.1:{port}/v3/lease/{method}", json.dumps({"ID": 1} | request)
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(url, body.encode()) as response:
+        answer = json.loads(response.readline())
+    assert answer.get("result", answer).get("TTL") == str(LEASE_S), f"the lease is lost: {answer}"
+
+
 def measure(directory: Path, rows: int, megabytes: int) -> Iterator[Result]:
     cluster = LocalCluster(directory, Ports.free(3))
-    cluster.doors = {"sql": free_block(range(3))}
-    with ExitStack() as stack, ThreadPoolExecutor(2) as threads:
+    cluster.doors = {"sql": (first := free_block(range(6))), "etcd": first + 3}
+    with ExitStack() as stack, ThreadPoolExecutor(3) as threads:
         stack.callback(cluster.stop)
         cluster.start_all()
         list(cluster.wait_until_served())
@@ -75,10 +90,13 @@ def measure(directory: Path, rows: int, megabytes: int) -> Iterator[Result]:
         )
         keys = stack.enter_context(redis.Redis(port=cluster.ports[leader].redis))
         writer.execute("CREATE TABLE other AS SELECT 1")
+        lease = partial(call_lease, cluster.door("etcd", leader % 3 + 1))
+        lease("grant", TTL=LEASE_S)
         for name, script in jobs(rows, megabytes).items():
             began_s, epoch = time.monotonic(), cluster.status(leader).epoch
             job = threads.submit(writer.executescript, script)
             sets = threads.submit(longest_s, lambda: keys.set("key", 1), job)
+            renewals = threads.submit(longest_s, partial(lease, "keepalive"), job)
             select_s = longest_s(lambda: reader.execute("SELECT * FROM other").fetchall(), job)
             job.result()
             memory = max(
@@ -86,7 +104,9 @@ def measure(directory: Path, rows: int, megabytes: int) -> Iterator[Result]:
                 for member in cluster.processes.values()
             )
             seconds, elections = time.monotonic() - began_s, cluster.status(leader).epoch - epoch
-            yield Result(name, seconds, select_s, sets.result(), memory // 10**6, elections)
+            longest = select_s, sets.result(), renewals.result()
+            yield Result(name, seconds, *longest, memory // 10**6, elections)
+        lease("keepalive")
         assert reader.execute("SELECT count(*) FROM t").fetchone() == (rows,)
 
 
@@ -95,7 +115,7 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=2_000_000)
     parser.add_argument("--megabytes", type=int, default=1000)
     arguments = parser.parse_args()
-    line = "{}: {:.1f} s; longest SELECT {:.2f} s, longest SET {:.2f} s; {} MB; {} elections"
+    line = "{}: {:.1f} s; longest SELECT {:.2f}, SET {:.2f}, renewal {:.2f} s; {} MB; {} elections"
     with tempfile.TemporaryDirectory() as directory:
         for result in measure(Path(directory), arguments.rows, arguments.megabytes):
             print(line.format(*result), flush=True)

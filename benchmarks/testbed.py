@@ -1,6 +1,6 @@
 """Starts Comitia and the originals with TLS and passwords, delayed links and slow disks.
 
-This module measures nothing by itself; `production.py` uses it.  It needs Linux and a C compiler.
+This module measures nothing by itself; other benchmarks use it.  It needs Linux and a C compiler.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ NETTY = ("handler", "common", "buffer", "codec", "resolver", "transport*")
 class Testbed(ExitStack):
     """The directory, the certificates, the network and the disks that all servers share."""
 
-    def __init__(self) -> None:
+    def __init__(self, parent: str = ".") -> None:
         super().__init__()
-        self.directory = Path(self.enter_context(tempfile.TemporaryDirectory(dir="."))).resolve()
+        self.directory = Path(self.enter_context(tempfile.TemporaryDirectory(dir=parent))).resolve()
         self.impair, self.delays = str(self.directory / "impair"), self.directory / "delays"
         self.delays.touch()
         self.set_delays(0, 0)

@@ -131,7 +131,7 @@ def test_a_damaged_row_reaches_no_client_and_its_member_repairs_itself(tmp_path:
 @pytest.mark.campaign
 @pytest.mark.timeout(3000)
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads the memory from /proc")
-def test_large_jobs_need_little_memory_and_cause_no_election(tmp_path: Path) -> None:
+def test_large_jobs_need_little_memory_and_cost_no_election_or_lease(tmp_path: Path) -> None:
     from sql_large_jobs import measure
 
     # The file grows beyond 1 GiB, where SQLite leaves out a page.  A lagging member can make the
