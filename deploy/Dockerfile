@@ -9,7 +9,7 @@ RUN COMITIA_EXTENSION=required pip wheel --no-deps -w /wheels /src
 FROM python:3.12-slim
 
 COPY --from=build /wheels /wheels
-RUN pip install --no-cache-dir /wheels/*.whl rocksdict uvloop && rm -r /wheels \
+RUN pip install --no-cache-dir "$(echo /wheels/*.whl)[fast,js,store]" && rm -r /wheels \
     && useradd --uid 10001 comitia \
     && install -d -o comitia -g comitia -m 750 /data /certs
 
@@ -17,8 +17,8 @@ USER comitia
 WORKDIR /data
 VOLUME /data
 ENV COMITIA_DATA=/data/node COMITIA_LOG=json
-# Clients, other nodes, operators.
-EXPOSE 7001 7101 7201
+# Redis, other nodes, operators, ZooKeeper, etcd, SQL, CouchDB.  The settings open them: see compose.yaml.
+EXPOSE 7001 7101 7201 7301 7401 7501 7601
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["comitia"]
 CMD ["serve"]

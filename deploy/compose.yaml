@@ -4,7 +4,8 @@
 #   openssl rand -hex 24 > deploy/password
 #   docker compose -f deploy/compose.yaml up
 #
-# Clients of this machine find them at 7001, 7002 and 7003; the authority is /certs/ca.crt of any node.
+# Clients of this machine find Redis at 7001 to 7003, ZooKeeper from 7301, etcd from 7401, SQL from 7501 and CouchDB from 7601.
+# The authority is /certs/ca.crt of any node.
 
 x-node: &node
   image: comitia
@@ -17,6 +18,7 @@ x-node: &node
 x-settings: &settings
   COMITIA_MEMBERS: 1=n1:7101,2=n2:7101,3=n3:7101
   COMITIA_REDIS: 0.0.0.0:7001
+  COMITIA_DOORS: zookeeper=0.0.0.0:7301,etcd=0.0.0.0:7401,sql=0.0.0.0:7501,couchdb=0.0.0.0:7601
   COMITIA_PEER: 0.0.0.0:7101
   COMITIA_HTTP: 0.0.0.0:7201
   COMITIA_PASSWORD_FILE: /run/secrets/password
@@ -31,19 +33,19 @@ services:
     <<: *node
     environment: {<<: *settings, COMITIA_NODE: "1", COMITIA_TLS: /certs/n1}
     volumes: ["n1:/data", "certs:/certs:ro"]
-    ports: ["127.0.0.1:7001:7001"]
+    ports: ["127.0.0.1:7001:7001", "127.0.0.1:7301:7301", "127.0.0.1:7401:7401", "127.0.0.1:7501:7501", "127.0.0.1:7601:7601"]
 
   n2:
     <<: *node
     environment: {<<: *settings, COMITIA_NODE: "2", COMITIA_TLS: /certs/n2}
     volumes: ["n2:/data", "certs:/certs:ro"]
-    ports: ["127.0.0.1:7002:7001"]
+    ports: ["127.0.0.1:7002:7001", "127.0.0.1:7302:7301", "127.0.0.1:7402:7401", "127.0.0.1:7502:7501", "127.0.0.1:7602:7601"]
 
   n3:
     <<: *node
     environment: {<<: *settings, COMITIA_NODE: "3", COMITIA_TLS: /certs/n3}
     volumes: ["n3:/data", "certs:/certs:ro"]
-    ports: ["127.0.0.1:7003:7001"]
+    ports: ["127.0.0.1:7003:7001", "127.0.0.1:7303:7301", "127.0.0.1:7403:7401", "127.0.0.1:7503:7501", "127.0.0.1:7603:7601"]
 
 secrets:
   password:

@@ -9,11 +9,11 @@
 #   kubectl create secret generic comitia-password --from-literal=password="$(openssl rand -hex 24)"
 #   kubectl apply -f deploy/kubernetes.yaml
 #
-# Clients connect to comitia-clients:7001, which leads to pods that are ready.  Operators and Prometheus ask each pod:
+# Clients connect to comitia-clients, which leads to pods that are ready.  Operators and Prometheus ask each pod:
 # comitia-0.comitia:7201, and so on.  Certificates that are replaced are taken over without a restart.
 #
-# To serve etcd instead of Redis, set COMITIA_REDIS to "off" and COMITIA_ETCD to "0.0.0.0:2379", and replace the three
-# ports named redis by {name: etcd, port: 2379}, with containerPort in the StatefulSet.  ZooKeeper works alike.
+# To leave a service out, remove it from COMITIA_DOORS, or set COMITIA_REDIS to "off".  A pod stays ready while any of its
+# services works.  If one service matters most, make the readiness probe ask for it alone, as with /readyz/etcd.
 
 apiVersion: v1
 kind: Service
@@ -24,6 +24,10 @@ spec:
   selector: {app: comitia}
   ports:
     - {name: redis, port: 7001}
+    - {name: zookeeper, port: 7301}
+    - {name: etcd, port: 7401}
+    - {name: sql, port: 7501}
+    - {name: couchdb, port: 7601}
 ---
 apiVersion: v1
 kind: Service
@@ -38,6 +42,10 @@ spec:
   selector: {app: comitia}
   ports:
     - {name: redis, port: 7001}
+    - {name: zookeeper, port: 7301}
+    - {name: etcd, port: 7401}
+    - {name: sql, port: 7501}
+    - {name: couchdb, port: 7601}
     - {name: peer, port: 7101}
     - {name: http, port: 7201}
 ---
@@ -87,6 +95,8 @@ spec:
             - name: COMITIA_MEMBERS
               value: 1=comitia-0.comitia:7101,2=comitia-1.comitia:7101,3=comitia-2.comitia:7101
             - {name: COMITIA_REDIS, value: "0.0.0.0:7001"}
+            - name: COMITIA_DOORS
+              value: zookeeper=0.0.0.0:7301,etcd=0.0.0.0:7401,sql=0.0.0.0:7501,couchdb=0.0.0.0:7601
             - {name: COMITIA_PEER, value: "0.0.0.0:7101"}
             - {name: COMITIA_HTTP, value: "0.0.0.0:7201"}
             - {name: COMITIA_DATA, value: /data/node}
@@ -94,6 +104,10 @@ spec:
             - {name: COMITIA_PASSWORD_FILE, value: /password/password}
           ports:
             - {name: redis, containerPort: 7001}
+            - {name: zookeeper, containerPort: 7301}
+            - {name: etcd, containerPort: 7401}
+            - {name: sql, containerPort: 7501}
+            - {name: couchdb, containerPort: 7601}
             - {name: peer, containerPort: 7101}
             - {name: http, containerPort: 7201}
           readinessProbe:

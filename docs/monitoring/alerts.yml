@@ -107,6 +107,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has run several versions for a day"
           action: "End the upgrade: what is new waits for the last member."
+      - alert: ComitiaServiceDown
+        expr: max by (job, service) (comitia_service_ready) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "No member of {{ $labels.job }} serves {{ $labels.service }}"
+          action: "`comitia status` names the cause at each member. Keep all data directories."
       - alert: ComitiaServiceAlarm
         expr: max by (job, service, alarm) (comitia_service_alarm) == 1
         for: 1m

@@ -16,6 +16,7 @@ import pytest
 import yaml
 
 from comitia.cli import main
+from comitia.frontends.registry import FRONTENDS
 from comitia.node.config import Config, load
 from comitia.node.listener_security_check import check_protected
 
@@ -84,6 +85,23 @@ def test_kubernetes_founds_a_cluster_of_three_protected_nodes() -> None:
         check_command(list(words))
         assert words == ["serve", "--node", str(id), "--tls", f"/certs/n{id}"]
         assert check_node(environment, id).reached_at().host == f"comitia-{id - 1}.comitia"
+
+
+def test_every_file_carries_every_service() -> None:
+    ports = {name: 7001 + (each.port_offset or 0) for name, each in FRONTENDS.items()}
+    clients, members, _, stateful = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
+    (container,) = stateful["spec"]["template"]["spec"]["containers"]
+    for listed in (clients["spec"], members["spec"], container):
+        assert {tuple(each.values()) for each in listed["ports"]} >= ports.items()
+    composed = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]["n1"]
+    assert composed["ports"] == [f"127.0.0.1:{port}:{port}" for port in ports.values()]
+    for environment in (composed["environment"], {e["name"]: e["value"] for e in container["env"]}):
+        config = check_node(environment, 1)
+        assert {name: config.served_at(name).port for name in ports} == ports
+    image, unit = ((DEPLOY / name).read_text() for name in ("Dockerfile", "comitia.service"))
+    assert {*map(int, re.findall(r"^EXPOSE (.*)", image, re.M)[0].split())} >= {*ports.values()}
+    assert {"redis", *re.findall(r"^#   (\w+) = ", unit, re.M)} == {*ports}
+    assert all("[fast,js,store]" in each for each in (image, unit))
 
 
 def test_the_image_runs_as_nobody_special() -> None:

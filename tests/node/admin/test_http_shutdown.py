@@ -10,6 +10,7 @@ import pytest
 from node_cluster import Cluster, bound, eventually
 
 from comitia.node.admin.http_server import AdminApi, HttpServer
+from comitia.node.storage.compaction import SnapshotBusy
 
 BACKUP = (
     b"POST /backup HTTP/1.1\r\nHost: localhost\r\n"
@@ -45,6 +46,31 @@ def test_who_waits_for_a_quorum_is_told_so_when_the_node_stops(tmp_path: Path) -
         await cluster.stop_all()
 
     asyncio.run(life())
+
+
+def test_a_backup_that_the_node_gives_up_is_cut_off_without_a_traceback(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    given_up = asyncio.Event()
+
+    async def stream(host, confirm):
+        yield b"head"
+        await given_up.wait()
+        raise SnapshotBusy("the copy differs")
+
+    async def life() -> None:
+        cluster = Cluster(tmp_path, size=1)
+        await cluster.start(1)
+        server, client = await asked(cluster)
+        given_up.set()
+        with client, client.makefile("rb") as response:
+            assert (await asyncio.to_thread(response.read)).endswith(b"head\r\n")  # no last chunk
+        await server.close()
+        await cluster.stop_all()
+
+    monkeypatch.setattr("comitia.node.storage.backup_file.stream", stream)
+    asyncio.run(life())
+    assert "Traceback" not in caplog.text
 
 
 @pytest.mark.slow

@@ -172,6 +172,7 @@ def test_nodes_that_all_run_and_serve_nobody_raise_an_alert(tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("alert", "metric", "labels", "well", "unwell"),
     [
+        ("ServiceDown", "comitia_service_ready", 'service="sql"', "1x50", "0x50"),
         ("ServiceAlarm", "comitia_service_alarm", 'service="etcd",alarm="NOSPACE"', "_", "1x50"),
         ("QuotaNearlyFull", "comitia_service_size_bytes", 'service="etcd"', "70x50", "90x50"),
         ("RequestsFail", "comitia_service_failures_total", 'service="etcd"', "0+1x50", "0+50x50"),
