@@ -185,7 +185,7 @@ RECOVERY_CASES = [
     ),
     Case(
         "a checkpoint of the disk store leaves out cached changes",
-        StoredKeyspace, changed(StoredKeyspace._large, "self._cache.write_back()", "pass"),
+        StoredKeyspace, changed(StoredKeyspace._resident, "self._cache.write_back()", "pass"),
         (), "redis", "all",
     ),
     Case(

@@ -14,7 +14,7 @@ from comitia.machines.redis import stored_machine
 from comitia.node.storage import compaction, file_snapshots
 from comitia.system import disk
 from comitia.system.rocksdb import checkpoints
-from comitia.system.rocksdb.database import Database
+from comitia.system.rocksdb.process import DatabaseProcess
 
 DELAY_S = 4.0
 
@@ -26,8 +26,8 @@ def delay(work: Path) -> None:
 
 
 if __name__ == "__main__":
-    get, save, free_bytes = Database.get, checkpoints.save, disk.free_bytes
-    Database.get = lambda self, keys: (
+    get, save, free_bytes = DatabaseProcess.get, checkpoints.save, disk.free_bytes
+    DatabaseProcess.get = lambda self, keys: (
         (b"cold" in keys[0] and delay(self.directory)) or get(self, keys)
     )
     checkpoints.save = lambda work, to: delay(work) or save(work, to)

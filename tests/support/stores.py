@@ -12,6 +12,7 @@ from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.store_choice import USE_DISK
 from comitia.machines.redis.stored_machine import StoredRedis
 from comitia.machines.reply import OK
+from comitia.system.rocksdb.database import Database
 from comitia.system.rocksdb.disk import RocksDisk
 
 
@@ -41,18 +42,39 @@ class RecordingHost:
         self.notifications += 1
 
 
+class LocalDatabase(Database):
+    """Stands in for `DatabaseProcess`: it starts faster, and a test can patch it."""
+
+    pid = None
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+
+    def open(self, create: bool, readonly: bool = False) -> None:
+        super().__init__(self.directory, create, readonly)
+
+    def kill(self) -> None:
+        pass
+
+    def close(self) -> None:
+        self._views, self._db = {}, None
+
+
 class SortedStore:
     """The simplest `Store`; it also records the sizes of its reads and writes."""
+
+    pid, is_compacting = None, False
 
     def __init__(self, rows=()) -> None:
         self.rows = SortedDict(rows)
         self.reads: list[int] = []
         self.writes: list[int] = []
-        self.scanned = 0
+        self.scanned = self.read_bytes = self.written_bytes = 0
         self.closed = False
 
     def get(self, keys):
         self.reads.append(len(keys))
+        self.read_bytes += sum(len(self.rows.get(key, b"")) for key in keys)
         return [self.rows.get(key) for key in keys]
 
     def write(self, changes) -> None:
@@ -62,6 +84,7 @@ class SortedStore:
                 self.rows.pop(key, None)
             else:
                 self.rows[key] = value
+                self.written_bytes += len(value)
 
     def drain(self) -> None:
         pass
@@ -69,9 +92,8 @@ class SortedStore:
     def scan(self, begin, end):
         for key in self.rows.irange(begin, end, (True, False)):
             self.scanned += 1
+            self.read_bytes += len(self.rows[key])
             yield key, self.rows[key]
-
-    scan_in_background = scan
 
     def drop(self, begin, end) -> None:
         for key in [*self.rows.irange(begin, end, (True, False))]:

@@ -6,6 +6,7 @@ import errno
 import multiprocessing
 import os
 import resource
+import signal
 import subprocess
 import sys
 import threading
@@ -16,16 +17,24 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from stores import RecordingHost, SortedStore, redis_on_disk, unused_redis, whole_digest
+from stores import (
+    LocalDatabase,
+    RecordingHost,
+    SortedStore,
+    redis_on_disk,
+    unused_redis,
+    whole_digest,
+)
 from timeouts import wait
 
 from comitia.machines.file_owner import FileDamaged, FileError
 from comitia.machines.redis.stored_machine import DAMAGED
-from comitia.machines.store import Checkpoint
-from comitia.system.rocksdb import checkpoints, database, disk, read_ahead, space
+from comitia.machines.store import Checkpoint, StoreFailed
+from comitia.system.rocksdb import checkpoints, database, process, space, waiting
 from comitia.system.rocksdb import store as rocks_store
 from comitia.system.rocksdb.database import Database
 from comitia.system.rocksdb.disk import RocksDisk
+from comitia.system.rocksdb.process import DatabaseProcess
 from comitia.system.rocksdb.store import RocksStore
 
 ALL = b"", b"\xff"
@@ -49,6 +58,17 @@ class Bench:
         return str(self.directory / name)
 
 
+@pytest.fixture(autouse=True)
+def _in_this_process(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(process, "DatabaseProcess", LocalDatabase)
+
+
+@pytest.fixture
+def child(monkeypatch: pytest.MonkeyPatch) -> None:
+    """RocksDB runs in a child process, as in a member."""
+    monkeypatch.setattr(process, "DatabaseProcess", DatabaseProcess)
+
+
 @pytest.fixture
 def bench(tmp_path: Path) -> Iterator[Bench]:
     yield (made := Bench(tmp_path))
@@ -63,6 +83,11 @@ def receipt_of(chunks: Iterator[bytes]) -> bytes:
 def rows(count: int, size: int = 100, seed: int = 0) -> dict[bytes, bytes]:
     rng = Random(seed)
     return {b"%06d" % number: rng.randbytes(size) for number in range(count)}
+
+
+def suspend(store: RocksStore) -> None:
+    os.kill(store.pid, signal.SIGSTOP)
+    os.waitpid(store.pid, os.WUNTRACED)
 
 
 def damage(directory: Path | str) -> None:
@@ -82,7 +107,11 @@ def stall(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
     stalled.clear()
 
 
-def test_reads_scans_and_views_see_each_write_whether_it_is_queued_or_not(bench, stall) -> None:
+def test_reads_scans_and_views_see_each_write_whether_it_is_queued_or_not(
+    bench, stall, monkeypatch
+) -> None:
+    monkeypatch.setattr(rocks_store, "FIRST_ROWS", 2)
+    monkeypatch.setattr(rocks_store, "MOST_ROWS", 7)
     rng, store, model = Random(1), bench.open(), SortedStore()
     keys, views = [b"%02d" % number for number in range(30)], []
     for step in range(120):
@@ -96,7 +125,7 @@ def test_reads_scans_and_views_see_each_write_whether_it_is_queued_or_not(bench,
         begin, end = sorted(rng.sample(keys, 2))
         assert [*store.scan(begin, end)] == [*model.scan(begin, end)]
     for view, expected in views:
-        assert [*view.scan(*ALL)] == [*expected.scan(*ALL)]
+        assert [*filter(None, view.scan(*ALL))] == [*expected.scan(*ALL)]
 
 
 def test_rocksdb_refuses_a_write_instead_of_blocking_when_it_is_behind(bench) -> None:
@@ -119,7 +148,7 @@ def test_delivery_pauses_while_too_many_writes_are_queued(bench, stall, monkeypa
     assert bench.host.pauses == [True]
     stall.clear()
     wait(lambda: bench.host.pauses == [True, False], "the end of the pause")
-    assert dict(store._database.iterator().scan(*ALL)) == rows(100)
+    assert store._database.read(0, *ALL, 999)[0] == rows(100)
 
 
 def test_the_peers_are_notified_while_a_read_waits_for_the_disk(bench, monkeypatch) -> None:
@@ -131,14 +160,62 @@ def test_the_peers_are_notified_while_a_read_waits_for_the_disk(bench, monkeypat
     assert bench.open().get([b"k"]) == [b"late"]
 
 
-def test_a_read_that_hangs_stops_the_member(bench, monkeypatch) -> None:
-    released = threading.Event()
-    monkeypatch.setattr(Database, "get", lambda self, keys: released.wait())
-    monkeypatch.setattr(rocks_store, "HUNG_S", 0.1)
-    with pytest.raises(FileError, match="has not answered"):
-        bench.open().get([b"k"])
-    released.set()
-    assert len(bench.host.failures) == 1
+READS = {"get": lambda store: store.get([b"k"]), "scan": lambda store: [*store.scan(*ALL)]}
+
+
+@pytest.mark.parametrize("read", READS)
+def test_a_read_that_hangs_ends_the_store_and_the_next_gets_longer(bench, child, monkeypatch, read):
+    store = bench.open()
+    monkeypatch.setattr(waiting, "HUNG_S", 0.1)
+    suspend(store)
+    bench.host.notifications = 0
+    with pytest.raises(StoreFailed, match=r"has not answered for 0\.1 s"):
+        READS[read](store)
+    assert len(bench.host.failures) == 1 and bench.host.notifications
+    assert store._database._process.wait(60) == -signal.SIGKILL
+    assert store._waiter.read_s == 0.2
+
+
+def test_writes_views_and_checkpoints_do_not_wait_for_rocksdb(bench, child) -> None:
+    store = bench.open()
+    suspend(store)
+    store.write(rows(200))
+    scan, chunks = store.view().scan(*ALL), store.checkpoint(bench.path("checkpoint"))
+    assert not any(
+        next(scan) or next(chunks) or any(store.check_space(0, 1 << 30)) for _ in range(20)
+    )
+    os.kill(store.pid, signal.SIGCONT)
+    assert dict(filter(None, scan)) == rows(200) and receipt_of(chunks)
+    assert sum(store.check_files()) >= 200 * 100
+    assert {path.stat().st_mode & 0o007 for path in bench.directory.rglob("*.sst")} == {0}
+
+
+def test_a_write_that_hangs_ends_the_store_and_its_pause(bench, stall, monkeypatch) -> None:
+    store = bench.open()
+    monkeypatch.setattr(rocks_store, "BACKLOG_BYTES", 0)
+    monkeypatch.setattr(waiting, "HUNG_S", 0.01)
+    stall.set()
+    store.write(rows(1))
+    wait(
+        lambda: store.check_space(0, 1 << 30) and bench.host.pauses == [True, False], "the timeout"
+    )
+    assert "has not answered" in str(bench.host.failures[0])
+
+
+def test_an_idle_store_notices_that_its_process_was_killed(bench, child) -> None:
+    store = bench.open()
+    os.kill(store.pid, signal.SIGKILL)
+    [failure] = wait(lambda: store.check_space(0, 1 << 30) and bench.host.failures, "the report")
+    assert "has ended by signal 9" in str(failure)
+
+
+def test_a_closed_store_ends_its_views_and_reports_nothing(bench) -> None:
+    store = bench.open()
+    view = store.view()
+    store.close()
+    with pytest.raises(OSError, match="closed"):
+        [*view.scan(*ALL)]
+    assert not any(store.check_space(0, 1 << 30)) and not bench.host.failures
 
 
 # -- checkpoints --
@@ -186,6 +263,7 @@ def test_a_checkpoint_starts_again_if_a_compaction_ends_meanwhile(bench, monkeyp
     store, link, compactions = bench.open(), checkpoints._link, []
     for seed in range(3):
         store.write(rows(100, seed=seed))
+        store.drain()
         store._database.flush()
 
     def link_late(source: Path, target: Path) -> None:
@@ -326,27 +404,28 @@ def test_a_script_cannot_catch_the_failure_of_the_store(tmp_path: Path) -> None:
     restarted.close_files()
 
 
-def test_a_flush_to_a_full_disk_stops_the_member(bench) -> None:
+def test_a_flush_to_a_full_disk_is_reported(bench) -> None:
     store, limits = bench.open(), resource.getrlimit(resource.RLIMIT_FSIZE)
     store.write(rows(5000, 1000))
+    store.drain()
     resource.setrlimit(resource.RLIMIT_FSIZE, (4 << 20, limits[1]))
     try:
         with pytest.raises(FileError, match="File too large"):
             store._database.flush()  # as RocksDB does by itself, when no caller hears of it
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
-    store.check_space(0)
+    wait(lambda: store.check_space(0, 1 << 30) and bench.host.failures, "the report")
     assert "File too large" in str(bench.host.failures[0])
 
 
 def test_the_disk_is_nearly_full_when_a_second_copy_would_not_fit(bench, monkeypatch) -> None:
     store, free = bench.open(), space.RESERVE_BYTES + 500_000
     monkeypatch.setattr(space.disk, "free_bytes", lambda directory: free)
-    store.check_space(0)
+    store.check_space(0, 1 << 30)
     store._space._prober.drain(60)
-    assert not any(store.check_space(0))
+    assert not any(store.check_space(0, 1 << 30))
     store.write(rows(1000, 1000))
-    assert wait(lambda: (found := store.check_space(0)).is_low and found, "a full disk")[1]
+    assert wait(lambda: (found := store.check_space(0, 1 << 30)).is_low and found, "a full disk")[1]
 
 
 def test_the_space_of_a_dropped_range_returns_with_a_checkpoint(bench, monkeypatch) -> None:
@@ -355,8 +434,8 @@ def test_the_space_of_a_dropped_range_returns_with_a_checkpoint(bench, monkeypat
     store.write(rows(1000, 1000))
     bench.save(store)
     store.drop(*ALL)
-    wait(lambda: store.check_space(0).is_reclaimable, "reclaimable space")
-    wait(lambda: store.size < 100_000, "the compaction")
+    wait(lambda: store.check_space(0, 1 << 30).is_reclaimable, "reclaimable space")
+    wait(lambda: store._database.usage().tables < 100_000, "the compaction")
     assert sum(path.stat().st_size for path in Path(bench.save(store)[0]).iterdir()) < 100_000
 
 
@@ -366,10 +445,49 @@ def test_a_checkpoint_that_the_member_discards_hides_no_free_space(bench, monkey
     store.write(rows(1000, 1000))
     bench.save(store)
     store.drop(*ALL)
-    wait(lambda: store.size < 100_000, "the compaction")
+    wait(lambda: store._database.usage().tables < 100_000, "the compaction")
     bench.save(store)
-    assert store.check_space(0).is_reclaimable
-    assert not store.check_space(0).is_reclaimable
+    assert store.check_space(0, 1 << 30).is_reclaimable
+    assert not store.check_space(0, 1 << 30).is_reclaimable
+
+
+@pytest.mark.parametrize("rest", [None, b"short"])
+def test_the_space_of_a_few_long_values_returns_among_many_short(bench, monkeypatch, rest) -> None:
+    monkeypatch.setattr(space, "NOTICEABLE_BYTES", 100_000)
+    store, long = bench.open(), rows(20, 50_000)
+    store.write(long | {b"short%d" % number: b"1" for number in range(1000)})
+    view = store.view()
+    bench.save(store)
+    store.write(dict.fromkeys(long, rest))
+    del view
+
+    def is_small() -> bool:
+        store.check_space(0, 9000)
+        tables = [*store._database.directory.glob("*.sst")]
+        return len(tables) == 1 and 10_000 > store._space._usage.rows > 0
+
+    wait(is_small, "the compaction")
+
+
+def test_rows_that_the_caller_does_not_count_cause_only_one_compaction(bench, monkeypatch) -> None:
+    monkeypatch.setattr(space, "NOTICEABLE_BYTES", 1000)
+    store = bench.open()
+    store.write(rows(1000, 94))
+    store = bench.open(bench.save(store))
+    assert store._space._usage.rows == 100_000
+    assert store._space._has_garbage(60_000) and not store._space._has_garbage(70_000)
+    wait(lambda: store.check_space(0, 60_000).is_reclaimable, "the compaction")
+    assert not store._space._has_garbage(60_000) and store._space._has_garbage(20_000)
+
+
+def test_neither_a_checkpoint_nor_a_compaction_ends_a_store_on_a_full_disk(bench, monkeypatch):
+    monkeypatch.setattr(space.disk, "free_bytes", lambda directory: 0)
+    store = bench.open()
+    store.write(rows(5))
+    with pytest.raises(OSError, match="No space"):
+        bench.save(store)
+    assert "and 0 are free" in store.compact(500)
+    assert dict(store.scan(*ALL)) == rows(5) and not bench.host.failures
 
 
 def test_deleted_ranges_do_not_pile_up_in_a_small_store(bench, monkeypatch) -> None:
@@ -412,33 +530,15 @@ def test_a_fork_needs_no_store_for_its_digest_and_a_thread_hashes_one_moment(tmp
     store.close()
 
 
-def test_a_member_without_the_extra_stops_with_advice(bench, monkeypatch) -> None:
-    monkeypatch.setattr(disk, "find_spec", lambda name: None)
-    with pytest.raises(FileError, match=r"pip install 'comitia\[store\]'"):
+def test_without_the_extra_opening_gives_advice_and_leaves_nothing(bench, child, monkeypatch):
+    (bench.directory / "rocksdict.py").write_text("raise ImportError")
+    monkeypatch.syspath_prepend(bench.directory)
+    with pytest.raises(StoreFailed, match=r"pip install 'comitia\[store\]'"):
         bench.open()
+    assert not os.listdir(bench.host.directory)
 
 
 @pytest.mark.slow
 def test_a_member_with_keys_in_memory_does_not_load_rocksdb() -> None:
     code = "import sys, comitia.frontends.registry; sys.exit('rocksdict' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True)
-
-
-@pytest.mark.parametrize("work", ["check", "comparison"])
-def test_background_scans_leave_the_disk_to_a_thread_and_eio_is_damage(bench, monkeypatch, work):
-    store, answers = bench.open(), threading.Event()
-    store.write(rows(200))
-    bench.save(store)
-    assert dict(filter(None, store.view().scan_in_background(*ALL))) == rows(200)
-
-    def read(path, offset):
-        assert path.exists() and answers.wait(60)
-        raise OSError(errno.EIO, "Input/output error")
-
-    monkeypatch.setattr(read_ahead, "_read", read)
-    steps = store.check_files() if work == "check" else store.view().scan_in_background(*ALL)
-    assert not any(next(steps) for _ in range(100))
-    answers.set()
-    with pytest.raises(FileDamaged, match="Input/output error"):
-        any(steps)
-    assert len(bench.host.damage) == 1

@@ -1,25 +1,23 @@
 """Stands in for RocksDB below the disk store, whose cache, backlog and checkpoints stay real.
 
 RocksDB's threads obey no seed and do not survive a fork, and its writes pass no seam.  This class
-has the interface of `comitia.system.rocksdb.database.Database`, and files with the same roles.
+has the interface of `comitia.system.rocksdb.process.DatabaseProcess`, and similar files.
 """
 
 from __future__ import annotations
 
 import os
-from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 from zlib import crc32
 
 import msgspec
 
-from comitia.machines.file_owner import FileError
-from comitia.machines.store import Changes
+from comitia.machines.store import Changes, StoreFailed
 from comitia.system import disk
 from comitia.system.fsync import sync
-from comitia.system.rocksdb.read_ahead import Table
+from comitia.system.rocksdb.messages import PRESENT, Page, Usage
 
 STALLS = 0.05
 """The probability that a write is refused, as if compactions had to catch up."""
@@ -30,17 +28,21 @@ Rows = dict[bytes, bytes]
 class SimulatedDatabase:
     """Keeps its rows in memory; each flush writes all of them to a new table file."""
 
+    pid = None
+
     def __init__(self, directory: Path, create: bool, rng: Random) -> None:
         self.directory, self._rng = directory, rng
         self._number = self._checksum = 0
         self._rows: Rows = {}
+        self._views: dict[int, Rows] = {}
         if not create:
-            self._number, self._checksum = map(int, (directory / MANIFEST).read_text().split())
+            manifest = (self.directory / MANIFEST).read_text()
+            self._number, self._checksum = map(int, manifest.split())
             if (
                 not self._table.exists()
                 or crc32(data := self._table.read_bytes()) != self._checksum
             ):
-                raise FileError(f"{self._table.name} is missing or damaged")
+                raise StoreFailed(f"{self._table.name} is missing or damaged")
             self._rows = msgspec.msgpack.decode(data, type=Rows)
 
     @property
@@ -59,15 +61,20 @@ class SimulatedDatabase:
             else:
                 self._rows[key] = value
         if dropped is not None:
-            for key, _ in self.iterator().scan(*dropped):
+            for key in self.read(PRESENT, *dropped, len(self._rows))[0]:
                 del self._rows[key]
         return True
 
-    def iterator(self, end: bytes | None = None) -> RowView:
-        return RowView(self._rows)
+    def open_view(self, view: int) -> None:
+        self._views[view] = self._rows.copy()
 
-    def tables(self) -> list[Table]:
-        return []  # all rows are in memory
+    def close_view(self, view: int) -> None:
+        del self._views[view]
+
+    def read(self, view: int, begin: bytes, end: bytes, count: int) -> Page:
+        rows = self._rows if view == PRESENT else self._views[view]
+        keys = sorted(key for key in rows if begin <= key < end)
+        return {key: rows[key] for key in keys[:count]}, keys[count] if keys[count:] else None
 
     def flush(self) -> None:
         old, data = self._table, msgspec.msgpack.encode(dict(sorted(self._rows.items())))
@@ -77,7 +84,7 @@ class SimulatedDatabase:
             disk.write(fd, data)
             sync(fd)
         except OSError as error:
-            raise FileError(f"{self._table.name}: {error.strerror}") from error
+            raise StoreFailed(f"{self._table.name}: {error.strerror}") from error
         finally:
             os.close(fd)
         (self.directory / MANIFEST).write_text(f"{self._number} {self._checksum}")
@@ -87,20 +94,10 @@ class SimulatedDatabase:
     def compact(self, begin: bytes, end: bytes) -> None:
         """Do nothing: a table has no deleted keys."""
 
-    @property
-    def size(self) -> int:
-        return sum(map(len, self._rows.values()))
+    def usage(self) -> Usage:
+        return Usage(tables=sum(map(len, self._rows.values())))
 
     def close(self) -> None:
         """Do nothing: no file stays open."""
 
-
-class RowView:
-    """The rows of a `SimulatedDatabase` at one moment."""
-
-    def __init__(self, rows: Rows) -> None:
-        self._rows = sorted(rows.items())
-
-    def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        rows = self._rows
-        return iter(rows[bisect_left(rows, (begin,)) : bisect_left(rows, (end,))])
+    kill = close

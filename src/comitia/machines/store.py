@@ -3,17 +3,25 @@
 A store needs no log of its own.  A member always starts from a checkpoint, or with an empty store,
 and applies the replicated log from there.  `comitia.system.rocksdb` implements the interface.
 
-Every method raises FileError if the disk fails, or FileDamaged.  None of them ever reports a
+Every method raises StoreFailed if the disk fails, or FileDamaged.  None of them ever reports a
 key as missing that it could not read.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
+
+from comitia.machines.file_owner import FileError
 
 Changes = Mapping[bytes, bytes | None]
 """New values by key; None deletes the key."""
+END: Final = b"\xff" * 8
+"""Comes after every key of a store."""
+
+
+class StoreFailed(FileError, OSError):
+    """The store cannot go on, as on a full disk, but its checkpoints are intact."""
 
 
 class Checkpoint(NamedTuple):
@@ -36,22 +44,19 @@ class DiskSpace(NamedTuple):
 class View(Protocol):
     """The contents of a store at one moment, which any one thread may read."""
 
-    def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes] | None]:
         """Yield the keys from `begin` to just before `end` in order, with their values.
 
-        A new scan ends the one before it.
+        Instead of waiting for the disk, it yields None.  Several scans may be in progress.
         """
-
-
-class StoreView(View, Protocol):
-    """A `View` that the event loop can read without waiting for the disk."""
-
-    def scan_in_background(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes] | None]:
-        """Do what `scan` does, but yield None while the next rows are being loaded."""
 
 
 class Store(Protocol):
     """Ordered keys with their values; a read sees all earlier writes."""
+
+    @property
+    def pid(self) -> int | None:
+        """The id of the process that has the files open, if it is not this one."""
 
     def get(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the value of each of `keys`, or None; many at once are cheaper than one by one."""
@@ -74,7 +79,7 @@ class Store(Protocol):
     def drop(self, begin: bytes, end: bytes) -> None:
         """Free the space of the keys from `begin` to just before `end`, which nobody uses again."""
 
-    def view(self) -> StoreView:
+    def view(self) -> View:
         """Return the present contents, which later writes do not change."""
 
     def checkpoint(self, directory: str) -> Iterator[bytes]:
@@ -85,12 +90,20 @@ class Store(Protocol):
 
     @property
     def size(self) -> int:
-        """The bytes that the contents take on disk."""
+        """The bytes that the contents take on disk, as of the last `check_space`."""
 
-    def check_space(self, data_bytes: int) -> DiskSpace:
+    @property
+    def is_compacting(self) -> bool:
+        """Whether the store is rewriting all its files."""
+
+    def compact(self, live_bytes: int) -> str | None:
+        """Begin to free the space of all deleted and replaced values, or return why it cannot."""
+
+    def check_space(self, data_bytes: int, live_bytes: int) -> DiskSpace:
         """Return the state of the disk's space; call this about once a second.
 
         `data_bytes` is the size of the caller's data, with changes that it has not written yet.
+        `live_bytes` is that of the keys and values in the store; it may leave out up to half.
         The call never waits, so the answer may be that of the previous call.  The store also takes
         the opportunity to notice failures of its background work.
         """

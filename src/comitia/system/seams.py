@@ -88,7 +88,7 @@ class Simulator(Protocol):
         """Make the content of a file, or the entries of a directory, survive a power failure."""
 
     def open_store(self, directory: Path, create: bool) -> Any:
-        """Return a stand-in for the RocksDB database in `directory`.  Raises FileError."""
+        """Return a stand-in for the open RocksDB database in `directory`.  Raises FileError."""
 
     def free_bytes(self) -> int:
         """Return the free space of the disk."""

@@ -12,11 +12,12 @@ from itertools import chain
 
 import msgspec
 import pytest
-from stores import RecordingHost, SortedDisk, whole_digest
+from stores import LocalDatabase, RecordingHost, SortedDisk, whole_digest
 
-from comitia.machines.redis import Redis, stored_machine
+from comitia.machines.redis import Redis, stored_machine, value_cache
 from comitia.machines.redis.databases import read_header
 from comitia.machines.redis.stored_machine import StoredRedis
+from comitia.system.rocksdb import process
 from comitia.system.rocksdb.disk import RocksDisk
 
 
@@ -46,11 +47,16 @@ def _store(request: pytest.FixtureRequest) -> Iterator[None]:
             self.export_for("memory")  # headers at level 0 cannot name a store
             closers.append(weakref.finalize(self, self._cache.store.close))
 
+        def snapshot(self):
+            return filter(None, super().snapshot())
+
         digest = whole_digest
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(request.module, "Redis", RedisOnDisk)
+        patch.setattr(process, "DatabaseProcess", LocalDatabase)
         if store == "uncached":
+            patch.setattr(value_cache, "INLINE_BYTES", 20)
             patch.setattr(stored_machine, "TRIM_EVERY", 1)
         yield
     for close in closers:

@@ -56,12 +56,25 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(value_cache, "LARGE_BYTES", 900)
     monkeypatch.setattr(value_cache, "EXCESS_BYTES", 0)
     monkeypatch.setattr(value_cache, "MAX_DIRTY", 3)
+    monkeypatch.setattr(value_cache, "INLINE_BYTES", 12)
+    monkeypatch.setattr(value_cache, "DEFERRED_BYTES", 0)
+    monkeypatch.setattr(value_cache, "MAX_DEFERRED", 3)
     monkeypatch.setattr(stored_keyspace, "WINDOW", 2)
 
 
 # -- equal members --
 
 ORDERED = words("SCAN 0 COUNT 2 | RANDOMKEY | KEYS * | DBSIZE | WEIGH 0 | VICTIMS 2 12345")
+
+
+def assert_sizes_are_exact(machine: StoredRedis) -> None:
+    cache = machine._cache
+    cache.write_back()
+    rows = [len(name) + len(row) for name, row in cache.store.rows.items() if name[4:5] != b"d"]
+    charges = [entry.charge for shard in cache._young + cache._old for entry in shard.values()]
+    deferred = sum(entry.weight for entry in cache._deferred.values())
+    assert (cache.live_bytes, cache.size) == (sum(rows), sum(charges) + deferred)
+    assert (cache._dirty_bytes, cache._deferred_bytes) == (0, deferred)
 
 
 def assert_members_agree(kind: str, count: int, seed: int) -> None:
@@ -83,6 +96,9 @@ def assert_members_agree(kind: str, count: int, seed: int) -> None:
         members[1].read([args for args in reads if args[0].decode() not in PICKS])
         if rng.random() < 0.2:
             assert len(set(map(whole_digest, members))) == 1
+            for member in members:
+                assert_sizes_are_exact(member)
+            members[2].checkpoint("unused")
             members[1] = rng.choice((restarted, copied))(members[1], 3000)
 
 
@@ -229,6 +245,72 @@ def test_commands_that_the_extension_has_packed_reach_the_store() -> None:
     machine = redis_on_disk()
     assert machine.apply(packed, told=told.extend) == told == [OK, 2, b"2"]
     assert len(machine._cache.store.rows) == 1
+
+
+# -- long values --
+
+LONG = {
+    "HINCRBY {} count 1": "HSET {} field " + "v" * 50_000,
+    "RPUSH {} x": "RPUSH {} " + "v" * 5000 + (" " + "v" * 5000) * 9,
+    "SETBIT {} {} 1": "SETBIT {} 400000 1",
+    "APPEND {} x": "SETBIT {} 400000 1",
+    "EXPIRE {} 9{}": "SETBIT {} 400000 1",
+}
+"""Small changes, each with the command that creates a value of 50 kB for it."""
+
+
+def change_all(machine: StoredRedis, command: str, rounds: range) -> None:
+    for round in rounds:
+        for key in range(12):
+            run(machine, command.format(key, round))
+        run(machine, "SCAN 0")
+
+
+@pytest.mark.parametrize("change", LONG)
+def test_small_changes_of_cached_values_write_little_and_survive_a_restart(change: str) -> None:
+    machine, uncached = redis_on_disk(2 * MB), redis_on_disk()
+    for each in (uncached, machine):
+        change_all(each, LONG[change], range(1))
+        change_all(each, change, range(2))
+        before = each._cache.store.written_bytes
+        change_all(each, change, range(2, 8))
+    assert machine._cache.store.written_bytes - before < 2000
+    assert len({*map(whole_digest, (machine, uncached, restarted(machine), copied(machine)))}) == 1
+
+
+def test_deferred_values_fit_the_cache_and_reach_the_store_when_they_are_idle() -> None:
+    machine = redis_on_disk(400_000)
+    change_all(machine, "SETBIT {0} 40000{1} 1 | APPEND {0} x", range(3))
+    assert 200_000 < machine._cache.resident_bytes <= machine._cache.size <= 400_000
+    sizes = []
+    for _ in range(3):
+        sizes.append(len([*machine.checkpoint("unused")]))
+        fill(machine, 300)
+    assert machine._cache.resident_bytes == 0 and sizes[2] < sizes[0]
+    assert_sizes_are_exact(machine)
+
+
+@pytest.mark.parametrize(
+    "command", ["SCAN 0", "SCAN 0 COUNT 99 TYPE hash", "KEYS *", "RANDOMKEY", "VICTIMS 5 77"]
+)
+def test_commands_that_list_keys_read_no_long_values(command: str) -> None:
+    machine = redis_on_disk()
+    fill(machine, 20, value=bytes(5000))
+    run(machine, "LIMIT 1 allkeys-lru | HSET long f " + "v" * 5000 + "| HSET short f v")
+    [reply] = machine.read(words(command))
+    assert sorted(reply[1]) == [b"long", b"short"] if "TYPE" in command else reply
+    assert machine._cache.store.read_bytes < 1000
+
+
+def test_values_stay_in_the_rows_of_their_keys_while_a_member_may_be_downgraded() -> None:
+    machine = redis_on_disk()
+    machine._databases.cluster.level = 3
+    fill(machine, 2, value=bytes(5000))
+    assert len(machine._cache.store.rows) == 2
+    machine._databases.raise_to(4)
+    assert run(machine, "APPEND key:0 x | STRLEN key:1") == [5001, 5000]
+    assert len(machine._cache.store.rows) == 3
+    assert whole_digest(machine) == whole_digest(copied(machine))
 
 
 # -- cursors --

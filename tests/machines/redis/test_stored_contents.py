@@ -21,6 +21,8 @@ def digests(machine, part="", meanwhile=()):
 
 @pytest.mark.parametrize("kind", CALLS)
 def test_caches_restarts_and_later_commands_change_no_digest(kind, monkeypatch):
+    monkeypatch.setattr(value_cache, "DEFERRED_BYTES", 0)
+    monkeypatch.setattr(value_cache, "INLINE_BYTES", 12)
     commands, cached, uncached = calls(kind, 150, 7), redis_on_disk(1 << 30), redis_on_disk(0)
     for machine in (cached, uncached):
         for start in range(0, 100, 20):

@@ -36,12 +36,12 @@ def store_options(command: F) -> F:
 def check_store(store: str | None, protocol: Protocol) -> None:
     """Raise UsageError if members of `protocol` on this machine cannot use `store`."""
     from comitia.frontends.registry import secondary_frontends
-    from comitia.system.rocksdb import disk
+    from comitia.system.rocksdb import disk, messages
 
     if store == "disk" and not secondary_frontends(protocol):
         raise click.UsageError(f"--store disk: {protocol.name} keeps its keys only in memory")
     if store == "disk" and not disk.is_installed():
-        raise click.UsageError(disk.MISSING)
+        raise click.UsageError(messages.MISSING)
 
 
 def store_settings(store: str | None, cache_mb: int | None, protocol: Protocol) -> dict[str, str]:

@@ -112,7 +112,8 @@ def _memory(server: ServerState) -> dict[str, object]:
 def _store(server: ServerState) -> dict[str, object]:
     if (store := server.store_statistics()) is None:
         return {} if server.loading else {"store": "memory"}
-    return {"store": "disk"} | {f"store_{name}": each for name, each in store._asdict().items()}
+    figures = {f"store_{name}": each for name, each in store._asdict().items()}
+    return {"aof_rewrite_in_progress": store.compacting, "store": "disk", **figures}
 
 
 def _stats(server: ServerState) -> dict[str, object]:

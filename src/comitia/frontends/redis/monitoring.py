@@ -25,6 +25,7 @@ _STORE_GAUGES = {
     "cache_limit_bytes": "The setting cache_mb",
     "large_values": "Redis containers that are too large to leave memory",
     "large_values_bytes": "The memory of those containers",
+    "compacting": "Whether the member is compacting its Redis keys on disk",
 }
 _STORE_COUNTERS = {
     "cache_hits": "Lookups of Redis keys that the cache has answered",

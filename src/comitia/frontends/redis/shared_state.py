@@ -145,6 +145,13 @@ class ServerState(Listener[ClientState]):
             return None  # a thread may be replacing the store
         return databases_of(service).store_statistics()
 
+    def compact_store(self) -> str | None:
+        """Begin to compact this member's keys on disk, if any, or return why it cannot."""
+        service = self._restored
+        if self.loading or not isinstance(service, ReplicatedService):
+            return None
+        return databases_of(service).compact()
+
     def metrics(self) -> Iterable[Metric]:
         store = self.store_statistics()
         return () if store is None else monitoring.store_metrics(store)

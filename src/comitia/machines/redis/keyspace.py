@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, TypeVar, cast
 from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
 from comitia.machines.redis.snapshot_chunks import KeyChunk
-from comitia.machines.redis.types.value_base import Container, Value
+from comitia.machines.redis.types.value_base import Container, Value, type_of
 
 if TYPE_CHECKING:
     from comitia.extension import Packed
@@ -88,6 +88,10 @@ class Keyspace(ABC):
     def values(self, entries: Iterable[Sequence[bytes]]) -> list[Value | None]:
         """Return the value for each of `entries`, which are commands of the form `GET key`."""
         return [self.value(key) for _, key in entries]
+
+    def types(self, keys: Sequence[bytes]) -> list[str]:
+        """Return the name of the type of each of `keys`, which `scan` has just returned."""
+        return [type_of(self.value(key)) for key in keys]
 
     @abstractmethod
     def deadline(self, key: bytes) -> int | None:

@@ -299,9 +299,11 @@ class Redis:
 
     def check_disk(self) -> DiskSpace:
         """Return the state of the disk that holds the keys, if any: see `Store.check_space`."""
-        if (cache := self._databases.cache) is None:
-            return DiskSpace()
-        return cache.store.check_space(sum(cache.weights.values()))
+        return DiskSpace()
+
+    def compact(self) -> str | None:
+        """Begin to compact this member's keys on disk, if any, or return why it cannot."""
+        return None
 
     def request_checkpoint(self) -> None:
         """Ask the member for a checkpoint of the keys on disk; keys in memory need none."""

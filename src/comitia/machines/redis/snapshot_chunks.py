@@ -52,16 +52,21 @@ def encode_shard(values: Values, deadlines: Deadlines, number: int) -> Iterator[
 
 
 def encode_parts(
-    parts: Iterable[tuple[bytes, ValuePart, int | None]], number: int, limit: int
+    parts: Iterable[tuple[bytes, ValuePart, int | None] | None], number: int, limit: int
 ) -> Iterator[bytes]:
     """Yield chunks of about `limit` bytes for the database `number`.
 
     Each of `parts` is a key, a part of its value, and its deadline.  A key's parts are consecutive.
+    None says that the next one is not ready, and gives an empty chunk.
     """
     values: dict[bytes, ValuePart] = {}
     deadlines: Deadlines = {}
     size = 0
-    for key, part, deadline in parts:
+    for each in parts:
+        if each is None:
+            yield b""
+            continue
+        key, part, deadline = each
         if key in values or size > limit:
             yield _encoded(values, deadlines, number)
             values, deadlines, size = {}, {}, 0

@@ -1,9 +1,10 @@
 """How Redis keys are laid out in a `Store`.
 
 Each database has a prefix of four bytes.  So SWAPDB exchanges two prefixes, and FLUSHDB takes a new
-one.  Under the prefix there are two kinds of rows:
+one.  Under the prefix there are three kinds of rows:
 
     prefix "k" CRC-32 key     ->  `Row`
+    prefix "v" CRC-32 key     ->  a long value, which a scan of the keys then need not read
     prefix "d" deadline key   ->  nothing: an index of the keys that expire, soonest first
 
 The name of a key's row is its *address*.  The CRC-32 in it is the cursor of SCAN.  Members may
@@ -12,6 +13,7 @@ choose different prefixes, so neither a reply nor a digest may depend on one.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from struct import Struct
 from typing import Final, TypeVar
 from zlib import crc32
@@ -21,6 +23,7 @@ import msgspec
 from comitia.machines.file_owner import FileDamaged
 from comitia.machines.redis.types.value_base import KINDS, Container
 from comitia.machines.snapshot_chunks import as_chunk
+from comitia.machines.store import View
 
 T = TypeVar("T")
 
@@ -31,6 +34,11 @@ KEY_AT: Final = PREFIX + 5
 CURSORS: Final = 1 << 32
 EARLIEST: Final = -(1 << 64)
 """A time before every deadline; the index counts from it, so that bytes sort as the numbers do."""
+NEEDS: Final = 4
+"""The feature level from which no member returns to a version without the rows "v"."""
+
+Packed = bytes | tuple[str, list[msgspec.Raw]]
+"""A string, or the kind and the pieces of a container."""
 
 _head = Struct(">4scI").pack
 
@@ -41,8 +49,10 @@ class Row(msgspec.Struct, array_like=True, gc=False):
     deadline: int | None
     weight: int
     """What the key adds to the size of its database."""
-    value: bytes | tuple[str, list[msgspec.Raw]] | None
-    """A string, or the kind and the pieces of a container; None if the container is in memory."""
+    value: Packed | None
+    """None if the value has a row of its own, or is only in memory."""
+    kind: str = ""
+    """The type of the value, if that has a row of its own."""
 
 
 class RowHead(msgspec.Struct, array_like=True, gc=False):
@@ -52,6 +62,7 @@ class RowHead(msgspec.Struct, array_like=True, gc=False):
 
 
 ROWS: Final = msgspec.msgpack.Decoder(Row)
+_CONTAINERS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw])
 HEADS: Final = msgspec.msgpack.Decoder(RowHead)
 
 
@@ -63,6 +74,43 @@ def address_of(prefix: bytes, key: bytes) -> bytes:
 def key_range(prefix: bytes, cursor: int = 0) -> tuple[bytes, bytes]:
     """Return the beginning and the end of the addresses from `cursor` on."""
     return _head(prefix, b"k", cursor), prefix + b"l"
+
+
+def value_name(address: bytes) -> bytes:
+    """Return the name of the row for a long value of the key at `address`."""
+    return b"%bv%b" % (address[:PREFIX], address[PREFIX + 1 :])
+
+
+def value_row(packed: Packed) -> bytes:
+    """Return the contents of the row for a long value."""
+    return packed if isinstance(packed, bytes) else as_chunk(packed[1])
+
+
+def packed_in(data: bytes | None, kind: str) -> Packed:
+    """Reverse `value_row`.  Raises FileDamaged."""
+    if data is None:
+        raise FileDamaged("the store of Redis keys lacks the value of a key")
+    return data if kind == "string" else (kind, decode(_CONTAINERS, data))
+
+
+def kind_of(packed: Packed) -> str:
+    """Return the name that Redis has for the type of a value."""
+    return "string" if isinstance(packed, bytes) else packed[0]
+
+
+def whole_rows(view: View, prefix: bytes, cursor: int = 0) -> Iterator[tuple[bytes, Row] | None]:
+    """Yield the addresses and rows from `cursor` on, with long values; None while `view` waits."""
+    values = view.scan(_head(prefix, b"v", cursor), prefix + b"w")  # in the order of their keys
+    for found in view.scan(*key_range(prefix, cursor)):
+        if found is None:
+            yield None
+            continue
+        address, row = found[0], decode(ROWS, found[1])
+        if row.kind:
+            while (long := next(values, (b"", b""))) is None:
+                yield None
+            row.value = packed_in(long[1] if long[0] == value_name(address) else None, row.kind)
+        yield address, row
 
 
 def cursor_at(address: bytes) -> int:

@@ -14,7 +14,7 @@ from comitia.machines.redis.key_contents import key_contents
 from comitia.machines.redis.snapshot_chunks import Values
 from comitia.machines.redis.store_layout import EARLIEST, KEY_AT, PREFIX
 from comitia.machines.snapshot_chunks import as_chunk
-from comitia.machines.store import StoreView
+from comitia.machines.store import View
 
 RANGES: Final = 256
 MAX_NAMED_KEYS: Final = 10_000
@@ -22,29 +22,28 @@ MAX_NAMED_KEYS: Final = 10_000
 
 
 def stored_contents(
-    view: StoreView, prefix: bytes, large: Values, number: int, counts: tuple[int, int], part: str
+    view: View, prefix: bytes, resident: Values, number: int, counts: tuple[int, int], part: str
 ) -> Contents:
     """Yield the database `number`, which lies under `prefix`, or else the keys of its `part`.
 
-    `large` has the values that rows lack, and `counts` the numbers of keys and of deadlines.
+    `resident` has the values that rows lack, and `counts` the numbers of keys and of deadlines.
     """
     names = [f"db{number} range {each}" for each in range(RANGES)]
     if part and (part not in names or counts[0] > RANGES * MAX_NAMED_KEYS):
         return
     cursor = names.index(part) * layout.CURSORS // RANGES if part else 0
-    for found in view.scan_in_background(*layout.key_range(prefix, cursor)):
+    for found in layout.whole_rows(view, prefix, cursor):
         if found is None:
             yield None
             continue
-        address, data = found
+        address, row = found
         name, key = names[address[PREFIX + 1]], address[KEY_AT:]
         if part and name != part:
             return
-        row = layout.decode(layout.ROWS, data)
-        if isinstance(held := row.value, bytes) and not part:
-            yield name, as_chunk((key, row.deadline, held))
+        value = resident[key] if row.value is None else row.value
+        if isinstance(value, bytes) and not part:
+            yield name, as_chunk((key, row.deadline, value))
             continue
-        value = large[key] if held is None else held
         values = {key: layout.unpack(*value) if isinstance(value, tuple) else value}
         deadlines = {} if row.deadline is None else {key: row.deadline}
         for key_name, encoded in filter(None, key_contents(number, values, deadlines)):
@@ -52,5 +51,5 @@ def stored_contents(
     if not part:
         name = f"db{number} totals and index of deadlines"
         yield name, as_chunk(counts)
-        for found in view.scan_in_background(*layout.index_range(prefix, EARLIEST, b"")):
-            yield None if found is None else (name, found[0][PREFIX:])
+        for listed in view.scan(*layout.index_range(prefix, EARLIEST, b"")):
+            yield None if listed is None else (name, listed[0][PREFIX:])

@@ -11,7 +11,7 @@ have passed, the next ones are read from the store's index.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
@@ -20,7 +20,7 @@ import msgspec
 from sortedcontainers import SortedList
 
 from comitia.machines.contents import ContentQuery, Contents
-from comitia.machines.redis import snapshot_chunks
+from comitia.machines.redis import snapshot_chunks, value_cache
 from comitia.machines.redis import store_layout as layout
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
 from comitia.machines.redis.keyspace import C, Keyspace
@@ -44,7 +44,7 @@ CHUNK_BYTES: Final = 64 << 10
 
 
 class Counters(msgspec.Struct, array_like=True):
-    """What a checkpoint saves of a database, besides the store and the large containers."""
+    """What a checkpoint saves of a database, besides the store and the resident values."""
 
     number: int
     prefix: bytes
@@ -52,6 +52,7 @@ class Counters(msgspec.Struct, array_like=True):
     volatile: int
     weight: int
     row_bytes: int
+    """Without the rows of resident values, which a restore writes again."""
     horizon_ms: int | None
     """A time before all deadlines; None if there are none."""
 
@@ -88,6 +89,9 @@ class StoredKeyspace(Keyspace):
     def value(self, key: bytes) -> Value | None:
         entry = self._cache.entry(address_of(self.prefix, key))
         return entry.value if entry.deadline is None or entry.deadline > self.time_ms else None
+
+    def types(self, keys: Sequence[bytes]) -> list[str]:
+        return self._cache.types([address_of(self.prefix, key) for key in keys])
 
     def deadline(self, key: bytes) -> int | None:
         return self._cache.entry(address_of(self.prefix, key)).deadline
@@ -179,6 +183,11 @@ class StoredKeyspace(Keyspace):
         else:
             self._set(*self._find(key), value, deadline_ms)
 
+    def update(self, key: bytes, value: bytes) -> None:
+        super().update(key, value)
+        if len(value) > value_cache.DEFERRED_BYTES:
+            self._find(key)[1].edits += 1
+
     def writable(self, key: bytes, kind: type[C]) -> C:
         address, entry = self._find(key)
         value = entry.value
@@ -186,6 +195,7 @@ class StoredKeyspace(Keyspace):
             return kind()
         if type(value) is not kind:
             raise CommandError(WRONG_TYPE)
+        entry.edits += 1
         # Not only in `wrote`: changes to a stream's consumer groups never call that.
         self._cache.changed(address, entry)
         return value
@@ -218,6 +228,7 @@ class StoredKeyspace(Keyspace):
     def _set_deadline(self, key: bytes, deadline_ms: int) -> None:
         address, entry = self._find(key)
         assert entry.value is not None, "a deadline for a key that is not there"
+        entry.edits += 1
         self._set(address, entry, entry.value, deadline_ms)
 
     def persist(self, key: bytes) -> bool:
@@ -269,15 +280,16 @@ class StoredKeyspace(Keyspace):
 
     # -- complete snapshots, which have the same chunks as those of keys in memory --
 
-    def _large(self) -> tuple[Values, Deadlines]:
-        """Write everything back; return copies of the large containers, and their deadlines."""
+    def _resident(self) -> tuple[Values, Deadlines]:
+        """Write everything back; return copies of the resident values, and their deadlines."""
         self._cache.write_back()
         values: Values = {}
         deadlines: Deadlines = {}
-        for address, entry in self._cache.large.items():
+        for address, entry in self._cache.resident():
             if address.startswith(self.prefix):
-                assert isinstance(entry.value, Container)
-                values[address[KEY_AT:]] = entry.value.copy()
+                value = entry.value
+                assert value is not None
+                values[address[KEY_AT:]] = value if isinstance(value, bytes) else value.copy()
                 if entry.deadline is not None:
                     deadlines[address[KEY_AT:]] = entry.deadline
         return values, deadlines
@@ -286,16 +298,16 @@ class StoredKeyspace(Keyspace):
         """Several of these snapshots may be in progress, and another thread may read them."""
         if not self._count:
             return iter(())
-        large, _ = self._large()
-        parts = _parts(self._cache.store.view(), self.prefix, large)
+        resident, _ = self._resident()
+        parts = _parts(self._cache.store.view(), self.prefix, resident)
         return snapshot_chunks.encode_parts(parts, self.number, CHUNK_BYTES)
 
     def contents(self, query: ContentQuery) -> Contents:
         if not self._count:
             return iter(())
-        large, _ = self._large()
+        resident, _ = self._resident()
         view, counts = self._cache.store.view(), (self._count, self._volatile)
-        return stored_contents(view, self.prefix, large, self.number, counts, query.part)
+        return stored_contents(view, self.prefix, resident, self.number, counts, query.part)
 
     def restore(self, part: KeyChunk) -> None:
         for key, held in part.values.items():
@@ -327,36 +339,39 @@ class StoredKeyspace(Keyspace):
     # -- checkpoints --
 
     def checkpoint(self) -> tuple[Counters, Iterator[bytes]]:
-        """Write everything back; return the counters, and the chunks of the large containers."""
-        chunks = snapshot_chunks.encode_shard(*self._large(), self.number)
+        """Write everything back; return the counters, and the chunks of the resident values."""
+        chunks = snapshot_chunks.encode_shard(*self._resident(), self.number)
         first = self.next_deadline()
         horizon_ms = None if first == math.inf else int(first) - 1
-        sizes = self._cache.weights[self.prefix], self._cache.row_bytes[self.prefix]
+        sizes = self._cache.weights[self.prefix], self._cache.saved_row_bytes(self.prefix)
         counters = Counters(
             self.number, self.prefix, self._count, self._volatile, *sizes, horizon_ms
         )
         return counters, chunks
 
     def restore_counters(self, counters: Counters) -> None:
-        """Finish loading a checkpoint, whose large containers `restore` has counted again."""
+        """Finish loading a checkpoint, whose resident values `restore` has counted again."""
         self._cache.write_back()
         self._count, self._volatile = counters.keys, counters.volatile
         self._cache.weights[self.prefix] = counters.weight
-        self._cache.row_bytes[self.prefix] = counters.row_bytes
+        self._cache.row_bytes[self.prefix] += counters.row_bytes
         # A search from the earliest time would pass the traces of all keys that expired lately.
         self._horizon = None if counters.horizon_ms is None else (counters.horizon_ms, b"")
 
 
 def _parts(
-    view: View, prefix: bytes, large: Values
-) -> Iterator[tuple[bytes, ValuePart, int | None]]:
-    """Yield the keys under `prefix` for `encode_parts`; `large` has the values that rows lack."""
-    for address, data in view.scan(*layout.key_range(prefix)):
-        key, row = address[KEY_AT:], layout.decode(layout.ROWS, data)
+    view: View, prefix: bytes, resident: Values
+) -> Iterator[tuple[bytes, ValuePart, int | None] | None]:
+    """Yield the keys under `prefix` for `encode_parts`; `resident` has what the rows lack."""
+    for found in layout.whole_rows(view, prefix):
+        if found is None:
+            yield None
+            continue
+        key, row = found[0][KEY_AT:], found[1]
         if isinstance(row.value, bytes):
             yield key, row.value, row.deadline
         elif row.value is None:
-            for part in snapshot_chunks.parts_of(large.pop(key)):
+            for part in snapshot_chunks.parts_of(resident.pop(key)):
                 yield key, part, row.deadline
         else:
             for piece in row.value[1]:

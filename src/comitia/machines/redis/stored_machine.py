@@ -3,7 +3,7 @@
 On disk, a complete snapshot has the same chunks as in memory, so either store can load it.  A
 checkpoint is a copy of the store by hard links, and these chunks:
 
-    header, receipt of the store, `CheckpointRecord`, large containers, scripts, locks
+    header, receipt of the store, `CheckpointRecord`, resident values, scripts, locks
 
 Replies, watches and locks depend on the keys, so replay cannot skip a command that the store has
 seen already.  A member therefore discards its working store at each start, and returns to exactly
@@ -36,20 +36,20 @@ from comitia.machines.redis.value_cache import ValueCache
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.state_machine import Command, OnReplies
-from comitia.machines.store import Checkpoint, Disk
+from comitia.machines.store import Checkpoint, Disk, DiskSpace
 
 TRIM_EVERY = 32
 """The cache is trimmed after at most this many commands."""
 CHECKPOINT_ROWS = 200_000
 """A checkpoint is due once commands have read or written this many rows, which a restart repeats.
 """
-LARGE_BYTES_PER_ROW = 100
-"""Saving this many bytes of large containers costs about as much as replaying one row."""
+RESIDENT_BYTES_PER_ROW = 100
+"""Saving this many bytes of resident values costs about as much as replaying one row."""
 DAMAGED = Failure("ERR this member's keys are damaged")
 
 
 class CheckpointRecord(msgspec.Struct, array_like=True):
-    """What a checkpoint saves of the databases, besides the store and the large containers."""
+    """What a checkpoint saves of the databases, besides the store and the resident values."""
 
     next_prefix: int
     databases: list[Counters]
@@ -157,7 +157,7 @@ class StoredRedis(Redis, FileOwner):
         origin: int,
         told: OnReplies | None,
     ) -> list[Reply]:
-        misses = cache.misses
+        misses, cache.level = cache.misses, self.level
         replies = super().apply(commands, time_ms, origin, told)
         cache.trim()  # expiry and listeners have used the cache, too
         self._replay_misses += cache.misses - misses
@@ -171,7 +171,7 @@ class StoredRedis(Redis, FileOwner):
         self._disk.request_checkpoint()
 
     def _plan_checkpoint(self, cache: ValueCache) -> None:
-        rows = CHECKPOINT_ROWS + cache.large_bytes // LARGE_BYTES_PER_ROW
+        rows = CHECKPOINT_ROWS + cache.resident_bytes // RESIDENT_BYTES_PER_ROW
         self._checkpoint_due = self._replay_misses + cache.writes + rows
 
     def _run(self, commands: Sequence[Command], told: OnReplies | None) -> list[Reply]:
@@ -228,7 +228,26 @@ class StoredRedis(Redis, FileOwner):
     def file_bytes(self) -> int:
         if (cache := self._cache) is None:
             return 0
-        return sum(cache.row_bytes.values()) + cache.large_bytes  # a snapshot is not compressed
+        return cache.live_bytes + cache.resident_bytes  # a snapshot is not compressed
+
+    @property
+    def pid(self) -> int | None:
+        return None if self._cache is None else self._cache.store.pid
+
+    def check_disk(self) -> DiskSpace:
+        try:
+            return DiskSpace() if self._cache is None else self._cache.check_space()
+        except FileError:  # the store has told the member
+            return DiskSpace()
+
+    def compact(self) -> str | None:
+        if (cache := self._cache) is None:
+            return None
+        try:
+            cache.write_back()
+            return cache.store.compact(cache.live_bytes)
+        except FileError as error:
+            return str(error)
 
     def _keyspaces(self) -> Iterable[StoredKeyspace]:
         return cast(Iterable[StoredKeyspace], self._databases)
@@ -267,12 +286,13 @@ class StoredRedis(Redis, FileOwner):
         saved = [db.checkpoint() for db in self._keyspaces()]
         record = CheckpointRecord(cache.next_prefix, [counters for counters, _ in saved])
         receipt = cache.store.checkpoint(directory)
+        cache.note_checkpoint()
         self._plan_checkpoint(cache)
-        large = (chunks for _, chunks in saved)
-        return self._databases.snapshot_with(chain(receipt, [as_chunk(record)], *large))
+        resident = (chunks for _, chunks in saved)
+        return self._databases.snapshot_with(chain(receipt, [as_chunk(record)], *resident))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        self._load(iter(chunks), None)
+        self._load(filter(None, chunks), None)
 
     def restore_checkpoint(self, chunks: Iterable[bytes], directory: str) -> None:
         self._load(iter(chunks), directory)
@@ -309,7 +329,7 @@ class StoredRedis(Redis, FileOwner):
         cache = ValueCache(self._disk.open(checkpoint), self._disk.cache_bytes)
         with ExitStack() as on_failure:
             on_failure.callback(cache.store.close)
-            cache.next_prefix = record.next_prefix
+            cache.next_prefix, cache.level = record.next_prefix, header.level
             databases = Databases(cache=cache)
             saved = [(cast(StoredKeyspace, databases[c.number]), c) for c in record.databases]
             for db, counters in saved:

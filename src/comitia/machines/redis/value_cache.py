@@ -8,8 +8,11 @@ The cache has shards, and each shard has a young and an old generation.  An entr
 to the young one.  To make room, the shards take turns to drop their old generation.  This
 approximates LRU at no cost for a hit, and no dictionary is so large that resizing it takes long.
 
-A *large* container is never dropped, because loading it would stop the member for too long.  Its
-row holds no value, and each checkpoint saves the container itself.
+A *resident* value is only in memory: its row holds no value, and each checkpoint saves the value
+itself, in the background.  So writing it back costs the same whatever its size.  There are two
+kinds.  A *large* container stays resident, because loading it would stop the member for too long.
+A *deferred* value is a long one of which commands keep changing parts.  It is written to the store
+when they have stopped, or when others need its room.
 
 No reply may depend on what is cached: members have caches of different sizes, and serve different
 reads.
@@ -19,21 +22,29 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from itertools import chain, islice
 from typing import Final, NamedTuple
 
 import msgspec
 
-from comitia.machines.file_owner import FileError
+from comitia.machines.file_owner import FileDamaged
 from comitia.machines.redis import store_layout as layout
 from comitia.machines.redis.keyspace import memory_of
 from comitia.machines.redis.store_layout import KEY_AT, PREFIX
-from comitia.machines.redis.types.value_base import Container, Value
+from comitia.machines.redis.types.value_base import Container, Value, type_of
 from comitia.machines.snapshot_chunks import as_chunk
-from comitia.machines.store import Store
+from comitia.machines.store import DiskSpace, Store
 
 LARGE_BYTES = 1 << 20
 """A container that takes more than this, in memory or encoded, stays in memory."""
+INLINE_BYTES = 4096
+"""A longer value gets a row of its own.  A shorter one shares a block of the disk with its key."""
+DEFERRED_BYTES, DEFERRED_EDITS = 16 << 10, 2
+"""A value above this size is deferred once commands have changed parts of it this often."""
+MAX_DEFERRED, DEFERRED_SHARE = 16_384, 3 / 4
+"""The limits on deferred values, of which each checkpoint begins with a shallow copy."""
+FREED_BYTES = 1 << 20
+"""Dirty entries are written back within a second if that frees this much of the store."""
 MAX_DIRTY, MAX_DIRTY_BYTES = 4096, 32 << 20
 """The limits on dirty entries: a checkpoint or a scan must first write them all back."""
 WRITE_STEP: Final = 256
@@ -61,9 +72,12 @@ class Entry(msgspec.Struct, gc=False):
     weight: int = 0
     """What the key adds to the size of its database."""
     charge: int = 0
-    """What the entry adds to the size of the cache."""
+    """What the entry adds to the size of the cache, without a resident value."""
     row_bytes: int = 0
-    """The size of the key's row in the store; 0 if it has none."""
+    """The size of the key's rows in the store; 0 if it has none."""
+    has_value_row: bool = False
+    edits: int = 0
+    """How often commands have changed a part of the value lately."""
 
 
 class StoreStatistics(NamedTuple):
@@ -77,6 +91,7 @@ class StoreStatistics(NamedTuple):
     cache_hits: int
     cache_misses: int
     rows_written: int
+    compacting: int
 
 
 Entries = dict[bytes, Entry]
@@ -102,6 +117,11 @@ class ValueCache:
         self._recent_weight = 64 << 10  # of the largest rows that were read lately
         self.large: Entries = {}
         """The entries whose containers stay in memory; exact after `write_back`."""
+        self._deferred: Entries = {}  # the least recently written back first
+        self._deferred_bytes = 0
+        self._idle: list[bytes] = []  # deferred, but unchanged between two checkpoints
+        self.level = 0
+        """The cluster's feature level, which says what the store may contain."""
         self.weights: defaultdict[bytes, int] = defaultdict(int)
         """The size of each database, by its prefix; exact between commands."""
         self.row_bytes: defaultdict[bytes, int] = defaultdict(int)
@@ -122,10 +142,30 @@ class ValueCache:
         """The approximate memory of the large containers."""
         return sum([entry.weight for entry in self.large.values()])
 
+    @property
+    def resident_bytes(self) -> int:
+        """The approximate memory of the values that are not in the store."""
+        return self.large_bytes + self._deferred_bytes
+
+    @property
+    def live_bytes(self) -> int:
+        """The size of the store's rows before compression, without the index of deadlines."""
+        return sum(self.row_bytes.values())
+
+    def resident(self) -> Iterator[tuple[bytes, Entry]]:
+        """Yield the entries whose values are not in the store; exact after `write_back`."""
+        return chain(self.large.items(), self._deferred.items())
+
+    def saved_row_bytes(self, prefix: bytes) -> int:
+        """Return the size of the rows under `prefix` that hold their values."""
+        lacking = (entry.row_bytes for at, entry in self.resident() if at.startswith(prefix))
+        return self.row_bytes[prefix] - sum(lacking)
+
     def statistics(self) -> StoreStatistics:
         """Return the figures for operators; the counts begin when the store is opened."""
         sizes = self.store.size, self.size, self.limit, len(self.large), self.large_bytes
-        return StoreStatistics(*sizes, max(self.lookups - self.misses, 0), self.misses, self.writes)
+        counts = max(self.lookups - self.misses, 0), self.misses, self.writes
+        return StoreStatistics(*sizes, *counts, int(self.store.is_compacting))
 
     # -- reading --
 
@@ -143,6 +183,17 @@ class ValueCache:
                 return self._load(address)
             self._young[shard][address] = entry
         return entry
+
+    def types(self, addresses: list[bytes]) -> list[str]:
+        """Return the types of keys that exist and are written back, without loading long values."""
+        found = []
+        for address, data in zip(addresses, self.store.get(addresses), strict=True):
+            row = layout.decode(layout.ROWS, data or b"")
+            if row.value is None:
+                found.append(row.kind or type_of(self.entry(address).value))
+            else:
+                found.append(layout.kind_of(row.value))
+        return found
 
     def expect(self, addresses: Iterable[bytes]) -> None:
         """Announce the addresses that are needed next; only a miss iterates over them."""
@@ -164,17 +215,29 @@ class ValueCache:
         addresses = [*dict.fromkeys((address, *islice(uncached, min(room, MAX_PREFETCH))))]
         self.misses += len(addresses)
         heaviest = max(self._recent_weight // 4, ENTRY_BYTES)
-        for each, data in zip(addresses, self.store.get(addresses), strict=True):
-            if data is None:
-                entry = Entry(None, None, None, 0, ENTRY_BYTES + len(each))
-            else:
-                entry = _decoded(each, data)
-                if entry.weight > heaviest:
-                    heaviest = entry.weight
+        for each, entry in self._read(addresses):
+            if entry.weight > heaviest:
+                heaviest = entry.weight
             young[each[KEY_AT - 1] & mask][each] = entry
             self.size += entry.charge
         self._recent_weight = heaviest
         return young[address[KEY_AT - 1] & mask][address]
+
+    def _read(self, addresses: list[bytes]) -> Iterator[tuple[bytes, Entry]]:
+        """Yield each of `addresses` with its entry from the store, in any order."""
+        long = []
+        for address, data in zip(addresses, self.store.get(addresses), strict=True):
+            if data is None:
+                yield address, Entry(None, None, None, 0, ENTRY_BYTES + len(address))
+            elif (row := layout.decode(layout.ROWS, data)).kind:
+                long.append((address, row, len(address) + len(data)))
+            else:
+                yield address, _entry_of(row, len(address) + len(data))
+        if long:
+            values = self.store.get([layout.value_name(address) for address, _, _ in long])
+            for (address, row, size), data in zip(long, values, strict=True):
+                row.value = layout.packed_in(data, row.kind)
+                yield address, _entry_of(row, size + len(address) + len(data or b""))
 
     # -- writing --
 
@@ -203,7 +266,11 @@ class ValueCache:
             self._dirty[address] = entry
             self._dirty_bytes += entry.charge
         weight = len(address) + len(value) + _STRING_BYTES
-        if weight != entry.weight:
+        if weight == entry.weight:
+            return
+        if address in self._deferred:
+            self._weigh(address, entry)
+        else:
             self.weights[address[:PREFIX]] += weight - entry.weight
             growth = ENTRY_BYTES + weight - entry.charge
             self.size += growth
@@ -213,14 +280,22 @@ class ValueCache:
     def _weigh(self, address: bytes, entry: Entry) -> None:
         """Update the sizes for the value that the dirty `entry` has now."""
         weight = 0 if entry.value is None else memory_of(address[KEY_AT:], entry.value)
+        is_deferred = address in self._deferred
         if weight != entry.weight:
             self.weights[address[:PREFIX]] += weight - entry.weight
+            if is_deferred:
+                self._count_deferred(weight - entry.weight)
             entry.weight = weight
-        charge = ENTRY_BYTES + (weight if weight and address not in self.large else len(address))
+        is_resident = is_deferred or address in self.large
+        charge = ENTRY_BYTES + (weight if weight and not is_resident else len(address))
         if charge != entry.charge:
             self.size += charge - entry.charge
             self._dirty_bytes += charge - entry.charge
             entry.charge = charge
+
+    def _count_deferred(self, growth: int) -> None:
+        self.size += growth
+        self._deferred_bytes += growth
 
     def _weigh_containers(self) -> None:
         for address, entry in self._unweighed.items():
@@ -234,6 +309,9 @@ class ValueCache:
             self._unweighed.pop(address, None)
         for address in [each for each in self.large if each.startswith(prefix)]:
             self.large.pop(address).value = None
+        for address in [each for each in self._deferred if each.startswith(prefix)]:
+            self._count_deferred(-self._deferred[address].weight)
+            self._deferred.pop(address).value = None
         self.weights.pop(prefix, None)
         self.expect(())  # they may lie under the prefix
         if self.row_bytes.pop(prefix, 0):
@@ -247,9 +325,43 @@ class ValueCache:
             self._weigh_containers()
         while len(self._dirty) > MAX_DIRTY or self._dirty_bytes > self._max_dirty_bytes:
             self._write_oldest()
+        if self._deferred:
+            self._trim_deferred()
         if self.size > self.limit:
             self._evict(keep_containers=False)
             self._ceiling = max(self.size, self.limit) + EXCESS_BYTES
+
+    def _trim_deferred(self) -> None:
+        """Write one idle value to the store, and the oldest ones while there are too many."""
+        deferred = self._deferred
+        if self._idle and (idle := self._idle.pop()) in deferred and not deferred[idle].edits:
+            self._write_deferred(idle)
+        while len(deferred) > MAX_DEFERRED or self._deferred_bytes > DEFERRED_SHARE * self.limit:
+            self._write_deferred(next(iter(deferred)))
+
+    def _write_deferred(self, address: bytes) -> None:
+        entry = self._deferred.pop(address)
+        entry.edits = 0
+        self._count_deferred(-entry.weight)
+        self.changed(address, entry)
+        self._weigh_containers()
+        self._write([(address, entry)])
+
+    def note_checkpoint(self) -> None:
+        """Record that a checkpoint saves the deferred values; the next need not save idle ones."""
+        self._idle = [address for address, entry in self._deferred.items() if not entry.edits]
+        for entry in self._deferred.values():
+            entry.edits = 0
+
+    def check_space(self) -> DiskSpace:
+        """Let the store know of large deletions, and call its `check_space`."""
+        dirty = self._dirty.values()
+        if (
+            sum([each.row_bytes for each in dirty if each.row_bytes > 2 * each.weight])
+            > FREED_BYTES
+        ):
+            self.write_back()
+        return self.store.check_space(sum(self.weights.values()), self.live_bytes)
 
     def write_back(self) -> None:
         """Write all dirty entries to the store."""
@@ -258,9 +370,13 @@ class ValueCache:
             self._write_oldest()
 
     def _write_oldest(self) -> None:
+        self._write([*islice(self._dirty.items(), WRITE_STEP)])
+
+    def _write(self, entries: list[tuple[bytes, Entry]]) -> None:
+        """Write back the first of the dirty `entries`, and as many more as take little time."""
         changes: dict[bytes, bytes | None] = {}
         dirty, room = self._dirty, MAX_DIRTY_BYTES // 16
-        for address, entry in [*islice(dirty.items(), WRITE_STEP)]:
+        for address, entry in entries:
             value, deadline = entry.value, entry.deadline
             row_bytes = 0
             if deadline != entry.stored_deadline:
@@ -270,10 +386,21 @@ class ValueCache:
                 if deadline is not None:
                     changes[layout.index_name(prefix, deadline, key)] = b""
                 entry.stored_deadline = deadline
+            packed: layout.Packed | None
+            if type(value) is bytes and not entry.edits and address not in self._deferred:
+                packed = value
+            else:
+                packed = self._pack(address, entry)
+            if entry.has_value_row:
+                changes[layout.value_name(address)], entry.has_value_row = None, False
             if value is not None:
-                held = value if isinstance(value, bytes) else self._pack(address, entry, value)
-                row = changes[address] = as_chunk((deadline, entry.weight, held))
-                row_bytes = len(address) + len(row)
+                row = as_chunk((deadline, entry.weight, packed))
+                if len(row) > INLINE_BYTES and packed is not None and self.level >= layout.NEEDS:
+                    long = changes[layout.value_name(address)] = layout.value_row(packed)
+                    row = as_chunk((deadline, entry.weight, None, layout.kind_of(packed)))
+                    row_bytes, entry.has_value_row = len(address) + len(long), True
+                changes[address] = row
+                row_bytes += len(address) + len(row)
             elif entry.row_bytes:  # a short-lived key, such as a lock, never reaches the store
                 changes[address] = None
             if row_bytes != entry.row_bytes:
@@ -286,21 +413,30 @@ class ValueCache:
                 break
         self.store.write(changes)
 
-    def _pack(self, address: bytes, entry: Entry, container: Container) -> object:
-        """Return the value for the row of a dirty `container`, which is None if it is large."""
-        # The weight is estimated from a few elements, so the encoded size counts as well.
-        held = None if entry.weight > LARGE_BYTES else layout.pack(container, LARGE_BYTES)
-        if (held is None) != (address in self.large):
-            if held is None:
-                self.large[address] = entry
-            else:
-                del self.large[address]
+    def _pack(self, address: bytes, entry: Entry) -> layout.Packed | None:
+        """Return the value of the dirty `entry` for the store, or make it resident."""
+        value, weight = entry.value, entry.weight
+        was_large = self.large.pop(address, None) is not None
+        if was_deferred := self._deferred.pop(address, None) is not None:
+            self._count_deferred(-weight)
+        is_busy = was_deferred or entry.edits >= DEFERRED_EDITS
+        packed: layout.Packed | None = None
+        if weight > LARGE_BYTES and isinstance(value, Container):
+            self.large[address] = entry
+        elif is_busy and DEFERRED_BYTES < weight <= DEFERRED_SHARE * self.limit:
+            self._deferred[address] = entry
+            self._count_deferred(weight)
+        elif value is None or isinstance(value, bytes):
+            packed = value
+        elif (packed := layout.pack(value, LARGE_BYTES)) is None:
+            self.large[address] = entry  # its weight is an estimate from a few elements
+        if was_large or was_deferred or (packed is None and value is not None):
             self._weigh(address, entry)
-        return held
+        return packed
 
     def _evict(self, keep_containers: bool) -> None:
         """Let shards drop their old generation until the cache fits, or nothing more can go."""
-        dirty, large = self._dirty, self.large
+        dirty, large, deferred = self._dirty, self.large, self._deferred
         for _ in range(2 * len(self._old)):
             if self.size <= self.limit:
                 return
@@ -308,18 +444,16 @@ class ValueCache:
             kept = self._young[shard]
             for address, entry in self._old[shard].items():
                 held = keep_containers and isinstance(entry.value, Container)
-                if held or address in dirty or address in large:
+                if held or address in dirty or address in large or address in deferred:
                     kept[address] = entry
                 else:
                     self.size -= entry.charge
             self._old[shard], self._young[shard] = kept, {}
 
 
-def _decoded(address: bytes, data: bytes) -> Entry:
-    row = layout.decode(layout.ROWS, data)
-    held = row.value
-    if held is None:
-        raise FileError("the store of Redis keys names a large container that is not in memory")
-    value = held if isinstance(held, bytes) else layout.unpack(*held)
-    charge, row_bytes = row.weight + ENTRY_BYTES, len(address) + len(data)
-    return Entry(value, row.deadline, row.deadline, row.weight, charge, row_bytes)
+def _entry_of(row: layout.Row, row_bytes: int) -> Entry:
+    if (packed := row.value) is None:
+        raise FileDamaged("the store of Redis keys names a resident value that is not in memory")
+    value = packed if isinstance(packed, bytes) else layout.unpack(*packed)
+    charge = row.weight + ENTRY_BYTES
+    return Entry(value, row.deadline, row.deadline, row.weight, charge, row_bytes, bool(row.kind))

@@ -1,6 +1,7 @@
 """The `Store` of `comitia.machines.store`, on RocksDB; it needs the extra `comitia[store]`.
 
-`disk.py` manages the working directories, `checkpoints.py` copies them, and `space.py` watches
-their disk.  `store.py` keeps a slow disk from silencing the member, and `database.py` is the only
-module that calls `rocksdict`.
+RocksDB runs in a child process: `process.py` starts it, `child.py` is its main program, and
+`database.py` is the only module that calls `rocksdict`.  In the member, `store.py` keeps a slow
+disk from silencing it, `disk.py` manages the working directories, `checkpoints.py` copies them,
+and `space.py` decides when to compact them.
 """

@@ -16,7 +16,8 @@ from zlib import crc32
 
 import msgspec
 
-from comitia.machines.file_owner import FileDamaged, FileError
+from comitia.machines.file_owner import FileDamaged
+from comitia.machines.store import StoreFailed
 from comitia.system.fsync import sync, sync_directory
 
 RECEIPT: Final = "receipt"
@@ -118,7 +119,7 @@ def _link(source: Path, target: Path) -> None:
     except OSError as error:
         if error.errno not in _NO_LINKS:
             raise
-        raise FileError(
+        raise StoreFailed(
             f"cannot link {source} to {target} ({error.strerror}): the store needs the whole data "
             "directory on one file system that has hard links"
         ) from error

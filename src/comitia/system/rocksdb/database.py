@@ -5,23 +5,25 @@ The binding (0.3.29) has four traps, which this module avoids and the tests demo
 - `items` ends early and silently at a damaged block.  Only `iter` has a `status`.
 - The iterators of a `Snapshot` ignore that snapshot.  A plain iterator shows one moment as well.
 - A database is created wherever none is found, also if only its file CURRENT is missing.
-- Only `flush`, `compact_range`, `close` and `get` with a list release the interpreter lock.  So no
-  other call may wait for long: a write that RocksDB wants to delay is refused instead, and
-  `checkpoints.py` replaces the binding's `Checkpoint`, which syncs several files.
+- Only `flush`, `compact_range`, `close` and `get` with a list release the interpreter lock.  So
+  this module runs in a process of its own.  Reads must not wait there either: a write that RocksDB
+  wants to delay is refused instead, and `checkpoints.py` replaces the binding's `Checkpoint`.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+import resource
+from collections import Counter
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
 import rocksdict
 
 from comitia.machines.file_owner import FileDamaged, FileError
-from comitia.machines.store import Changes
-from comitia.system.rocksdb.read_ahead import Table
+from comitia.machines.store import Changes, StoreFailed
+from comitia.system.rocksdb.messages import PRESENT, Page, Usage
 
 WRITE_BUFFER_BYTES = 32 << 20
 """The size of a memtable; there are at most two."""
@@ -30,15 +32,14 @@ BLOCK_CACHE_BYTES: Final = 32 << 20
 TABLE_BYTES: Final = 64 << 20
 """The size of a table file on the first level; it doubles with each level."""
 OPEN_FILES: Final = 256
-"""Part of the descriptors that `comitia.service.file_descriptors` keeps from clients."""
+"""The most tables that stay open; fewer if the process may not open twice as many files."""
+PAGE_BYTES: Final = 1 << 20
+"""A `Page` ends with the row that reaches this size."""
 
+_TOTALS: Final = re.compile(r"(raw key size|raw value size|# entries)=(\d+)")
+_SEQUENCE_BYTES: Final = 8  # which RocksDB appends to each key
 _STALL: Final = "Result incomplete"
 _DAMAGE: Final = re.compile("Corruption|No such file or directory|While p?read.*Input/output error")
-
-
-def _failure(directory: Path, error: Exception) -> FileError:
-    damaged = _DAMAGE.search(str(error))
-    return (FileDamaged if damaged else FileError)(f"{directory}: {error}")
 
 
 def _options(create: bool, readonly: bool = False) -> rocksdict.Options:
@@ -57,9 +58,10 @@ def _options(create: bool, readonly: bool = False) -> rocksdict.Options:
     options.set_memtable_prefix_bloom_ratio(0.02)
     options.set_target_file_size_base(TABLE_BYTES)
     options.set_target_file_size_multiplier(2)
-    # Otherwise the space of deleted keys is freed only when enough new ones are written.
+    # Scans must step over deleted keys, however little space those take.
     options.add_compact_on_deletion_collector_factory(0, 0, 0.5)
-    options.set_max_open_files(20 if readonly else OPEN_FILES)
+    files = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2
+    options.set_max_open_files(20 if readonly else files if 0 < files < OPEN_FILES else OPEN_FILES)
     options.set_table_cache_num_shard_bits(2)
     options.set_bytes_per_sync(1 << 20)  # one large sync would delay those of the member's log
     options.set_avoid_unnecessary_blocking_io(True)  # a closed iterator deletes no files itself
@@ -79,6 +81,8 @@ class Database:
         A `readonly` one is for a single scan, and takes little memory and few descriptors.
         """
         self.directory = directory
+        self._views: dict[int, rocksdict.RdictIter] = {}
+        self._measured: tuple[object, int] = None, 0  # a version of the tables, and its `rows`
         self._writing = rocksdict.WriteOptions()
         self._writing.disable_wal = True  # type: ignore[assignment, method-assign]
         self._writing.no_slowdown = True
@@ -90,7 +94,8 @@ class Database:
             raise self._failure(error) from error
 
     def _failure(self, error: Exception) -> FileError:
-        return _failure(self.directory, error)
+        damaged = _DAMAGE.search(str(error))
+        return (FileDamaged if damaged else StoreFailed)(f"{self.directory}: {error}")
 
     def get(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the values of `keys`; other threads run meanwhile."""
@@ -121,21 +126,36 @@ class Database:
             raise self._failure(error) from error
         return True
 
-    def iterator(self, end: bytes | None = None) -> DatabaseIterator:
-        """Return a view of the present contents, or of those before `end`."""
-        return DatabaseIterator(self._db, self.directory, end)
+    def open_view(self, view: int) -> None:
+        """Keep the present contents under the number `view`, and their table files on disk."""
+        self._views[view] = self._db.iter()
 
-    def tables(self) -> list[Table]:
-        """Return the present table files."""
-        return [
-            Table(
-                each["start_key"] or b"",
-                each["end_key"] or b"",
-                each["level"],
-                self.directory / each["name"].lstrip("/"),
-            )
-            for each in self._db.live_files()
-        ]
+    def close_view(self, view: int) -> None:
+        """Release what `open_view` has kept."""
+        del self._views[view]
+
+    def read(self, view: int, begin: bytes, end: bytes, count: int) -> Page:
+        """Return up to `count` rows of `view`, from `begin` to just before `end`."""
+        if view == PRESENT:
+            # Without a bound, the last step skips all deleted keys that follow.  RocksDB points
+            # into `end`, which the binding does not keep alive.
+            options = rocksdict.ReadOptions()
+            options.set_iterate_upper_bound(end)
+            iterator = self._db.iter(options)
+        else:
+            iterator = self._views[view]
+        rows, room = {}, PAGE_BYTES
+        iterator.seek(begin)
+        while (key := iterator.key()) is not None and key < end:
+            rows[key] = value = iterator.value()
+            if (room := room - len(key) - len(value)) <= 0 or len(rows) == count:
+                return rows, key + b"\0"
+            iterator.next()
+        try:
+            iterator.status()
+        except Exception as error:
+            raise self._failure(error) from error
+        return rows, None
 
     def flush(self) -> None:
         """Write the memtables to table files, and sync them; other threads run meanwhile."""
@@ -146,40 +166,22 @@ class Database:
 
     def compact(self, begin: bytes, end: bytes) -> None:
         """Rewrite the tables of a range without their deleted keys; other threads run meanwhile."""
-        self._db.compact_range(begin, end)  # the next write reports a failure
+        options = rocksdict.CompactOptions()
+        options.set_exclusive_manual_compaction(False)  # or writes would stall until it ends
+        options.set_bottommost_level_compaction(
+            rocksdict.BottommostLevelCompaction.force_optimized()
+        )
+        self._db.compact_range(begin, end, options)  # `usage` reports a failure
 
-    @property
-    def size(self) -> int:
-        """The bytes of the current table files and of the memtables."""
-        names = "rocksdb.live-sst-files-size", "rocksdb.cur-size-all-mem-tables"
-        return sum(self._db.property_int_value(name) or 0 for name in names)
-
-    def close(self) -> None:
-        """Close the database; an iterator keeps its files open until it is freed."""
-        try:
-            self._db.close()
-        except Exception as error:
-            raise self._failure(error) from error
-
-
-class DatabaseIterator:
-    """A `View` of a database, which keeps the table files of its moment on disk."""
-
-    def __init__(self, db: rocksdict.Rdict, directory: Path, end: bytes | None) -> None:
-        options = rocksdict.ReadOptions()
-        if end is not None:  # without a bound, the last step skips all deleted keys that follow
-            options.set_iterate_upper_bound(end)
-        self._iterator, self._directory = db.iter(options), directory
-        self._end = end  # RocksDB points into this object, and the binding does not keep it
-
-    def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the keys from `begin` to just before `end` in order, with their values."""
-        iterator = self._iterator
-        iterator.seek(begin)
-        while (key := iterator.key()) is not None and key < end:
-            yield key, iterator.value()
-            iterator.next()
-        try:
-            iterator.status()
-        except Exception as error:
-            raise _failure(self._directory, error) from error
+    def usage(self) -> Usage:
+        """Return the sizes; this also raises the error of a flush or compaction that has failed."""
+        self.write({})
+        figure = self._db.property_int_value
+        if (version := figure("rocksdb.current-super-version-number")) != self._measured[0]:
+            # It may open tables, and gives no text if that fails; reads report such a failure.
+            text = self._db.property_value("rocksdb.aggregated-table-properties") or ""
+            totals = Counter({name: int(number) for name, number in _TOTALS.findall(text)})
+            keys = totals["raw key size"] - _SEQUENCE_BYTES * totals["# entries"]
+            self._measured = version, keys + totals["raw value size"]
+        tables = figure("rocksdb.live-sst-files-size") or 0
+        return Usage(tables, figure("rocksdb.cur-size-all-mem-tables") or 0, self._measured[1])

@@ -9,16 +9,17 @@ from __future__ import annotations
 
 import shutil
 import tempfile
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Final
 
 from comitia.machines.file_owner import FileDamaged, FileError, FileHost
-from comitia.machines.store import Checkpoint, Store
+from comitia.machines.store import Checkpoint, Store, StoreFailed
 from comitia.system import seams
-from comitia.system.rocksdb import checkpoints
-
-MISSING: Final = "Redis keys on disk need RocksDB: pip install 'comitia[store]'"
+from comitia.system.io_thread import IOJob, IOThread
+from comitia.system.rocksdb import checkpoints, process
+from comitia.system.rocksdb.store import RocksStore
+from comitia.system.rocksdb.waiting import DiskWaiter
 
 
 def is_installed() -> bool:
@@ -27,43 +28,70 @@ def is_installed() -> bool:
 
 
 class RocksDisk:
-    """A `Disk` with stores on RocksDB, in the directory of `host`; only `open` loads RocksDB."""
+    """A `Disk` with stores on RocksDB, in the directory of `host`."""
 
     def __init__(self, host: FileHost, cache_bytes: int) -> None:
         self._host, self.cache_bytes = host, cache_bytes
+        self._waiter, self._opener = DiskWaiter(host), IOThread("store opening")
+        self._opening: process.DatabaseProcess | None = None
+        self._late: IOJob[None] | None = None  # cleans up after an opening that has timed out
         self._has_opened = False
 
     def open(self, checkpoint: Checkpoint | None) -> Store:
         """Return a new store that is empty, or has the contents of `checkpoint`.
 
-        Raises FileError.
+        Raises StoreFailed and FileDamaged.
         """
-        if seams.simulator is None and not is_installed():
-            raise FileError(MISSING)
-        from comitia.system.rocksdb.store import RocksStore
-
-        directory = Path(self._host.directory)
+        if self._late is not None and not self._late.wait(0):
+            raise StoreFailed(f"{self._host.directory}: the disk still has not answered")
+        job = self._opener.submit(partial(self._open, checkpoint))
+        if not self._waiter.wait(job, within_s := self._waiter.write_s):
+            if (database := self._opening) is not None:
+                database.kill()
+            self._late = self._opener.submit(lambda: job.result().close())
+            raise self._waiter.timed_out(within_s)
         try:
-            if not self._has_opened:
-                self._has_opened = True
-                for leftover in directory.glob("work-*"):
-                    shutil.rmtree(leftover)
-            directory.mkdir(parents=True, exist_ok=True)
-            # A name of its own, since a view may keep an earlier database of this process locked.
-            work = Path(tempfile.mkdtemp(prefix="work-", dir=directory))
+            return job.result()
+        except FileError:
+            raise
+        except OSError as error:
+            raise StoreFailed(
+                f"{error.filename or self._host.directory}: {error.strerror}"
+            ) from error
+
+    def _open(self, checkpoint: Checkpoint | None) -> Store:
+        directory = Path(self._host.directory)
+        if not self._has_opened:
+            for leftover in directory.glob("work-*"):
+                shutil.rmtree(leftover)
+            self._has_opened = True
+        directory.mkdir(parents=True, exist_ok=True)
+        work = Path(tempfile.mkdtemp(prefix="work-", dir=directory))
+        try:
+            return self._start(work, checkpoint)
+        except OSError as error:
+            if not isinstance(error, FileDamaged):  # the repair keeps a damaged store aside
+                shutil.rmtree(work, ignore_errors=True)
+            raise
+
+    def _start(self, work: Path, checkpoint: Checkpoint | None) -> Store:
+        try:
             if checkpoint is not None:
                 checkpoints.load(Path(checkpoint.directory), checkpoint.receipt, work)
-        except FileDamaged:
-            raise
         except FileNotFoundError as error:
             raise FileDamaged(f"{error.filename} is missing") from error
-        except OSError as error:
-            raise FileError(f"{error.filename or directory}: {error.strerror}") from error
         if seams.simulator is not None:
-            return RocksStore(seams.simulator.open_store(work, checkpoint is None), self._host)
-        from comitia.system.rocksdb.database import Database
-
-        return RocksStore(Database(work, create=checkpoint is None), self._host)
+            stand_in = seams.simulator.open_store(work, checkpoint is None)
+            return RocksStore(stand_in, self._host, self._waiter)
+        database = self._opening = process.DatabaseProcess(work)
+        try:
+            database.open(create=checkpoint is None)
+            return RocksStore(database, self._host, self._waiter)
+        except OSError:
+            database.close()
+            raise
+        finally:
+            self._opening = None
 
     def request_checkpoint(self) -> None:
         """Ask the member to take a checkpoint soon."""

@@ -1,36 +1,39 @@
 """A `Store` on RocksDB that keeps a member in touch with its peers, however slow the disk is.
 
-*Reads* run in a thread.  The event loop waits for them, since the next command needs their result.
-Meanwhile it tells the peers that the member is busy but alive, so they elect no other leader.
+Only threads call the database.
 
-*Writes* go straight to RocksDB's memory.  While RocksDB refuses them because it is behind, or while
-a checkpoint is being made, they queue up for a second thread, and reads find them in the *backlog*.
+A command's *reads* must end before the next command begins, so the event loop waits for them: see
+`waiting.py`.  It does not wait for those of a *view*, which serves snapshots and comparisons.
+
+*Writes* queue up for their thread, and until that is idle again, reads find them in the *backlog*.
 If the backlog grows too large, the member applies no further commands until it is written.
+
+Any failure ends the store for good.  The member then opens another from its last checkpoint.
 """
 
 from __future__ import annotations
 
-import contextlib
 import shutil
+import weakref
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from heapq import merge
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from sortedcontainers import SortedDict
 
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileDamaged, FileError, FileHost
-from comitia.machines.store import Changes, DiskSpace, StoreView, View
+from comitia.machines.store import Changes, DiskSpace, StoreFailed, View
 from comitia.system import time
-from comitia.system.io_thread import CLOSING_S, IOJob, IOThread
+from comitia.system.io_thread import WAIT_TIMEOUT_S, IOJob, IOThread
 from comitia.system.rocksdb import checkpoints, verification
-from comitia.system.rocksdb.read_ahead import Table, read_ahead
+from comitia.system.rocksdb.messages import PRESENT, Page
+from comitia.system.rocksdb.process import DatabaseProcess
 from comitia.system.rocksdb.space import SpaceKeeper
-
-if TYPE_CHECKING:
-    from comitia.system.rocksdb.database import Database
+from comitia.system.rocksdb.waiting import DiskWaiter
 
 T = TypeVar("T")
 
@@ -40,88 +43,83 @@ ROW_BYTES: Final = 150
 """What a row in the backlog takes beyond its key and value."""
 RETRY_S: Final = 0.02
 """The pause before a refused write is tried again."""
-NOTIFY_S: Final = 0.03
-"""The peers are notified whenever the event loop has waited this long for the disk, in total."""
-SILENT_S, HUNG_S = 5.0, 60.0
-"""When one read has taken this long, the member lets its peers elect a leader; and it stops."""
+FIRST_ROWS, MOST_ROWS = 24, 4096
+"""The pages of a scan grow from the first of these sizes to the second."""
+YIELD_S: Final = 0.0002
+"""A view waits this long for a page, or a caller that polls would keep the interpreter lock."""
 
 
 class RocksStore:
     """The store in one working directory.  `Store` documents the methods."""
 
-    def __init__(self, database: Database, host: FileHost) -> None:
-        self._database, self._host = database, host
+    def __init__(self, database: DatabaseProcess, host: FileHost, waiter: DiskWaiter) -> None:
+        """Take over the open `database`; this blocks.  Raises OSError."""
+        self._database, self._host, self._waiter = database, host, waiter
         self._reader, self._writer = IOThread("store reads"), IOThread("store writes")
+        self._scanner = IOThread("store views")
         self._space = SpaceKeeper(database)
         self._backlog: SortedDict[bytes, bytes | None] = SortedDict()
         self._backlog_bytes = 0
         self._last_job: IOJob[Any] | None = None  # of the writer, until the backlog is cleared
-        self._waited_s = 0.0
+        self._writing_since_s: float | None = None  # when the writer's present job began
+        self._last_view = PRESENT
+        self._freed_views: deque[int] = deque()
         self._closed = False
         self._failure: FileError | None = None
+
+    @property
+    def pid(self) -> int | None:
+        return None if self._closed else self._database.pid
 
     # -- reading --
 
     def get(self, keys: Sequence[bytes]) -> list[bytes | None]:
         self._check()
-        job = self._reader.submit(partial(self._guarded, self._database.get, keys))
-        if not self._wait(job, HUNG_S):
-            hung = f"{self._database.directory}: the disk has not answered for {HUNG_S:g} s"
-            raise self._fail(FileError(hung))
-        values, backlog = job.result(), self._backlog
+        values, backlog = self._read(self._database.get, keys), self._backlog
         return [*map(backlog.get, keys, values)] if backlog else values
 
-    def _wait(self, job: IOJob[Any], within_s: float) -> bool:
-        """Wait up to `within_s` for `job`, and notify the peers; return whether it has ended."""
-        # It counts rounds and not seconds, or a process that was suspended would blame its disk.
-        for round in range(int(within_s / NOTIFY_S)):
-            before_s = time.monotonic()
-            ended = job.wait(NOTIFY_S)
-            if round * NOTIFY_S < SILENT_S:
-                self._waited(time.monotonic() - before_s)
-            if ended:
-                return True
-        return False
-
-    def _waited(self, seconds: float) -> None:
-        # The member's watchdog counts processor time, so it does not notice a wait for the disk.
-        self._waited_s += seconds
-        if self._waited_s >= NOTIFY_S:
-            self._waited_s = 0.0
-            self._host.at_work()
+    def _read(self, work: Callable[..., T], *arguments: object) -> T:
+        job = self._reader.submit(partial(self._guarded, work, *arguments))
+        if not self._waiter.wait(job, within_s := self._waiter.read_s):
+            raise self._fail(self._waiter.timed_out(within_s))
+        return job.result()
 
     def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         self._check()
-        stored = self._database.iterator(end).scan(begin, end)
-        before_s = time.monotonic()
-        try:
-            for row in _overlaid(stored, self._backlog, begin, end):
-                if (now_s := time.monotonic()) - before_s > NOTIFY_S:
-                    self._waited(now_s - before_s)
-                    before_s = now_s
-                yield row
-        except FileError as error:
-            raise self._fail(error) from None
-        finally:
-            self._waited(time.monotonic() - before_s)
+        return iter(_overlaid(self._stored(begin, end), self._backlog, begin, end))
 
-    def view(self) -> StoreView:
+    def _stored(self, begin: bytes | None, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        count = FIRST_ROWS
+        while begin is not None:
+            rows, begin = self._read(self._database.read, PRESENT, begin, end, count)
+            yield from rows.items()
+            count = min(2 * count, MOST_ROWS)
+
+    def view(self) -> View:
         self._check()
-        database = self._database
-        return _StoreView(database.iterator(), database.tables(), self._backlog.copy(), self._fail)
+        number = self._last_view = self._last_view + 1
+        opened = self._queue(self._database.open_view, number)  # after exactly the earlier writes
+        view = _View(opened, partial(self._request_page, number))
+        weakref.finalize(view, self._freed_views.append, number)  # in any thread, so without a lock
+        return view
 
-    @property
-    def size(self) -> int:
-        return 0 if self._closed else self._database.size
+    def _request_page(self, view: int, begin: bytes, end: bytes) -> IOJob[Page]:
+        read = partial(self._guarded, self._database.read, view, begin, end, MOST_ROWS)
+        return self._scanner.submit(read)
+
+    def _close_view(self, view: int) -> None:
+        """The writer calls this after `open_view`; a page may still be on its way."""
+        self._scanner.submit(partial(self._guarded, self._database.close_view, view))
 
     # -- writing --
 
     def write(self, changes: Changes) -> None:
         self._check()
-        if self._last_job is None and self._guarded(self._database.write, changes):
+        if not changes:
             return
+        if self._last_job is not None:
+            mark("store.write-queued")
         self._queue(self._write_patiently, changes, None)
-        mark("store.write-queued")
         self._backlog.update(changes)
         self._backlog_bytes += sum([ROW_BYTES + len(k) + len(v or b"") for k, v in changes.items()])
         if self._backlog_bytes > BACKLOG_BYTES:
@@ -132,45 +130,70 @@ class RocksStore:
         self._queue(self._write_patiently, {}, (begin, end))
 
     def _write_patiently(self, changes: Changes, dropped: tuple[bytes, bytes] | None) -> None:
-        while not self._closed and not self._database.write(changes, dropped):
+        while not self._guarded(self._database.write, changes, dropped):
             time.sleep(RETRY_S)
-        if dropped is not None and not self._closed:
+        if dropped is not None:
             self._space.reclaim(*dropped)
 
     def _queue(self, work: Callable[..., T], *arguments: object) -> IOJob[T]:
-        job = self._last_job = self._writer.submit(partial(self._guarded, work, *arguments))
+        def timed() -> T:
+            self._writing_since_s = time.monotonic()
+            try:
+                return self._guarded(work, *arguments)
+            finally:
+                self._writing_since_s = None
+
+        job = self._last_job = self._writer.submit(timed)
         return job
+
+    def _check_writer(self) -> None:
+        since_s, within_s = self._writing_since_s, self._waiter.write_s
+        if since_s is not None and time.monotonic() - since_s > within_s:
+            raise self._fail(self._waiter.timed_out(within_s))
 
     def drain(self) -> None:
         while self._last_job is not None:
-            self._wait(self._last_job, HUNG_S)
+            self._waiter.wait(self._last_job, self._waiter.read_s)
             self._check()
+            self._check_writer()
 
     def checkpoint(self, directory: str) -> Iterator[bytes]:
         self._check()
-        self._space.note_checkpoint()
         # Later writes queue up behind this job, so the copy has exactly the present contents.
         return _awaited(self._queue(self._save, Path(directory)))
 
     def _save(self, directory: Path) -> bytes:
-        if self._closed:  # writes before this job may have been left out
-            raise OSError("the store is closed")
-        self._database.flush()
-        # An OSError spoils only this checkpoint: the member tries another later.
+        # A plain OSError spoils only this checkpoint: the member tries another later.
+        self._space.flush()
         return checkpoints.save(self._database.directory, directory)
 
-    def check_space(self, data_bytes: int) -> DiskSpace:
-        if self._closed or self._failure is not None:
-            return DiskSpace()
+    # -- space and files --
+
+    @property
+    def size(self) -> int:
+        return 0 if self._closed else self._space.size
+
+    @property
+    def is_compacting(self) -> bool:
+        return self._failure is None and self._space.is_compacting
+
+    def compact(self, live_bytes: int) -> str | None:
+        self._check()
+        return self._space.compact(live_bytes, self._last_job)
+
+    def check_space(self, data_bytes: int, live_bytes: int) -> DiskSpace:
         try:
-            self._database.write({})  # it fails after a flush or a compaction has
-            return self._space.check(data_bytes)
+            self._check()
+            self._check_writer()
+            while self._freed_views:
+                self._queue(self._close_view, self._freed_views.popleft())
+            return self._space.check(data_bytes, live_bytes, self._last_job)
         except FileError as error:
             self._fail(error)
         except OSError as error:
-            kind = FileDamaged if isinstance(error, FileNotFoundError) else FileError
+            kind = FileDamaged if isinstance(error, FileNotFoundError) else StoreFailed
             self._fail(kind(f"{self._database.directory}: {error.strerror}"))
-        return DiskSpace(is_low=True)
+        return DiskSpace()
 
     def check_files(self) -> Iterator[int]:
         self._check()
@@ -178,7 +201,7 @@ class RocksStore:
             yield from verification.check_store(self._database.directory)
         except FileDamaged as error:
             if self._closed:
-                raise FileError("a snapshot has replaced the store") from error
+                raise StoreFailed("a snapshot has replaced the store") from error
             raise self._fail(error) from None
 
     def check_checkpoint(self, directory: str) -> Iterator[int]:
@@ -186,13 +209,15 @@ class RocksStore:
 
     def close(self) -> None:
         if not self._closed:
-            self._closed = True
-            self._wait(self._writer.submit(self._remove), CLOSING_S)
+            self._closed, is_sound = True, self._failure is None
+            self._failure = self._failure or StoreFailed("the store of Redis keys is closed")
+            self._database.kill()
+            removal = self._writer.submit(self._remove)
+            if is_sound:  # the process may be about to exit
+                self._waiter.wait(removal, WAIT_TIMEOUT_S)
 
     def _remove(self) -> None:
-        self._space.drain(CLOSING_S)
-        with contextlib.suppress(FileError):  # closing flushes, but nobody reads these files again
-            self._database.close()
+        self._database.close()
         if not isinstance(self._failure, FileDamaged):  # the repair keeps it aside
             shutil.rmtree(self._database.directory, ignore_errors=True)
 
@@ -215,42 +240,37 @@ class RocksStore:
         except FileError as error:
             raise self._fail(error) from None
         except MemoryError as error:
-            raise self._fail(FileError(f"{self._database.directory}: out of memory")) from error
+            raise self._fail(StoreFailed(f"{self._database.directory}: out of memory")) from error
 
     def _fail(self, error: FileError) -> FileError:
         """Tell the member, even if the caller, such as a timer, loses the returned error."""
         if self._failure is None:
             self._failure = error
-            if not isinstance(error, FileDamaged):
-                self._host.fail(error)
-            elif not self._closed:  # an old view may miss the files of a replaced store
+            self._database.kill()  # which ends the waits of all threads
+            if isinstance(error, FileDamaged):
                 self._host.report_damage(str(error))
-        return error
+            else:
+                self._host.fail(error)
+        return self._failure
 
 
-class _StoreView:
-    """A `View` of the database together with the backlog of its moment."""
+class _View:
+    """A `View` whose next page is read while the caller works on the present one."""
 
-    def __init__(
-        self,
-        stored: View,
-        tables: list[Table],
-        backlog: SortedDict[bytes, bytes | None],
-        fail: Callable[[FileError], FileError],
-    ) -> None:
-        self._stored, self._tables, self._backlog, self._fail = stored, tables, backlog, fail
+    def __init__(self, opened: IOJob[None], request: Callable[[bytes, bytes], IOJob[Page]]) -> None:
+        self._opened, self._request = opened, request
 
-    def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        try:
-            yield from _overlaid(self._stored.scan(begin, end), self._backlog, begin, end)
-        except FileError as error:
-            raise self._fail(error) from None
-
-    def scan_in_background(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes] | None]:
-        try:
-            yield from read_ahead(self.scan(begin, end), self._tables, begin, end)
-        except FileError as error:
-            raise self._fail(error) from None
+    def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes] | None]:
+        while not self._opened.wait(YIELD_S):
+            yield None
+        self._opened.result()
+        page: IOJob[Page] | None = self._request(begin, end)
+        while page is not None:
+            while not page.wait(YIELD_S):
+                yield None
+            rows, following = page.result()
+            page = None if following is None else self._request(following, end)
+            yield from rows.items()
 
 
 def _overlaid(

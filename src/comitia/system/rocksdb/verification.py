@@ -1,7 +1,7 @@
 """Reads every block of a store or of a checkpoint, so that RocksDB verifies its checksum.
 
 The running database would answer from its cache, and from open files that were removed.  So the
-check opens a copy of hard links, as a restart would.
+check opens a copy of hard links, as a restart would, in a process of its own.
 """
 
 from __future__ import annotations
@@ -10,21 +10,22 @@ import errno
 import shutil
 import tempfile
 from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from comitia.machines.file_owner import FileDamaged
+from comitia.machines.store import END
 from comitia.system import seams
 from comitia.system.io_thread import IOThread
-from comitia.system.rocksdb import checkpoints
-from comitia.system.rocksdb.read_ahead import read_ahead
+from comitia.system.rocksdb import checkpoints, process
+from comitia.system.rocksdb.messages import PRESENT
 
-STEP_BYTES: Final = 256 << 10
+STEP_ROWS: Final = 2048
 ROW_BYTES: Final = 128
 """A row counts as at least this large, so that small ones do not take much processor time."""
-_END: Final = b"\xff" * 8  # after every key of a store
 
 
 def check_store(work: Path) -> Iterator[int]:
@@ -40,20 +41,17 @@ def check_checkpoint(checkpoint: Path, scratch: Path) -> Iterator[int]:
 def _read(source: Path, scratch: Path, link: Callable[[Path, Path], None]) -> Generator[int]:
     if seams.simulator is not None:  # its stand-in for RocksDB has no blocks
         return
-    from comitia.system.rocksdb.database import Database
-
     scratch.mkdir(exist_ok=True)
     copy = Path(tempfile.mkdtemp(prefix="work-", dir=scratch))
     try:
         link(source, copy)
-        size, database = 0, Database(copy, create=False, readonly=True)
-        for row in read_ahead(database.iterator().scan(b"", _END), database.tables(), b"", _END):
-            if row is None:
-                yield 0
-            elif (size := size + max(ROW_BYTES, len(row[0]) + len(row[1]))) >= STEP_BYTES:
-                yield size
-                size = 0
-        yield size
+        with closing(process.DatabaseProcess(copy)) as database:
+            database.open(create=False, readonly=True)
+            begin: bytes | None = b""
+            while begin is not None:
+                rows, begin = database.read(PRESENT, begin, END, STEP_ROWS)
+                size = sum(map(len, rows)) + sum(map(len, rows.values()))
+                yield max(size, ROW_BYTES * len(rows))
     except FileNotFoundError as error:
         raise FileDamaged(f"{error.filename} is missing") from error
     except (ValueError, msgspec.DecodeError) as error:

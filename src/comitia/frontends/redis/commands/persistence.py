@@ -1,4 +1,4 @@
-"""SAVE, BGSAVE and similar commands.  They do nothing, because every write is durable already."""
+"""SAVE, BGSAVE and similar commands.  They save nothing: every write is durable already."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from comitia.frontends.redis.actions import Action
 from comitia.frontends.redis.client_state import ClientState
 from comitia.machines.redis.arguments import SYNTAX_ERROR
 from comitia.machines.redis.command_spec import CommandTable
-from comitia.machines.reply import OK
+from comitia.machines.reply import OK, Failure
 from comitia.system import time
 
 commands = CommandTable(local=True)
@@ -37,10 +37,14 @@ def bgsave(connection: ClientState, args: Args) -> Action:
 
 @commands.command(
     "BGREWRITEAOF", 1, "admin noscript no_async_loading", since="1.0.0", group="server",
-    summary="Changes nothing: members shorten their logs by themselves",
+    summary="Compacts this member's keys on disk; members shorten their logs by themselves",
 )  # fmt: skip
 def bgrewriteaof(connection: ClientState, args: Args) -> Action:
     """BGREWRITEAOF"""
+    if (store := connection.server.store_statistics()) is not None and store.compacting:
+        return Failure("ERR Background append only file rewriting already in progress")
+    if refusal := connection.server.compact_store():
+        return Failure(f"ERR {refusal}")
     return "Background append only file rewriting started"
 
 

@@ -166,7 +166,7 @@ def scan(db: Keyspace, args: Args) -> Reply:
     if matches is not None:
         found = [key for key in found if matches(key)]
     if kind is not None:
-        found = [key for key in found if type_of(db.value(key)) == kind]
+        found = [key for key, its in zip(found, db.types(found), strict=True) if its == kind]
     return [b"%d" % cursor, found]
 
 

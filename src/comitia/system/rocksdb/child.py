@@ -1,0 +1,74 @@
+"""The main program of a RocksDB process: one thread serves each socket to the member."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+import signal
+import socket
+import sys
+import threading
+import time
+import traceback
+from pathlib import Path
+from typing import Any, NoReturn
+
+from comitia.machines.file_owner import FileDamaged, FileError
+from comitia.system.rocksdb.messages import MISSING, Reply, receive, send
+
+SWITCH_S = 0.0005
+"""How long a read of the member waits for another thread of this process, such as a scan."""
+
+
+class Server:
+    """Executes requests on one database, which the first request opens."""
+
+    def serve(self, channel: socket.socket) -> NoReturn:
+        """Answer the requests on `channel`, and end the process when the member closes it."""
+        try:
+            while True:
+                send(channel, self._answer(*receive(channel)))
+        except ConnectionError:
+            os._exit(0)  # nobody opens a working directory twice, so it needs no flush
+        except BaseException:  # noqa: BLE001 - the member must not wait for a thread that is gone
+            traceback.print_exc()
+        finally:
+            os._exit(1)
+
+    def _answer(self, method: str, *arguments: Any) -> Reply:
+        try:
+            call: Any = self._open if method == "open" else getattr(self._database, method)
+            return Reply(call(*arguments))
+        except FileError as error:
+            return Reply(None, str(error), isinstance(error, FileDamaged))
+
+    def _open(self, directory: str, create: bool, readonly: bool) -> None:
+        try:
+            from comitia.system.rocksdb.database import Database
+        except ImportError as error:
+            raise FileError(f"{MISSING} ({error})") from error
+        self._database = Database(Path(directory), create, readonly)
+
+
+def main() -> None:
+    """Serve the member whose process id and sockets are the arguments."""
+    parent, *descriptors = map(int, sys.argv[1:])
+    # systemd signals all processes of a service at once, and a stopping member still applies.
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
+    with contextlib.suppress(ValueError, OSError):  # macOS refuses an unlimited number
+        most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    os.umask(os.umask(0) | 0o027)  # RocksDB asks for mode 644
+    sys.setswitchinterval(SWITCH_S)
+    server = Server()
+    for fd in descriptors:
+        threading.Thread(target=server.serve, args=[socket.socket(fileno=fd)], daemon=True).start()
+    while os.getppid() == parent:  # a fork of the member may keep the sockets open
+        time.sleep(1)
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    main()

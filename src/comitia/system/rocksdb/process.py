@@ -1,0 +1,124 @@
+"""Runs a RocksDB database in a child process.
+
+The binding holds the interpreter lock while it opens a database or moves an iterator, so no thread
+could keep those waits for the disk from stopping the whole member.  A process also has descriptors
+of its own, crashes alone, and can be killed when it hangs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from queue import LifoQueue
+from typing import Any, Final, cast
+
+from comitia.machines.file_owner import FileDamaged
+from comitia.machines.store import Changes, StoreFailed
+from comitia.system.io_thread import CLOSING_S
+from comitia.system.rocksdb.messages import Page, Reply, Usage, receive, send
+
+CHANNELS: Final = 5
+"""The calls that may run at once: a read, a write, a scan of a view, a compaction and a probe."""
+
+
+class DatabaseProcess:
+    """A `Database` in a child process.  That class documents the methods.
+
+    Each call but `kill` blocks its thread, and only that.  It raises StoreFailed or FileDamaged.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        """Start the process; `open` must follow.  Raises OSError."""
+        self.directory = directory
+        self._channels: list[socket.socket] = []
+        self._idle: LifoQueue[socket.socket] = LifoQueue()
+        with contextlib.ExitStack() as always, contextlib.ExitStack() as on_failure:
+            passed = []
+            for _ in range(CHANNELS):
+                ours, theirs = socket.socketpair()
+                passed.append(always.enter_context(theirs).fileno())
+                self._channels.append(on_failure.enter_context(ours))
+                for end in (ours, theirs):
+                    end.setblocking(True)  # whatever default timeout the program has set
+                self._idle.put(ours)
+            program = sys.executable, "-P", "-m", "comitia.system.rocksdb.child"
+            self._process = subprocess.Popen(
+                [*program, *map(str, (os.getpid(), *passed))],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                pass_fds=passed,
+                env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)},
+                start_new_session=True,  # Ctrl-C is for the member
+            )
+            on_failure.pop_all()
+        self.pid: int | None = self._process.pid
+
+    def _call(self, *request: object) -> Any:
+        channel = self._idle.get()
+        try:
+            send(channel, request)
+            reply = Reply(*receive(channel))
+        except (OSError, MemoryError) as error:
+            self.kill()  # the next call must not get the rest of this one's reply
+            cause = "out of memory" if isinstance(error, MemoryError) else self._await_end()
+            raise StoreFailed(f"{self.directory}: {cause}") from error
+        finally:
+            self._idle.put(channel)
+        if reply.error:
+            raise (FileDamaged if reply.is_damage else StoreFailed)(reply.error)
+        return reply.result
+
+    def _await_end(self) -> str:
+        try:
+            code = self._process.wait(CLOSING_S)
+        except subprocess.TimeoutExpired:
+            return "RocksDB's process hangs"
+        how = f"by signal {-code}" if code < 0 else f"with status {code}"
+        return f"RocksDB's process has ended {how}"
+
+    def open(self, create: bool, readonly: bool = False) -> None:
+        self._call("open", str(self.directory), create, readonly)
+
+    def get(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        return cast("list[bytes | None]", self._call("get", keys))
+
+    def read(self, view: int, begin: bytes, end: bytes, count: int) -> Page:
+        return cast(Page, self._call("read", view, begin, end, count))
+
+    def write(self, changes: Changes, dropped: tuple[bytes, bytes] | None = None) -> bool:
+        return bool(self._call("write", changes, dropped))
+
+    def open_view(self, view: int) -> None:
+        self._call("open_view", view)
+
+    def close_view(self, view: int) -> None:
+        self._call("close_view", view)
+
+    def flush(self) -> None:
+        self._call("flush")
+
+    def compact(self, begin: bytes, end: bytes) -> None:
+        self._call("compact", begin, end)
+
+    def usage(self) -> Usage:
+        return Usage(*self._call("usage"))
+
+    def kill(self) -> None:
+        """End the process without waiting for it; all running and later calls fail."""
+        self._process.kill()
+        for channel in self._channels:
+            with contextlib.suppress(OSError):  # it is closed already
+                channel.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        """End the process, wait for that, and release the sockets."""
+        self.kill()
+        self._await_end()
+        for channel in [self._idle.get() for _ in self._channels]:  # now no thread uses them
+            channel.close()
+            self._idle.put(channel)

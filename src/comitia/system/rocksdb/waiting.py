@@ -1,0 +1,61 @@
+"""Waits for the store's disk in the event loop, for a limited time and in touch with the peers."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from comitia.machines.file_owner import FileHost
+from comitia.machines.store import StoreFailed
+from comitia.system import time
+from comitia.system.io_thread import IOJob
+
+NOTIFY_S: Final = 0.03
+"""The peers are notified whenever the event loop has waited this long for the disk, in total."""
+HUNG_S = 5.0
+"""A read that takes this long ends the store, so that the member's other services go on."""
+WRITE_FACTOR: Final = 6
+"""Opening the store and flushing it may take this many times as long as a read."""
+MAX_DOUBLINGS, FORGET_S = 4, 600.0
+"""Each timeout doubles the next ones for a while, so that a command that is only slow can end."""
+
+
+class DiskWaiter:
+    """Holds the timeouts of one member's stores, which outlast each of them."""
+
+    def __init__(self, host: FileHost) -> None:
+        self._host = host
+        self._waited_s = self._forget_s = 0.0
+        self._doublings = 0
+
+    @property
+    def read_s(self) -> float:
+        """The timeout of a read."""
+        if self._doublings and time.monotonic() > self._forget_s:
+            self._doublings = 0
+        return HUNG_S * (1 << self._doublings)
+
+    @property
+    def write_s(self) -> float:
+        """The timeout of an operation that syncs files."""
+        return WRITE_FACTOR * self.read_s
+
+    def wait(self, job: IOJob[Any], within_s: float) -> bool:
+        """Wait up to `within_s` for `job`, and notify the peers; return whether it has ended."""
+        # It counts rounds and not seconds, or a process that was suspended would blame its disk.
+        for round in range(int(within_s / NOTIFY_S)):
+            before_s = time.monotonic()
+            ended = job.wait(NOTIFY_S)
+            self._waited_s += time.monotonic() - before_s
+            # The member's watchdog counts processor time, so it does not notice this wait.
+            if self._waited_s >= NOTIFY_S and round * NOTIFY_S < HUNG_S:  # later, another may lead
+                self._waited_s = 0.0
+                self._host.at_work()
+            if ended:
+                return True
+        return False
+
+    def timed_out(self, seconds: float) -> StoreFailed:
+        """Record that the disk has not answered for `seconds`, and return the error."""
+        self._doublings = min(self._doublings + 1, MAX_DOUBLINGS)
+        self._forget_s = time.monotonic() + FORGET_S
+        return StoreFailed(f"{self._host.directory}: the disk has not answered for {seconds:g} s")
