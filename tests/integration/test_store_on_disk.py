@@ -6,6 +6,7 @@ import contextlib
 import shutil
 import signal
 from collections.abc import Iterator
+from glob import glob
 from pathlib import Path
 from random import Random
 from urllib.request import urlopen
@@ -56,7 +57,7 @@ def has_checkpoint(cluster: Cluster, id: int) -> bool:
 
 
 def tables_of(cluster: Cluster, id: int) -> Iterator[Path]:
-    return (cluster.directory / f"n{id}/snapshots").glob("*/*/*.sst")
+    return map(Path, glob(f"{cluster.directory}/n{id}/snapshots/*/*/*.sst"))  # while some vanish
 
 
 def last_words(cluster: Cluster, id: int) -> str:
@@ -73,6 +74,7 @@ def test_kills_a_damaged_table_and_a_replaced_member_lose_nothing(tmp_path: Path
             load.more()
             for id in cluster.ids:
                 cluster.signal(id, signal.SIGKILL)
+        assert not [path for path in tmp_path.glob("n?/*/**/*") if path.stat().st_mode & 0o007]
         # As after a power failure, nothing is left that was not synced.
         shutil.rmtree(tmp_path / "n1/store")
         leftover = snapshots.files_path(tmp_path / "n1/snapshots", 1 << 40, 1)
@@ -140,6 +142,13 @@ def test_the_space_of_deleted_keys_returns_although_nobody_writes_any_more(tmp_p
         wait(lambda: table_bytes() > 30 << 20, "a checkpoint with the keys")
         assert client.delete(*range(40)) == 40
         wait(lambda: table_bytes() < 20 << 20, "free space")
+        for keys in (8, 0):  # too little for the member to compact by itself
+            client.delete(*range(8))
+            for key in range(keys):
+                client.set(key, rng.randbytes(1 << 20))
+            wait(lambda: not client.info("persistence")["aof_rewrite_in_progress"], "its end")
+            assert client.bgrewriteaof()
+            wait(lambda n=keys: table_bytes() >> 20 == n, "the compaction")
 
 
 def test_a_backup_moves_between_the_stores_and_a_rescue_keeps_the_keys(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ from comitia.node.application_interface import Application
 from comitia.node.host import Host
 from comitia.node.storage import datadir
 from comitia.node.storage.durable_state import Storage
+from comitia.node.storage.file_modes import close_to_others
 from comitia.node.storage.identity import AdmissionGate
 from comitia.node.storage.node_id_change import forget_old_number
 from comitia.node.storage.wal import SEGMENT_BYTES
@@ -53,6 +54,7 @@ def assemble(
     with contextlib.ExitStack() as opened:
         storage = Storage(directory, identity, StableCodec(type(node)), segment_bytes)
         opened.callback(storage.close)
+        close_to_others(directory, application.files.directories)
         if founders is not None:
             forget_old_number(directory, node.id)
         book = AddressBook(directory / datadir.ADDRESS_BOOK, places)

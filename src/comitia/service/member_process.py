@@ -19,6 +19,7 @@ from comitia.node.admin.systemd_status import StatusNotifier
 from comitia.node.config import Config
 from comitia.node.listen_addresses import listening
 from comitia.node.storage import datadir
+from comitia.node.storage.file_modes import create_privately
 from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.service.auth import PasswordFile
 from comitia.service.heartbeat_watchdog import HeartbeatWatchdog
@@ -119,6 +120,7 @@ async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Serv
     stopped = stop_signal_event()
     collector.disable_full_collections()
     share_heap()
+    create_privately()
     while not stopped.is_set():
         member = ServerMember(config, protocol, front)
         member.host.on_settled = collector.freeze

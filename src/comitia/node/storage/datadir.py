@@ -57,6 +57,11 @@ USERS: Final = "users"
 LOG: Final = "log"
 """Only for embedded SQL and `comitia up`: the member's log messages."""
 
+ENTRIES: Final = (
+    LOCK, IDENTITY, SUCCESSOR, ADDRESS_BOOK, CLOCK, OPTIONS, EVENTS, DAMAGE, DAMAGED, REPAIR, WAL,
+    SNAPSHOTS, EXECUTED, SOCKET, USERS, LOG,
+)  # fmt: skip
+"""What the directory may contain besides the subdirectories of the services."""
 WRITTEN_IN_PLACE: Final = (LOCK, WAL, SNAPSHOTS, f"{WAL}/[0-9a-f]*{SEGMENT_SUFFIX}")
 """Glob patterns of the files and subdirectories for which a node needs write permission."""
 REPLACED_WHOLE: Final = (IDENTITY, ADDRESS_BOOK, CLOCK, f"{SNAPSHOTS}/[0-9a-f]*{SNAPSHOT_SUFFIX}")

@@ -104,7 +104,7 @@ class Storage:
         segment_bytes: int = SEGMENT_BYTES,
     ) -> None:
         """Lock `directory`, but read nothing yet.  Raises DirectoryLocked."""
-        directory.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(0o750, parents=True, exist_ok=True)
         self._loop = asyncio.get_running_loop()  # `recover` may run beside it in a thread
         self.lock = _lock(directory)
         """The file descriptor of the lock file, which keeps other processes out of `directory`."""
