@@ -132,15 +132,16 @@ class EngineClient:
             else:
                 self._link = ChildLink(start, self._receive, observer.watchdog)
         except OSError as error:
-            raise FileError(f"{start.directory}: the engine does not start: {error}") from error
-        self.pid = self._link.pid
+            self.error = FileError(f"{start.directory}: the engine does not start: {error}")
+            observer.engine_failed(self.error)
+        self.pid = None if self._link is None else self._link.pid
 
     def attach(self, loop: asyncio.AbstractEventLoop) -> None:
         """Let `loop` send and receive from now on; call this in its thread."""
+        self._loop = loop
         if self._link is not None:
-            self._loop = loop
             self._link.attach(loop)
-            loop.call_soon(self.flush)
+        loop.call_soon(self.flush)
 
     def post(self, message: ToEngine) -> None:
         """Queue `message`."""

@@ -52,6 +52,8 @@ class EngineMachine(FileOwner):
     """How long a command may wait for further ones, if no client of this member needs it yet.  This
     delays its events too.
     """
+    expires_data = False
+    """`due` is never true, so the journal of a stalled machine omits other services' batches."""
     content_format = "rows 1"
     supported_level = level = 0  # the multiplexer keeps the feature level
 
@@ -182,7 +184,7 @@ class EngineMachine(FileOwner):
 
     @property
     def disk_low(self) -> bool:
-        """Whether the disk is nearly full.  Refuse writes then: a full one stops the member."""
+        """Whether the disk is nearly full.  Refuse writes then: a full one stalls the service."""
         return bool(self._client and self._client.usage and self._client.usage.disk_low)
 
     @property
@@ -240,7 +242,7 @@ class EngineMachine(FileOwner):
                 resume()
 
     def engine_failed(self, error: FileError) -> None:
-        """Stop the member, or only this service if the member can repair its files."""
+        """Stall this service, and let the member repair its files if they are damaged."""
         assert self._host is not None
         if isinstance(error, FileDamaged):
             self._host.report_damage(str(error))
@@ -313,10 +315,11 @@ class EngineMachine(FileOwner):
         """Replace the files by those of a complete snapshot.  Raises DecodeError and FileError."""
         rest = iter(chunks)
         header = snapshots.decode_header(next(rest, b""))
-        self._stop()
+        self.close_files()  # if unpacking fails, no request may start an engine on half the files
         if header.number or self.number:
             assert self._host is not None, "the machine has no directory: call open_files first"
             self._unpacked_bytes = snapshots.unpack(rest, header, Path(self._host.directory))
+        self._stop()
         self._adopt(header, rest)
 
     def restore_checkpoint(self, chunks: Iterable[bytes], directory: str) -> None:
@@ -359,6 +362,12 @@ class EngineMachine(FileOwner):
         return contents
 
     # -- see `FileOwner` --
+
+    def is_settled(self) -> bool:
+        if (client := self._client) is None:
+            return True
+        client.poll()
+        return not client.pending_bytes and client.found.keys() >= self._opened
 
     def mismatches(self) -> int:
         return self._client.usage.mismatches if self._client and self._client.usage else 0

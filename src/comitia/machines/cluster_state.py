@@ -7,9 +7,10 @@ same reason, the command `LEVEL` is not prefixed with the name of a state machin
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Protocol, runtime_checkable
 
-from comitia.machines.state_machine import Millis
+from comitia.machines.state_machine import Command, Millis
 
 LEVEL = 4
 """The feature level of this version.
@@ -61,6 +62,30 @@ class UnsupportedLevel(Exception):
             f"the cluster uses features of level {level}, and this version of Comitia knows those "
             f"up to {LEVEL}: start this member with the version that the others run"
         )
+
+
+class SharedState(Protocol):
+    """The part of a stalled primary machine on which the other services depend."""
+
+    def apply(self, commands: Sequence[Command]) -> None:
+        """Execute those of the machine's `commands` that change this part."""
+
+    def save(self) -> bytes:
+        """Return the state."""
+
+    def load(self, chunk: bytes) -> None:
+        """Adopt a result of `save`, or the first chunk of one of the machine's snapshots."""
+
+    def attach(self) -> None:
+        """Return the state to the machine, which has caught up."""
+
+
+@runtime_checkable
+class SharedStateOwner(Protocol):
+    """The interface of a primary machine that can be stalled without the other services."""
+
+    def detach_shared_state(self) -> SharedState:
+        """Return the shared state, and go on with a private copy, which may return to the past."""
 
 
 @runtime_checkable

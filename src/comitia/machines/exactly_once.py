@@ -166,6 +166,8 @@ MAX_KEPT = 1 << 16
 """A snapshot omits the replies to a batch if they are longer than about this many bytes."""
 NOT_KEPT = Failure("UNKNOWN reply: the command was executed, but what it returned is not known")
 """Stands for each reply that a snapshot has omitted."""
+DEFERRED = Failure("STALLED")
+"""Stands for each reply of a stalled state machine, until it has caught up."""
 
 
 def _kept(replies: Sequence[Reply]) -> Sequence[Reply]:
@@ -296,6 +298,16 @@ class SessionTable:
         index = sequence - session.first
         return session.replies[index] if 0 <= index < len(session.replies) else None
 
+    def complete(
+        self, origin: int, incarnation: int, sequence: int, first: int, replies: Sequence[Reply]
+    ) -> None:
+        """Store `replies` in the place of `DEFERRED` ones, from the index `first` of a batch on."""
+        stored = self.replies(origin, incarnation, sequence)
+        if replies and stored and stored[first] == DEFERRED:
+            session = self._sessions[origin]
+            completed = [*stored[:first], *replies, *stored[first + len(replies) :]]
+            session.replies[sequence - session.first] = completed
+
     def _head(self) -> bytes:
         rows = [
             (origin, s.incarnation, s.first, msgspec.Raw(pack_replies(list(map(_kept, s.replies)))))
@@ -334,5 +346,9 @@ class SessionTable:
             }
         except (msgspec.MsgspecError, ValueError) as error:
             raise DecodeError(f"no snapshot of sessions: {error}") from error
-        restore_from(self.machine, rest, directory)
-        self._sessions = sessions
+        before, self._sessions = self._sessions, sessions  # a replay may `complete` them
+        try:
+            restore_from(self.machine, rest, directory)
+        except BaseException:
+            self._sessions = before
+            raise

@@ -17,15 +17,15 @@ from comitia.machines.state_machine import StateMachine
 class FileError(Error):
     """A state machine cannot read or write its files; the text names the file and the cause.
 
-    This stops the member.  It must not answer with an error and go on, because the other members
-    have executed the command.
+    This stalls its service.  The machine must not answer with an error and go on, because the other
+    members have executed the command.
     """
 
 
 class FileDamaged(FileError, OSError):
     """A file is missing, or does not hold what was written to it.
 
-    This does not stop the member, which can fetch the data again: see `FileHost.report_damage`.
+    The member can fetch the data again: see `FileHost.report_damage`.
     Like any OSError, it ends a snapshot that is in progress.
     """
 
@@ -38,7 +38,11 @@ class FileHost(Protocol):
         """The machine's directory, which the machine creates when it first needs it."""
 
     def fail(self, error: BaseException) -> None:
-        """Stop the member because of `error`.  Any thread may call this."""
+        """Stall the service because of `error`; any thread may call this.
+
+        The member calls `close_files`, and later restores a snapshot and repeats the commands.  A
+        member that has no other state machine stops instead.
+        """
 
     def pause_delivery(self, paused: bool) -> None:
         """Stop or resume applying the log, from the next slot on.  Any thread may call this.
@@ -80,7 +84,11 @@ class FileOwner:
         """Called once, before `restore` and `apply`.  An unused machine should create no file."""
 
     def close_files(self) -> None:
-        """Release all files, threads and processes: the member may start again in this process."""
+        """Release all files, threads and processes: a restore may follow, or another call."""
+
+    def is_settled(self) -> bool:
+        """Return whether no applied command is still being executed.  Raises FileError."""
+        return True
 
     @property
     def uses_files(self) -> bool:

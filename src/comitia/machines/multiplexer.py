@@ -8,7 +8,9 @@ and snapshots, so these stay compatible with versions that had only the primary 
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from hashlib import blake2b
 from itertools import chain, groupby
 from operator import itemgetter
@@ -18,6 +20,7 @@ from comitia._deprecated.members import adapt, old_attributes, old_members
 from comitia.extension import Packed
 from comitia.kernel import DecodeError
 from comitia.machines.cluster_state import ClusterState, ClusterStateStore
+from comitia.machines.exactly_once import DEFERRED
 from comitia.machines.file_owner import FileOwner, checkpoint_of, restore_from
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import (
@@ -37,6 +40,33 @@ _ESCAPED = MARK + b"\0"
 M = TypeVar("M")
 
 _name, _rest = itemgetter(0), itemgetter(slice(1, None))
+
+
+class Supervision:
+    """Decides what the failure of one machine means; here, that the whole multiplexer fails.
+
+    A member isolates it instead: see `comitia.service.stalls`.
+    """
+
+    def failed(self, name: bytes, error: Exception) -> None:
+        """Raise `error`, or `route` the commands of the machine `name` to a stand-in."""
+        raise error
+
+    def failed_aside(self, name: bytes, error: Exception) -> None:
+        """Like `failed`, for a call that changes no state; the stand-in may come later."""
+        raise error
+
+    def abandoned(self, count: int) -> None:
+        """After `failed`, answer those of the batch's first `count` commands that have no reply."""
+
+    def forgot(self, origin: int) -> None:
+        """Note a call of `StateMachine.forget`."""
+
+    def restore(
+        self, multiplexer: Multiplexer, name: bytes, chunks: Iterator[bytes], directory: str | None
+    ) -> None:
+        """Restore the machine `name` from its part of a snapshot, and read that to its end."""
+        restore_from(multiplexer.machine(name), chunks, directory)
 
 
 @old_members("knows")
@@ -62,6 +92,9 @@ class Multiplexer(FileOwner):
         self.primary: StateMachine = first
         self._make = dict(others)
         self.secondaries = {name: make() for name, make in others.items()}
+        self.supervision = Supervision()
+        self._routes = {b"": first, **self.secondaries}
+        self._initial_primary = [*first.snapshot()]
         self.used: set[bytes] = set()
         """The names of the secondary machines that have executed a command."""
         self._names = frozenset(others)
@@ -91,9 +124,21 @@ class Multiplexer(FileOwner):
         """Return the state machine called `name`; the empty name selects the primary one."""
         return self.secondaries[name] if name else self.primary
 
+    def route(self, name: bytes, machine: StateMachine) -> None:
+        """Let `machine` take all calls for the machine `name`: a stand-in, or itself again."""
+        self._routes[name] = machine
+
+    def is_stalled(self, name: bytes) -> bool:
+        """Return whether a stand-in has the place of the machine `name`."""
+        return self._routes[name] is not self.machine(name)
+
+    def initial(self, name: bytes) -> Iterator[bytes]:
+        """Return a snapshot of the machine `name` before its first command."""
+        return self._make[name]().snapshot() if name else iter(self._initial_primary)
+
     def _used_machines(self) -> list[tuple[bytes, StateMachine]]:
         """Return (name, machine) of each secondary state machine that was ever used, by name."""
-        return [(name, self.secondaries[name]) for name in sorted(self.used)] if self.used else []
+        return [(name, self._routes[name]) for name in sorted(self.used)] if self.used else []
 
     def _all_for_primary(self, commands: Sequence[Command]) -> bool:
         names = commands.names() if type(commands) is Packed else map(_name, commands)
@@ -128,51 +173,107 @@ class Multiplexer(FileOwner):
         """Execute `commands` in order, each by its machine."""
         self.cluster.advance(time_ms)
         if self._all_for_primary(commands):
-            replies = self.primary.apply(commands, time_ms, origin, told)
+            replies = self._apply(b"", commands, time_ms, origin, told, 0)
         else:
             replies = []
-            self.primary.apply((), time_ms, origin)  # every batch expires some of its data
+            self._apply(b"", (), time_ms, origin, None, 0)  # every batch expires some of its data
             for name, run in self._runs(commands):
                 if name:
                     self.used.add(name)
-                machine = self.secondaries[name] if name else self.primary
-                replies += machine.apply(run, time_ms, origin, told)
+                replies += self._apply(name, run, time_ms, origin, told, len(replies))
         for name in self.used:  # in any order: they are independent
-            if (machine := self.secondaries[name]).due(time_ms):
-                machine.apply((), time_ms, origin)
+            try:
+                if (machine := self._routes[name]).due(time_ms):
+                    machine.apply((), time_ms, origin)
+            except Exception as error:  # noqa: BLE001 - see `Supervision`
+                self.supervision.failed(name, error)
         return replies
+
+    def _apply(
+        self,
+        name: bytes,
+        run: Sequence[Command],
+        time_ms: Millis,
+        origin: int,
+        told: OnReplies | None,
+        first: int,
+    ) -> list[Reply]:
+        try:
+            return self._routes[name].apply(run, time_ms, origin, told)
+        except Exception as error:  # noqa: BLE001 - see `Supervision`
+            self.supervision.failed(name, error)
+        if told is not None:
+            self.supervision.abandoned(first + len(run))
+        return self._routes[name].apply(run, time_ms, origin)
+
+    def runs_for(
+        self, name: bytes, commands: Sequence[Command]
+    ) -> list[tuple[int, list[list[bytes]]]]:
+        """Return the runs of `commands` that `apply` gives to one machine, after their indexes."""
+        mixed = not self._all_for_primary(commands)
+        found, first = [], 0
+        for of, run in [(b"", ()), *self._runs(commands)] if mixed else [(b"", commands)]:
+            if of == name:
+                found.append((first, [[*command] for command in run]))
+            first += len(run)
+        return found
 
     def read(
         self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Execute `commands`, which only read, each by its machine."""
         if self._all_for_primary(commands):
-            return self.primary.read(commands, now_ms, told)
+            return self._read(b"", commands, now_ms, told, 0)
         replies: list[Reply] = []
         for name, run in self._runs(commands):
-            replies += (self.secondaries[name] if name else self.primary).read(run, now_ms, told)
+            replies += self._read(name, run, now_ms, told, len(replies))
         return replies
+
+    def _read(
+        self,
+        name: bytes,
+        run: Sequence[Command],
+        now_ms: Millis,
+        told: OnReplies | None,
+        first: int,
+    ) -> list[Reply]:
+        try:
+            return self._routes[name].read(run, now_ms, told)
+        except Exception as error:  # noqa: BLE001 - see `Supervision`
+            if told is None:  # a local read, which may be nested in a batch
+                self.supervision.failed_aside(name, error)
+                return [DEFERRED] * len(run)
+            self.supervision.failed(name, error)
+        self.supervision.abandoned(first + len(run))
+        return [DEFERRED] * len(run)
 
     def due(self, now_ms: Millis) -> bool:
         """Return whether any state machine has work due by `now_ms`, such as expiring keys."""
-        if self.primary.due(now_ms):
-            return True
-        for name in self.used:  # noqa: SIM110 - each turn with reads asks, and a generator is slow
-            if self.secondaries[name].due(now_ms):
+        name = b""
+        try:
+            if self._routes[name].due(now_ms):
                 return True
+            for name in self.used:
+                if self._routes[name].due(now_ms):
+                    return True
+        except Exception as error:  # noqa: BLE001 - see `Supervision`
+            self.supervision.failed_aside(name, error)
+            return True
         return False
 
     def facts(self) -> Mapping[str, str]:
         """Return the merged statistics, such as key counts, of all state machines in use."""
-        told = [machine.facts() for _, machine in self._used_machines()]
-        return {
-            name: fact for facts in (self.primary.facts(), *told) for name, fact in facts.items()
-        }
+        machines = self._routes[b""], *(machine for _, machine in self._used_machines())
+        return {name: fact for each in machines for name, fact in each.facts().items()}
 
     def forget(self, origin: int) -> None:
         """Release everything that the clients of member `origin` held open."""
-        for machine in (self.primary, *self.secondaries.values()):
-            machine.forget(origin)
+        self.supervision.forgot(origin)
+        for name, machine in self._routes.items():
+            try:
+                machine.forget(origin)
+            except Exception as error:  # noqa: BLE001 - see `Supervision`
+                self.supervision.failed(name, error)
 
     # -- see `LeaseOwner`: the name of a lease begins with that of its machine --
 
@@ -185,6 +286,7 @@ class Multiplexer(FileOwner):
         return [
             (b"%b\0%b" % (name, lease), renewal, ttl_ms)
             for name, machine in self._lease_owners
+            if self._routes[name] is machine
             for lease, renewal, ttl_ms in machine.renewed()
         ]
 
@@ -222,7 +324,7 @@ class Multiplexer(FileOwner):
 
     def digest(self) -> bytes:
         """Return a 32-byte digest that is the same for identical states."""
-        digest = self.primary.digest()
+        digest = self._routes[b""].digest()
         for name, machine in self._used_machines():
             digest = blake2b(digest + machine.digest(), key=name[:64], digest_size=32).digest()
         return digest
@@ -236,20 +338,45 @@ class Multiplexer(FileOwner):
 
     def checkpoint(self, directory: str) -> Iterator[bytes]:
         """Return a checkpoint of all state machines; each gets a subdirectory of `directory`."""
-        return self._joined(lambda name, machine: checkpoint_of(machine, _part(directory, name)))
+        return self._joined(
+            lambda name, machine: checkpoint_of(machine, subdirectory(directory, name))
+        )
 
     def _joined(
         self, chunks_of: Callable[[bytes, StateMachine], Iterator[bytes]]
     ) -> Iterator[bytes]:
         """Return the chunks of all state machines in use, each after a chunk that names it."""
-        first = chunks_of(b"", self.primary)
+        first = self._part(b"", chunks_of)
         if not self.used:
             return first
-        others = [(MARK + name, chunks_of(name, each)) for name, each in self._used_machines()]
+        others = [(MARK + name, self._part(name, chunks_of)) for name in sorted(self.used)]
         return chain(
             map(_escaped, first),
             chain.from_iterable(chain((mark,), map(_escaped, each)) for mark, each in others),
         )
+
+    def _part(
+        self, name: bytes, chunks_of: Callable[[bytes, StateMachine], Iterator[bytes]]
+    ) -> Iterator[bytes]:
+        with self._saving(name):
+            chunks = chunks_of(name, self._routes[name])
+
+        def guarded() -> Iterator[bytes]:
+            with self._saving(name):
+                yield from chunks
+
+        return guarded()
+
+    @contextmanager
+    def _saving(self, name: bytes) -> Iterator[None]:
+        """Turn the failure of a machine into an OSError, which spoils only this snapshot."""
+        try:
+            yield
+        except (OSError, MemoryError):
+            raise
+        except Exception as error:
+            self.supervision.failed_aside(name, error)
+            raise OSError(str(error)) from error
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Restore all state machines from the snapshot in `chunks`.
@@ -260,9 +387,9 @@ class Multiplexer(FileOwner):
 
     def check_checkpoint(self, directory: str) -> Iterator[int]:
         """Let each state machine verify its subdirectory of a checkpoint."""
-        for name, machine in [(b"", self.primary), *self._used_machines()]:
+        for name, machine in [(b"", self._routes[b""]), *self._used_machines()]:
             if isinstance(machine, FileOwner):
-                yield from machine.check_checkpoint(_part(directory, name))
+                yield from machine.check_checkpoint(subdirectory(directory, name))
 
     def restore_checkpoint(self, chunks: Iterable[bytes], directory: str) -> None:
         """Restore all state machines from a `checkpoint`."""
@@ -272,7 +399,9 @@ class Multiplexer(FileOwner):
         parts = _SnapshotSections(chunks)
 
         def restore_next(name: bytes) -> None:  # each machine reads its chunks to the end
-            restore_from(self.machine(name), parts.next(), directory and _part(directory, name))
+            files = directory and subdirectory(directory, name)
+            self.supervision.restore(self, name, parts.next(), files)
+            parts.check()
 
         restore_next(b"")
         found = set()
@@ -284,11 +413,11 @@ class Multiplexer(FileOwner):
             restore_next(parts.name)
         # Reset them in place, so that subscribers to their changes stay subscribed.
         for name in self.used - found:
-            self.secondaries[name].restore(self._make[name]().snapshot())
+            self.supervision.restore(self, name, self.initial(name), None)
         self.used = found
 
 
-def _part(directory: str, name: bytes) -> str:
+def subdirectory(directory: str, name: bytes) -> str:
     """Return the subdirectory of a checkpoint's `directory` for the state machine `name`."""
     return f"{directory}/{name.decode() or 'primary'}"
 
@@ -304,6 +433,19 @@ class _SnapshotSections:
         self._chunks = iter(chunks)
         self.name = b""
         """The name of the machine whose chunks come next; empty when there are no more."""
+        self._error: Exception | None = None
+
+    def check(self) -> None:
+        """Raise the error of reading the snapshot, which must not pass for its end."""
+        if self._error is not None:
+            raise self._error
+
+    def _read(self) -> bytes | None:
+        try:
+            return next(self._chunks, None)
+        except Exception as error:
+            self._error = error
+            raise
 
     def next(self) -> Iterator[bytes]:
         """Yield the next section of the snapshot: all chunks that belong to one state machine.
@@ -312,7 +454,7 @@ class _SnapshotSections:
         end of the snapshot.
         """
         self.name = b""
-        for chunk in self._chunks:
+        while (chunk := self._read()) is not None:
             if not chunk.startswith(MARK):
                 yield chunk
             elif chunk.startswith(_ESCAPED):
@@ -320,6 +462,16 @@ class _SnapshotSections:
             else:
                 self.name = chunk[1:]
                 return
+
+
+def section_of(chunks: Iterable[bytes], name: bytes) -> Iterator[bytes]:
+    """Yield the chunks of the machine `name` in a snapshot; none if it was not in use."""
+    parts = _SnapshotSections(chunks)
+    while parts.name != name:
+        deque(parts.next(), maxlen=0)
+        if not parts.name:
+            return
+    yield from parts.next()
 
 
 def services_of(machine: StateMachine) -> dict[str, StateMachine]:

@@ -135,6 +135,17 @@ class Restorable(Protocol):
 
 
 @runtime_checkable
+class CommandSkipper(Protocol):
+    """Optional interface for state machines from whose input a command cannot simply be omitted."""
+
+    def begin_skip(self, name: str, command: Command, origin: int) -> None:
+        """Called instead of `apply` for a `command` that an operator has skipped."""
+
+    def end_skip(self, name: str) -> None:
+        """Called at the slot of the operator's decision, perhaps more than once."""
+
+
+@runtime_checkable
 class LeaseOwner(Protocol):
     """Optional interface for state machines with leases, which expire unless they are renewed."""
 

@@ -49,11 +49,13 @@ class ApplicationFiles:
 
     @property
     def sizes(self) -> dict[str, int]:
-        """The approximate bytes in each of the `directories` that is in use.
-
-        If there is any, the host compacts its log with `Application.checkpoint`.
-        """
+        """The approximate bytes in each of the `directories` that is in use."""
         return {}
+
+    @property
+    def needs_checkpoints(self) -> bool:
+        """Whether the host must compact its log with `Application.checkpoint`."""
+        return bool(self.sizes)
 
     @property
     def ahead(self) -> bool:

@@ -151,6 +151,9 @@ class Application:
         """Return to the state of a `checkpoint`, whose own files are now in `directory`."""
         self.restore(chunks)
 
+    def snapshot_stored(self, slot: Slot) -> None:
+        """Called when the snapshot of `slot` is the newest on disk: taken, or just restored."""
+
     def digest(self) -> bytes:
         """Return a hash of the state, equal on replicas that have applied the same slots; computing
         it may take a while.

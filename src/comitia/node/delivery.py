@@ -141,6 +141,7 @@ class Delivery(NodeState):
             application.restore(chunks)
             if application.files.sizes:
                 self.file_snapshots.note_snapshot(slot, complete=True)
+        application.snapshot_stored(slot)
         self.applied = slot
 
     def answered(self, request: Request, result: object) -> None:

@@ -205,6 +205,7 @@ class StateRepair:
             return
         assert self.replay is not None
         host.application.restore(snapshots.read_chunks(snapshots.snapshot_path(directory, slot)))
+        host.application.snapshot_stored(slot)
         for later, value in self.replay:
             if later > slot:
                 host.application.apply(later, value)

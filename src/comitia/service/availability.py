@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from comitia.machines.multiplexer import services_of
 from comitia.machines.state_machine import Command, StateMachine
-from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback, Unknown
 
 REFUSAL_DELAY_S = 0.1
 """Keeps background work that retries at once from spinning."""
@@ -44,6 +44,13 @@ class ServiceGate:
             outcomes = FailedOutcomes([refusal] * len(commands), refusal)
             asyncio.get_running_loop().call_later(REFUSAL_DELAY_S, done, outcomes)
         return refusal is not None
+
+    def outcomes(self, commands: Sequence[Command], logged: bool) -> FailedOutcomes | None:
+        """Return the outcomes of `commands` that were in flight when their service was closed."""
+        if (refusal := self.refusal(commands)) is None:
+            return None
+        unknown = Unknown(f"the command is in the log, but its result is unknown: {refusal.text}")
+        return FailedOutcomes([unknown if logged else refusal] * len(commands), refusal)
 
     def refusal(self, commands: Sequence[Command]) -> NotExecuted | None:
         """Return the error for `commands` if any of them is for an unavailable service."""

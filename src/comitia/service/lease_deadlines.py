@@ -86,6 +86,11 @@ class LeaseDeadlines:
                 heappush(self._order, (end_ms, name))
             self._leases[name] = renewal, ttl_ms, end_ms
 
+    def restart(self, name: bytes) -> None:
+        """Give a lease its whole time to live again."""
+        renewal, ttl_ms, _ = self._leases[name]
+        self._leases[name] = renewal, ttl_ms, self._end(ttl_ms)
+
     def disturbed(self) -> None:
         """Give all leases a short grace period, because a disruption such as a change of leader may
         have made some renewals fail.  Their countdown keeps running; only an outage stops it.

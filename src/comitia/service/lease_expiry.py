@@ -18,6 +18,7 @@ import asyncio
 import math
 
 from comitia.kernel.coverage_marks import mark
+from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.state_machine import LeaseOwner
 from comitia.node.clocks import elapsed_ms
 from comitia.service.lease_deadlines import LeaseDeadlines
@@ -93,11 +94,12 @@ class LeaseExpiry:
             if older:
                 deadlines.disturbed()
         for name, renewal in deadlines.in_turn(min(2 * (len(deadlines) - older), older)):
-            if self._machine.expire(name, renewal) is None:
+            if not self._is_stalled(name) and self._machine.expire(name, renewal) is None:
                 deadlines.forget(name)
         for name, renewal in deadlines.over(MAX_EXPIRING - self._expiring):
-            command = self._machine.expire(name, renewal)
-            if command is None:
+            if self._is_stalled(name):  # this member does not see its renewals
+                deadlines.restart(name)
+            elif (command := self._machine.expire(name, renewal)) is None:
                 deadlines.forget(name)
             elif self._served and service.proposes_expiry:
                 mark("lease.expired")
@@ -106,6 +108,10 @@ class LeaseExpiry:
         if deadlines:
             wait_ms = max(deadlines.rest_ms(math.ceil(1000 * aligned_delay(CHECK_S))), GAP_MS)
             self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._check)
+
+    def _is_stalled(self, lease: bytes) -> bool:
+        machine = self._machine
+        return isinstance(machine, Multiplexer) and machine.is_stalled(lease.partition(b"\0")[0])
 
     def _expired(self, outcome: object) -> None:
         self._expiring -= 1  # after a failure, `LeaseDeadlines.over` returns the lease again

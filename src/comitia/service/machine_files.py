@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -53,15 +53,26 @@ class MachineFiles(ApplicationFiles):
         assert "" not in self._owners, "a FileOwner needs a directory_name"
         self.directories = tuple(self._owners)
         self._machine = machine
-        self._pausing: set[str] = set()
+        self.data, self._controls = Path(), OFFLINE
+        self.pausing: set[str] = set()
+        """The services that have asked for a pause."""
+        self._stalled: Collection[str] = ()
+        self._paused = False
+        self.on_failure: Callable[[str, BaseException], None] | None = None
+        """Stalls a service; without it, the failure of one stops the host."""
+        self.on_pause: Callable[[str], None] = lambda service: None
+        """Called, from any thread, when a service joins or leaves `pausing`."""
         self._lock = threading.Lock()
 
     def open(self, data: Path, controls: HostControls) -> None:
+        self.data, self._controls = data.absolute(), controls
         for name, owner in self._owners.items():
-            pause = partial(self._pause, controls, name)
+            service = self.services[name]
+            pause = partial(self._pause, service)
+            fail = controls.fail if self.on_failure is None else partial(self.on_failure, service)
             directory = str(data.absolute() / name)
             report = partial(self._report_damage, controls, name)
-            shared = controls._replace(pause_delivery=pause)[:4]
+            shared = controls._replace(fail=fail, pause_delivery=pause)[:4]
             owner.open_files(MemberFiles(directory, *shared, report, controls.suggest_checkpoint))
 
     def _report_damage(self, controls: HostControls, name: str, reason: str) -> None:
@@ -69,13 +80,35 @@ class MachineFiles(ApplicationFiles):
             controls.fail(FileError(reason))
         else:
             controls.report_damage(self.services[name], reason)
+            if self.on_failure is not None:
+                self.on_failure(self.services[name], FileDamaged(reason))
 
-    def _pause(self, controls: HostControls, name: str, paused: bool) -> None:
+    def _pause(self, service: str, paused: bool) -> None:
         """Pause the delivery of the log for as long as any state machine asks for it."""
         with self._lock:
-            if paused != (name in self._pausing):
-                self._pausing ^= {name}
-                controls.pause_delivery(bool(self._pausing))
+            if paused != (service in self.pausing):
+                self.pausing ^= {service}
+                self._update_pause()
+                self.on_pause(service)
+
+    def set_stalled(self, services: Collection[str]) -> None:
+        """Declare the services whose files are neither checked nor waited for."""
+        with self._lock:
+            self._stalled = services
+            self._update_pause()
+
+    def _update_pause(self) -> None:
+        if self._paused != bool(self.pausing.difference(self._stalled)):
+            self._paused = not self._paused
+            self._controls.pause_delivery(self._paused)
+
+    def _in_use(self) -> dict[str, FileOwner]:
+        owners = self._owners.items()
+        return {name: each for name, each in owners if self.services[name] not in self._stalled}
+
+    @property
+    def needs_checkpoints(self) -> bool:
+        return bool(self._stalled or self.sizes)
 
     def close(self) -> None:
         for owner in self._owners.values():
@@ -87,21 +120,22 @@ class MachineFiles(ApplicationFiles):
 
     @property
     def ahead(self) -> bool:
-        return any(owner.files_ahead for owner in self._owners.values())
+        return any(owner.files_ahead for owner in self._in_use().values())
 
     def adopt(self) -> None:
         for owner in self._owners.values():
             owner.adopt_files()
 
     def checks(self) -> dict[str, Iterator[int]]:
-        return {self.services[name]: _steps(self._owners[name].check_files) for name in self.sizes}
+        owners = self._in_use().items()
+        return {self.services[name]: _steps(o.check_files) for name, o in owners if o.uses_files}
 
     def check_checkpoint(self, directory: Path) -> Iterator[int]:
         assert isinstance(self._machine, FileOwner)
         return _steps(partial(self._machine.check_checkpoint, str(directory)))
 
     def digest(self) -> Callable[[], bytes]:
-        parts = [self._owners[name].file_digest() for name in sorted(self._owners)]
+        parts = [self._owners[name].file_digest() for name in sorted(self._in_use())]
         return lambda: b"".join([part() for part in parts if part is not None])
 
 

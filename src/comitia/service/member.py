@@ -103,9 +103,13 @@ class ClusterMember:
         """
         rings = {id(ring): ring for ring in (self.host.links.keyring, self.host.certificates)}
         self._renewals = [asyncio.create_task(r.keep_renewed()) for r in rings.values() if r]
-        await self.host.start(peers)
         if isinstance(service := self.host.application, ReplicatedService):
+            service.isolate_failures(self.host)
+        await self.host.start(peers)
+        if isinstance(service, ReplicatedService):
             service.check_contents(self.host)
+            if service.stalls is not None:
+                service.stalls.start()
         if (settings := self.host.links.settings) is not None:  # a single voter meets no peer
             settings.record(self.host.links.book.io_thread)
 
@@ -125,6 +129,8 @@ class ClusterMember:
             service = self.host.application
             if isinstance(service, ReplicatedService) and service.contents is not None:
                 await service.contents.close()
+            if isinstance(service, ReplicatedService) and service.stalls is not None:
+                await service.stalls.close()
             await self.host.close()
 
 

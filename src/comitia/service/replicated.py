@@ -20,6 +20,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, Protocol
@@ -27,13 +28,16 @@ from typing import TYPE_CHECKING, Literal, Protocol
 from comitia._deprecated.members import adapt, old_attributes, old_members
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
 from comitia.kernel.coverage_marks import mark
-from comitia.machines.exactly_once import Batch, BatchStatus, SessionTable, decode_batch
+from comitia.machines.exactly_once import DEFERRED, Batch, BatchStatus, SessionTable, decode_batch
+from comitia.machines.file_owner import FileError
+from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, OnReplies, RenewalClassifier, StateMachine
 from comitia.node.application_interface import HostAPI
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.content_report import ContentReport
 from comitia.node.flow_control import INITIAL_IN_FLIGHT_BYTES
+from comitia.node.stall_report import Stall
 from comitia.service.availability import ServiceGate
 from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
 from comitia.service.batching.coalescing import Coalescing
@@ -46,6 +50,8 @@ from comitia.service.machine_files import MachineFiles
 from comitia.service.outcome import NotExecuted, Reason, ReplyCallback, Unknown
 from comitia.service.peer_queries import PeerQueries
 from comitia.service.proposals import ProposalQueue
+from comitia.service.stalls.journal import SKIP_TAG, History
+from comitia.service.stalls.supervisor import Supervisor
 from comitia.system import seams
 
 if TYPE_CHECKING:
@@ -89,6 +95,7 @@ class ReplicatedService(BaseService):
     member = 0
     """This member's ID; 0 until `attach`."""
     applies_early = True
+    files: MachineFiles
 
     def __init__(
         self,
@@ -142,6 +149,12 @@ class ReplicatedService(BaseService):
         self._key_expiry = KeyExpiry(machine, self._advance_time)
         self._changed = True  # whether the state machine has changed since the last turn
         self._timed: TimedBatch | None = None  # our batch that is being executed
+        self._reading: TimedBatch | None = None  # the same for reads
+        self.slot: Slot = 0
+        """The slot of the value that is being applied."""
+        self._supervisor = Supervisor(self, machine) if isinstance(machine, Multiplexer) else None
+        self.stalls: Supervisor | None = None
+        """Keeps the failure of one service from the others, after `isolate_failures`."""
 
     def attach(self, host: HostAPI) -> None:
         assert isinstance(host.node, Replica), "a service needs a replicated log"
@@ -181,6 +194,57 @@ class ReplicatedService(BaseService):
 
     def may_send_snapshot(self, peer: NodeId) -> bool:
         return self.contents is None or self.contents.may_send_snapshot(peer)
+
+    # -- stalled services: see `comitia.service.stalls` --
+
+    def isolate_failures(self, host: Host) -> None:
+        """Call this before `host` starts; then start `stalls`, and close it before `host`."""
+        if self._supervisor is not None and host.protocol.lies is None:  # those sign snapshots
+            self.stalls = self._supervisor
+            self.stalls.attach(host)
+
+    @property
+    def stalled(self) -> Mapping[str, Stall]:
+        if (stalls := self.stalls) is None:
+            return {}
+        damaged = stalls.host.repair.damaged
+        return {name: each.report for name, each in stalls.stalled.items() if name not in damaged}
+
+    def stall(self, service: str, reason: str) -> None:
+        if self.stalls is not None:
+            self.stalls.stall_soon(service, FileError(reason))
+
+    async def skip_command(self, service: str, command: str) -> None:
+        if self.stalls is None:
+            await super().skip_command(service, command)
+        else:
+            await self.stalls.skip(service, command, self._propose)
+
+    def snapshot_stored(self, slot: Slot) -> None:
+        if self.stalls is not None:
+            self.stalls.rebase(slot)
+
+    @property
+    def is_replying(self) -> bool:
+        """Whether a front end's callback for replies is running, or has raised an exception."""
+        timed = self._reading or self._timed
+        return timed is not None and len(timed.times) % 2 == 0
+
+    def abandon_replies(self, count: int) -> None:
+        """See `Supervision.abandoned`."""
+        timed = self._reading or self._timed
+        assert timed is not None
+        timed.pending.divert(partial(self.gate.outcomes, logged=timed is self._timed))
+        if missing := count - sum(timed.sizes):
+            timed.on_replies([DEFERRED] * missing)
+
+    def resumed(self) -> None:
+        """Time the leases and keys of a service that has caught up, and compare its contents."""
+        assert self.stalls is not None
+        self._changed = True
+        self.stalls.host.wake()
+        if self.contents is not None:
+            self.contents.comparison.doubt()
 
     # -- the front end's side: see `Backend` --
 
@@ -371,11 +435,13 @@ class ReplicatedService(BaseService):
         """Execute a read on this member's replica at once, between batches; it may be stale."""
         return self.machine.read([command], self.host.now_ms())[0]
 
-    def _reply_callback(self, pending: PendingBatch) -> OnReplies:
+    def _reply_callback(self, pending: PendingBatch, logged: bool = True) -> OnReplies:
         """Subtract the batch `pending` from the count of commands in flight.  Return the callback
         that delivers the batch's replies to its clients.
         """
         self.intake.answered(len(pending.commands) + pending.syncs, pending.size)
+        if self.gate.closed and (self.stalls is not None or not logged):
+            pending.divert(partial(self.gate.outcomes, logged=logged))
         return pending.answer
 
     def _fail(self, pending: PendingBatch, outcome: NotExecuted | Unknown) -> None:
@@ -483,11 +549,9 @@ class ReplicatedService(BaseService):
         if not reads.commands:
             self._reply_callback(reads)(())
             return
-        if self.gate.closed and (refusal := self.gate.refusal(reads.commands)) is not None:
-            self._fail(reads, refusal)  # the damage was found while they waited
-            return
-        timed = self.stats.timed(reads, self._reply_callback(reads))
+        timed = self._reading = self.stats.timed(reads, self._reply_callback(reads, logged=False))
         replies = self.machine.read(reads.commands, self.host.now_ms(), timed.on_replies)
+        self._reading = None
         assert len(replies) == len(reads.commands), (len(replies), len(reads.commands))
         self._executed(timed, replies, reads=True)
 
@@ -534,14 +598,18 @@ class ReplicatedService(BaseService):
         """Execute a decided batch and, if it came from this member, answer its clients."""
         if not value:
             return  # a no-op of the protocol
-        self._changed = True
+        self._changed, self.slot = True, slot
         batch, status, replies = self.sessions.judge(value)
         self._proposals.decided(len(value))
         if batch is None:
-            if self.contents is not None:
+            if self.stalls is not None and value.startswith(SKIP_TAG):
+                self.stalls.apply_skip(slot, value)
+            elif self.contents is not None:
                 self.contents.apply(slot, value)
             return
         if status is BatchStatus.NEXT:
+            if self.stalls is not None:
+                self.stalls.history.add(slot, value)
             waiting = self._timed = self._take_waiting(batch)
             if seams.simulator is not None:
                 seams.simulator.executed(len(batch.commands))
@@ -633,6 +701,8 @@ class ReplicatedService(BaseService):
 
     def _restored(self) -> None:
         self._changed = True
+        if self.stalls is not None:
+            self.stalls.history = History()
         for pending, replies in self._proposals.restored():
             self._reply_callback(pending)(replies)
 

@@ -20,13 +20,14 @@ It needs no file for that, so all members accept and refuse alike, and answer at
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Sequence
 from typing import Final
 
 import msgspec
 
 from comitia.engine.machine import EngineMachine
-from comitia.engine.messages import encode
+from comitia.engine.messages import Position, encode
 from comitia.engine.pages.entries import EMPTY, decode_header
 from comitia.engine.sql.commands import ApplyPiece, DiscardPieces, Remove, Vote
 from comitia.machines.reply import Failure, Reply
@@ -80,6 +81,14 @@ class _SavedState(msgspec.Struct, array_like=True):
     pages: PageState = msgspec.field(default_factory=PageState)
 
 
+class _Skipping(msgspec.Struct):
+    """A skipped command, and its database before it."""
+
+    command: str
+    position: Position | None
+    version: int | None
+
+
 class Sql(EngineMachine):
     """Keeps the write locks and the version of each file; the engine keeps the pages."""
 
@@ -97,6 +106,7 @@ class Sql(EngineMachine):
         """Called with the notes of each accepted last piece, and of `note`."""
         self.on_legacy: Callable[[], object] = lambda: None
         """Called, from any thread, when a legacy database appears."""
+        self._skipping: dict[str, _Skipping] = {}
 
     def is_legacy(self, database: str) -> bool:
         """Return whether `database` exists, and has not been converted."""
@@ -245,6 +255,39 @@ class Sql(EngineMachine):
             self.on_legacy()
         return self.submit(database, payload)
 
+    # -- see `CommandSkipper` --
+
+    def begin_skip(self, name: str, command: Command, origin: int) -> None:
+        """Drop the commands of this database until `end_skip`, since their pages rest on these.
+
+        They still take their numbers, which the files of the other databases have seen.
+        """
+        with contextlib.suppress(Exception):  # this may be the failure for which it is skipped
+            database = _text(command[1])
+            before = self.databases.get(database), self.pages.versions.get(database)
+            self._skipping.setdefault(database, _Skipping(name, *before))
+            self.apply_command(command, origin)
+
+    def submit(self, database: str, payload: bytes) -> int:
+        if database not in self._skipping:
+            return EngineMachine.submit(self, database, payload)
+        self.databases.setdefault(database, Position())
+        self.number += 1
+        return self.number
+
+    def end_skip(self, name: str) -> None:
+        """Return the database of the skipped command to the version of its file."""
+        for database, before in list(self._skipping.items()):
+            if before.command == name:
+                del self._skipping[database]
+                for table in (self.databases, self.pages.versions, self.pages.unfinished):
+                    table.pop(database, None)
+                if before.position is not None:
+                    self.databases[database] = before.position
+                if before.version is not None:
+                    self.pages.versions[database] = before.version
+                    self.submit(database, encode(DiscardPieces()))
+
     # -- restarts and snapshots --
 
     def forget(self, origin: int) -> None:
@@ -269,6 +312,7 @@ class Sql(EngineMachine):
         saved = msgspec.msgpack.decode(state, type=_SavedState)
         self.version, self.pages = saved.version, saved.pages
         self.locks.load(saved.locks)
+        self._skipping.clear()
         if any(map(self.is_legacy, self.databases)):
             self.on_legacy()
 

@@ -8,7 +8,7 @@ from operator import itemgetter
 
 from comitia._deprecated.members import old_members
 from comitia.extension import Packed
-from comitia.machines.cluster_state import LEVEL, ClusterState
+from comitia.machines.cluster_state import LEVEL, ClusterState, SharedState
 from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.locks import LockMachine
 from comitia.machines.redis import store_choice
@@ -26,6 +26,7 @@ from comitia.machines.redis.databases import (
 )
 from comitia.machines.redis.key_listeners import BatchEvents, ChangedKeys, DatabaseKey, Publication
 from comitia.machines.redis.scripts.call_stats import ScriptCallStats
+from comitia.machines.redis.shared_state import RedisSharedState
 from comitia.machines.redis.store_choice import StoreName
 from comitia.machines.redis.transactions import INTERNAL, MANY, decode_exec, without_restrictions
 from comitia.machines.redis.types.value_base import Container
@@ -121,6 +122,19 @@ class Redis:
         """
         state.restore(self._databases.cluster)
         self._databases.cluster = state
+
+    def detach_shared_state(self) -> SharedState:
+        """See `SharedStateOwner`."""
+        cluster, on_users = self._databases.cluster, self._on_users or (lambda users: None)
+        self.store_cluster_state(ClusterState())
+        self._on_users = None
+
+        def attach() -> None:
+            self._databases.cluster = cluster
+            self.admit(on_users)
+
+        # Not the users of `_databases`: the stand-in repeats the whole call that has failed.
+        return RedisSharedState(cluster, self._users, on_users, attach)
 
     def apply(
         self,

@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -192,6 +193,16 @@ class Compaction:
         """The slots of the checkpoints that have files of their own."""
         self.taken = self._attempts = 0
         self.last_s = 0.0
+        self._in_use: list[Slot] = []
+
+    @contextmanager
+    def keeping(self, slot: Slot) -> Iterator[None]:
+        """Keep the snapshot of `slot` and its files, even if a newer one is taken meanwhile."""
+        self._in_use.append(slot)
+        try:
+            yield
+        finally:
+            self._in_use.remove(slot)
 
     @property
     def running(self) -> bool:
@@ -338,7 +349,7 @@ class Compaction:
         mark, applied_bytes = host.storage.written_bytes, self.applied_bytes
         slot = host.applied if kept is None else kept[0]
         effort, take, files = CpuTimer(), host.application.snapshot, None
-        if with_files := kept is None and bool(host.application.files.sizes):
+        if with_files := kept is None and host.application.files.needs_checkpoints:
             host.file_snapshots.active = True
         if with_files and not complete:
             self._attempts += 1
@@ -362,6 +373,7 @@ class Compaction:
             # Keep the snapshot from which the node's log starts, and the newest two.
             self._forget(self._newest[0], but=(self.durable, host.snapshot_slot))
             self._newest = self._newest[1], slot
+            host.application.snapshot_stored(slot)
             host.on_settled()
             self._taken = Compact(slot, digest=writer.digest)
             if with_files:
@@ -435,6 +447,8 @@ class Compaction:
     def _refuse_doubtful(self) -> None:
         if doubt := self._host.repair.doubt:
             raise SnapshotBusy(doubt)
+        if stalled := self._host.application.stalled:
+            raise SnapshotBusy(f"{', '.join(stalled)} is stalled at this member; ask another one")
 
     async def _write(
         self, slot: Slot, chunks: Iterator[bytes], effort: CpuTimer, brisk: bool, files: Path | None
@@ -490,7 +504,7 @@ class Compaction:
 
         def forget() -> None:
             try:
-                snapshots.forget_before(self._directory, slot, but)
+                snapshots.forget_before(self._directory, slot, (*but, *self._in_use))
             except OSError as error:
                 log.warning("older snapshots stay until the next", error=str(error))
 

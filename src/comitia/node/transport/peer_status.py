@@ -82,6 +82,10 @@ class PeerReport(Record):
     stalled: tuple[Stall, ...] = ()
     """The services that cannot apply their commands at the sender."""
 
+    def serves(self, service: str) -> bool:
+        """Return whether `service` is neither damaged nor stalled at the sender."""
+        return service not in (*self.damaged, *(each.service for each in self.stalled))
+
 
 class ReportError(ValueError):
     """The bytes cannot be decoded as a report."""

@@ -121,6 +121,13 @@ class PendingBatch:
         """From now on, call `wrapper(callback, replies)` instead of each client's callback."""
         self._waiting = [(count, partial(wrapper, done)) for count, done in self._waiting]
 
+    def divert(self, outcome_of: Callable[[Sequence[Command]], FailedOutcomes | None]) -> None:
+        """Give each call for which `outcome_of` has a failure that failure instead of replies."""
+        commands = iter(self.commands)
+        for index, (count, done) in enumerate(self._waiting):
+            if (outcomes := outcome_of([*islice(commands, count)])) is not None:
+                self._waiting[index] = count, partial(_fail_instead, done, outcomes)
+
     def with_senders(self) -> Iterator[tuple[Command, object]]:
         """Yield (command, sender) for each command.  The sender is the object, usually a client
         connection, whose method is the command's reply callback; None if the callback is no method.
@@ -155,6 +162,12 @@ class PendingBatch:
             told, begin = told + 1, end
         self._answered, self._replies = told, replies[begin:]
         assert told < len(self._waiting) or begin == last, f"{last - begin} replies too many"
+
+
+def _fail_instead(
+    done: ReplyCallback, outcomes: FailedOutcomes, replies: Sequence[Reply] | FailedOutcomes
+) -> None:
+    done(replies if type(replies) is FailedOutcomes else outcomes)
 
 
 class InFlightBatch:

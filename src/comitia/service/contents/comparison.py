@@ -110,6 +110,10 @@ class Comparison:
                 self._asked, self._asked_after = self._circumstances(), host.view.committed
             self.request(MarkerRequest(self._asked_after, Marker()))
 
+    def doubt(self) -> None:
+        """Ask for a comparison at the next `tick`, because a service has rebuilt its state."""
+        self._compared, self._asked, self._answered = False, (), ()
+
     def _circumstances(self) -> tuple[int, ...]:
         """Return what must change before a further comparison can confirm this member."""
         return self._host.repair.installs, *peers_of(self._host)
@@ -152,7 +156,7 @@ class Comparison:
         hashers = {
             name: ContentHasher(name, sources[name], ContentQuery(part, rate))
             for name, part in wanted.items()
-            if name in sources
+            if name in sources and name not in host.application.stalled
         }
         round = self._rounds[slot] = Round(host, slot, marker, hashers)
         work = round.collect(self.lagging) if marker.parts else self._run(round, [*sources])

@@ -120,7 +120,8 @@ class Repair:
                 )
                 return []
         self.progress = "waiting for a voter that has no damaged service"
-        return sorted((id for id in damage if not damage[id]), key=lambda id: id == view.leader)
+        whole = [id for id in damage if not (damage[id] or host.links.reports[id].stalled)]
+        return sorted(whole, key=lambda id: id == view.leader)
 
     async def _repair_from(self, donor: NodeId) -> None:
         host = self._host

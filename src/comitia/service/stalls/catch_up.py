@@ -1,0 +1,292 @@
+"""One stalled service: its attempts to catch up, and its part of the snapshots meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections.abc import Iterator
+from functools import partial
+from itertools import chain
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from comitia.kernel import Slot
+from comitia.kernel.coverage_marks import mark
+from comitia.machines.cluster_state import SharedState
+from comitia.machines.file_owner import FileError, FileOwner
+from comitia.node import delivery
+from comitia.node.stall_report import Stall
+from comitia.node.storage import datadir, snapshots
+from comitia.service.stalls import journal
+from comitia.service.stalls.backlog import BASE, DATA, FILE, JOURNAL, Backlog
+from comitia.service.stalls.journal import Entry, Event, Skip
+from comitia.service.stalls.replay import Replay
+from comitia.system import time
+from comitia.system.io_thread import IOThread
+from comitia.system.logging import Logger
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
+    from comitia.service.stalls.supervisor import Supervisor
+
+BACKLOG_LEVEL = 4
+"""The feature level from which members can read a backlog."""
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 10.0
+"""The pause before an attempt doubles from the first of these to the second."""
+SLICE_S, POLL_S = 0.01, 0.005
+LAST_EVENTS, LAST_BYTES = 500, 4 << 20
+"""With this little left, the replay ends in one step, so that new batches cannot outrun it."""
+READ_BYTES = 4 << 20
+JOURNAL_BYTES = 256 << 20
+"""A journal that exceeds both this and its base is replaced by the data of a majority, if any."""
+REASON_LENGTH = 2000
+
+log = Logger("comitia.stalls")
+
+
+class _Interrupted(Exception):
+    """The attempt must begin again, although the machine has not failed."""
+
+
+def describe(error: BaseException) -> str:
+    """Return `error` for an alarm; for a bug, with the place that has raised it."""
+    text = str(error)
+    if not isinstance(error, FileError | OSError):
+        frames = traceback.extract_tb(error.__traceback__)[-1:]
+        places = "".join(f" in {Path(each.filename).name}:{each.lineno}" for each in frames)
+        text = f"{type(error).__name__}{places}: {text}"
+    half = REASON_LENGTH // 2
+    return text if len(text) <= REASON_LENGTH else f"{text[:half]} ... {text[-half:]}"
+
+
+class StalledService:
+    """Exists from the failure of a state machine until it has caught up."""
+
+    def __init__(
+        self,
+        supervisor: Supervisor,
+        host: Host,
+        name: bytes,
+        report: Stall,
+        shared: SharedState | None,
+    ) -> None:
+        self._supervisor, self._host, self.name = supervisor, host, name
+        self.report, self.shared = report, shared
+        self.pause_s = FIRST_PAUSE_S
+        self.last_skipped = ""
+        self._snapshots = host.repair.directory / datadir.SNAPSHOTS
+        self._thread = IOThread("catching up")
+        self._failure: Exception | None = None  # it ends the running attempt
+        self._is_open = True  # whether the machine may be writing to its files
+        self._suspects = range(0)
+        self._retry_s = 0.0
+        self._is_too_long = False
+        machine = self._machine = supervisor.multiplexer.machine(name)
+        self._file_bytes = machine.file_bytes if isinstance(machine, FileOwner) else 0
+
+    def _update(self, **changes: Any) -> None:
+        self.report = replace(self.report, **changes)
+
+    def fail(self, error: Exception) -> None:
+        """End the running attempt, if there is one."""
+        self._failure = self._failure or error
+
+    def retry(self) -> None:
+        """Begin a new attempt soon, because the backlog has changed."""
+        self.fail(_Interrupted())
+        self._update(command="")
+        self._suspects, self._retry_s, self._is_too_long = range(0), 0.0, False
+
+    # -- attempts --
+
+    async def run(self, sound_at: Slot | None) -> None:
+        """Catch up.  A machine that is merely slow has a sound state at the slot `sound_at`."""
+        while True:
+            if sound_at is None:
+                self._close_files()
+                await self._wait()
+            self._update(catching_up=True, attempts=self.report.attempts + 1)
+            replay = self._supervisor.replay(self.name)
+            replay.suspects, self._suspects = self._suspects, range(0)
+            try:
+                await self._attempt(replay, sound_at)
+            except _Interrupted:
+                self.pause_s = FIRST_PAUSE_S
+            except snapshots.SnapshotError as error:
+                self._host.repair.report(self.report.service, str(error))
+            except Exception as error:  # noqa: BLE001 - the alarm shows it
+                self._note_failure(replay, error)
+            else:
+                self._supervisor.resume(self)
+                return
+            self._update(catching_up=False)
+            sound_at = None
+
+    def _close_files(self) -> None:
+        if isinstance(machine := self._machine, FileOwner):
+            try:
+                machine.close_files()
+            except Exception as error:  # noqa: BLE001 - the cause of the stall may strike again
+                log.warning("files not closed", service=self.report.service, error=describe(error))
+        self._is_open = False
+
+    async def _wait(self) -> None:
+        """Pause; and wait for a repair, or for a snapshot that may be reading the machine."""
+        host, service = self._host, self.report.service
+        self._retry_s = time.monotonic() + (0 if self._suspects else self.pause_s)
+        self.pause_s = min(2 * self.pause_s, LONGEST_PAUSE_S)
+        while (
+            time.monotonic() < self._retry_s
+            or host.compaction.running
+            or host.repair.record.replacement
+            or service in host.repair.damaged
+        ):
+            if self._is_too_long and self._supervisor.majority_serves(service):
+                mark("stall.journal-replaced")
+                host.repair.report(service, f"it has been stalled too long: {self.report.reason}")
+            await asyncio.sleep(FIRST_PAUSE_S)
+        self._failure, self._is_open = None, True
+
+    def _note_failure(self, replay: Replay, error: Exception) -> None:
+        command = self.report.command
+        if replay.suspects or int(command.partition(".")[0] or 0) not in replay.unsettled:
+            command = replay.command
+            if not replay.suspects and self.report.attempts > 1:
+                self._suspects = replay.unsettled
+        if (reason := describe(error), command) != (self.report.reason, self.report.command):
+            log.error("still stalled", service=self.report.service, reason=reason, command=command)
+        self._update(reason=reason, command=command)
+
+    async def _attempt(self, replay: Replay, slot: Slot | None) -> None:
+        supervisor = self._supervisor
+        while True:
+            slot = await self._replay_after(replay, slot)
+            events = supervisor.history.after(slot)
+            size = sum(len(event) for _, event in events if isinstance(event, bytes))
+            if supervisor.base <= slot and len(events) <= LAST_EVENTS and size <= LAST_BYTES:
+                break
+        for entries in self._entries(events):
+            for _ in replay.apply(entries):
+                pass
+
+    async def _replay_after(self, replay: Replay, slot: Slot | None) -> Slot:
+        """Replay from `slot`, or else from the base, to the present slot, and return that."""
+        host, base, last = self._host, self._supervisor.base, self._host.applied
+        events = self._supervisor.history.after(slot or 0)
+        chunks = self._entries(events)
+        if slot is None or slot < base:
+            with host.compaction.keeping(base):
+                backlog = await self._thread.run_async(partial(self._open, base))
+                if slot is None:
+                    replay.skipped = {*backlog.header.skipped, *self._skipped(events)}
+                    await self._restore(replay, backlog, base)
+            chunks = chain(backlog.entries(slot or 0), chunks)
+        await self._drive(replay.settle())
+        while (entries := await self._thread.run_async(partial(next, chunks, None))) is not None:
+            await self._drive(chain(replay.apply(entries), replay.settle()))
+            self._update(replayed=replay.slot)
+            if replay.suspects and replay.slot >= replay.suspects.stop:
+                break
+        self._check()
+        if replay.suspects:
+            raise _Interrupted
+        return last
+
+    async def _restore(self, replay: Replay, backlog: Backlog, base: Slot) -> None:
+        path = snapshots.snapshot_path(self._snapshots, base)
+        size = (await self._thread.run_async(path.stat)).st_size if base else 0
+        self._check()
+        opens_files = isinstance(self._machine, FileOwner) and not self._machine.files_survive
+        if opens_files or size > delivery.RESTORED_BYTES:
+            await self._thread.run_async(partial(replay.restore, backlog))
+        else:
+            replay.restore(backlog)
+
+    async def _drive(self, steps: Iterator[bool]) -> None:
+        self._check()
+        until_s = time.monotonic() + SLICE_S
+        for waits in steps:
+            while waits or self._is_paused or time.monotonic() > until_s:
+                await asyncio.sleep(POLL_S if waits or self._is_paused else 0)
+                self._check()
+                waits, until_s = False, time.monotonic() + SLICE_S
+
+    @property
+    def _is_paused(self) -> bool:
+        return self.report.service in self._supervisor.files.pausing
+
+    def _check(self) -> None:
+        if self._failure is not None:
+            raise self._failure
+        if self._host.restart_needed.is_set() or self._host.repair.record.replacement:
+            raise _Interrupted
+
+    def _open(self, base: Slot) -> Backlog:
+        return Backlog.open(self._snapshots, base, self.name)
+
+    def _entries(self, events: list[tuple[Slot, Event]]) -> Iterator[list[Entry]]:
+        return journal.entries_of(self._supervisor.multiplexer, self.name, events)
+
+    def _skipped(self, events: list[tuple[Slot, Event]]) -> list[str]:
+        return [e.command for _, e in events if isinstance(e, Skip) and e.machine == self.name]
+
+    # -- snapshots --
+
+    def save(self, directory: str | None) -> Iterator[bytes]:
+        """Return the backlog, for a checkpoint in `directory` or for a peer.  Raises OSError."""
+        host, supervisor = self._host, self._supervisor
+        if directory is None and max(host.known, host.application.level) < BACKLOG_LEVEL:
+            raise OSError(f"{self.report.service} is stalled, which older members cannot take over")
+        shared = b"" if self.shared is None else self.shared.save()
+        chunks = self._chunks(supervisor.base, supervisor.history.after(0), shared, directory)
+        mark("stall.backlog-saved")
+        copies = directory is None and bool(supervisor.replay(self.name).working_directory)
+        if copies:
+            self.fail(_Interrupted())
+        return self._in_background(chunks, copies)
+
+    def _in_background(self, chunks: Iterator[bytes], copies_files: bool) -> Iterator[bytes]:
+        while copies_files and self._is_open:
+            yield b""
+        while True:
+            job = self._host.compaction.io_thread.submit(partial(_read_some, chunks))
+            while not job.wait(0):
+                yield b""
+            if isinstance(job.error, snapshots.SnapshotError):
+                self._host.repair.report(self.report.service, str(job.error))
+            if not job.result():
+                return
+            yield from job.result()
+
+    def _chunks(
+        self, base: Slot, events: list[tuple[Slot, Event]], shared: bytes, directory: str | None
+    ) -> Iterator[bytes]:
+        backlog = self._open(base)
+        header = backlog.header
+        refers_to_files = header.is_checkpoint and not header.has_files
+        header.has_files |= refers_to_files and directory is None
+        header.skipped, header.shared = header.skipped + self._skipped(events), shared
+        yield header.encode()
+        if refers_to_files and directory is None:
+            yield from backlog.pack_files(self._supervisor.replay(self.name).working_directory)
+        elif refers_to_files and directory is not None:
+            backlog.link_files(Path(directory))
+        base_bytes, journal_bytes = self._file_bytes, 0
+        for chunk in backlog.take(FILE, DATA, BASE):
+            base_bytes += len(chunk)
+            yield chunk
+        added = (JOURNAL + journal.encode(entries) for entries in self._entries(events))
+        for chunk in chain(backlog.take(JOURNAL), added):
+            journal_bytes += len(chunk)
+            yield chunk
+        self._is_too_long = journal_bytes > max(JOURNAL_BYTES, base_bytes)
+
+
+def _read_some(chunks: Iterator[bytes]) -> list[bytes]:
+    some, size = [], 0
+    while size < READ_BYTES and (chunk := next(chunks, None)):
+        some.append(chunk)
+        size += len(chunk)
+    return some

@@ -1,0 +1,119 @@
+"""Brings a state machine from the base of its backlog to the end of its journal."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Collection, Iterator, Sequence
+from itertools import chain
+from pathlib import Path
+
+from comitia.kernel import Slot
+from comitia.kernel.coverage_marks import mark
+from comitia.machines.exactly_once import SessionTable
+from comitia.machines.file_owner import FileOwner, restore_from
+from comitia.machines.multiplexer import Multiplexer
+from comitia.machines.reply import Failure, Reply
+from comitia.machines.state_machine import Command, CommandSkipper
+from comitia.node.storage import datadir
+from comitia.service.stalls.backlog import BASE, Backlog
+from comitia.service.stalls.journal import Calls, Entry, Forget
+
+SKIPPED = Failure("ERR an operator has skipped this command")
+
+
+class Replay:
+    """One attempt.  Its methods raise whatever the machine raises.
+
+    Its generators yield after each step, and yield True while they wait for the machine.
+    """
+
+    def __init__(
+        self, multiplexer: Multiplexer, name: bytes, sessions: SessionTable, data: Path
+    ) -> None:
+        self._multiplexer, self._name, self._sessions = multiplexer, name, sessions
+        self._machine, self._data = multiplexer.machine(name), data
+        self.skipped: Collection[str] = ()
+        self.suspects = range(0)
+        """The slots in which to search for a failing command, by applying one command at a time.
+        That may change what expires when, so the resulting state must not be used.
+        """
+        self.slot: Slot = 0
+        self.unsettled = range(0)
+        """The slots that the machine has been given, and may still fail to execute."""
+        self.command = ""
+        """The command among the `suspects` that the machine is executing."""
+
+    @property
+    def working_directory(self) -> Path | None:
+        """The machine's directory, if its checkpoints refer to the files there."""
+        machine = self._machine
+        if isinstance(machine, FileOwner) and machine.files_survive:
+            return self._data / machine.directory_name
+        return None
+
+    def restore(self, backlog: Backlog) -> None:
+        """Return the machine to the base of `backlog`.  This blocks."""
+        scratch = self._data / datadir.REPAIR / f"backlog-{self._name.decode()}"
+        try:
+            if backlog.header.has_files:
+                backlog.unpack_files(self.working_directory, scratch)
+            base = (chunk[1:] for chunk in backlog.take(BASE))
+            if first := next(base, b""):
+                directory = backlog.directory if backlog.header.is_checkpoint else None
+                restore_from(self._machine, chain((first,), base), directory)
+            else:  # as at a start without a snapshot, the working files stay
+                restore_from(self._machine, self._multiplexer.initial(self._name), str(scratch))
+        finally:
+            if backlog.header.has_files:
+                shutil.rmtree(scratch, ignore_errors=True)
+
+    def apply(self, entries: Sequence[Entry]) -> Iterator[bool]:
+        """Repeat the calls that the multiplexer has made, or would have made."""
+        machine = self._machine
+        for entry in entries:
+            self.slot = entry.slot
+            self.unsettled = range(self.unsettled.start or entry.slot, entry.slot + 1)
+            if isinstance(entry, Calls):
+                for first, commands in entry.runs:
+                    if entry.slot in self.suspects and commands:
+                        yield from self._apply_singly(entry, first, commands)
+                    else:
+                        replies = self._apply_run(entry, first, commands)
+                        self._sessions.complete(*entry.batch, first, replies)
+                if self._name and machine.due(entry.time_ms):
+                    machine.apply((), entry.time_ms, entry.batch[0])
+            elif isinstance(entry, Forget):
+                machine.forget(entry.origin)
+            elif isinstance(machine, CommandSkipper):
+                machine.end_skip(entry.command)
+            yield False
+
+    def settle(self) -> Iterator[bool]:
+        """Wait until the machine has executed all that it was given."""
+        while isinstance(self._machine, FileOwner) and not self._machine.is_settled():
+            yield True
+        self.unsettled = range(0)
+
+    def _apply_run(self, calls: Calls, first: int, commands: Sequence[Command]) -> list[Reply]:
+        machine, origin = self._machine, calls.batch[0]
+        for index, command in enumerate(commands) if self.skipped else ():
+            if (name := f"{calls.slot}.{first + index}") in self.skipped:
+                mark("stall.command-skipped")
+                before = machine.apply(commands[:index], calls.time_ms, origin)
+                if isinstance(machine, CommandSkipper):
+                    machine.begin_skip(name, command, origin)
+                after = self._apply_run(calls, first + index + 1, commands[index + 1 :])
+                return [*before, SKIPPED, *after]
+        return machine.apply(commands, calls.time_ms, origin)
+
+    def _apply_singly(
+        self, calls: Calls, first: int, commands: Sequence[Command]
+    ) -> Iterator[bool]:
+        self._machine.apply((), calls.time_ms, calls.batch[0])  # no command is to blame for this
+        yield from self.settle()
+        for index, command in enumerate(commands, first):
+            self.command = f"{calls.slot}.{index}"
+            self._apply_run(calls, index, [command])
+            yield from self.settle()
+            self.command = ""
+            yield False

@@ -1,0 +1,273 @@
+"""Stalls the state machines of a member when they fail, and resumes them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections import deque
+from collections.abc import Callable, Iterator
+from itertools import chain
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from comitia.kernel import DecodeError, Slot
+from comitia.kernel.coverage_marks import mark
+from comitia.machines import quota_baseline
+from comitia.machines.cluster_state import SharedState, SharedStateOwner, UnsupportedLevel
+from comitia.machines.file_owner import FileError
+from comitia.machines.multiplexer import Multiplexer, Supervision, services_of
+from comitia.node.clocks import wall_ms
+from comitia.node.stall_report import Stall
+from comitia.node.storage.snapshots import SnapshotError
+from comitia.service.contents.tasks import Tasks
+from comitia.service.stalls.backlog import MAGIC, Backlog
+from comitia.service.stalls.catch_up import StalledService, describe
+from comitia.service.stalls.journal import SKIP_TAG, Forget, History, Skip
+from comitia.service.stalls.replay import Replay
+from comitia.service.stalls.stand_in import StandIn
+from comitia.system import time
+from comitia.system.logging import Logger
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
+    from comitia.service.replicated import ReplicatedService
+
+LONGEST_DELAY_S = 2.0
+"""A slow machine may pause the delivery to all for this long; then it falls behind alone."""
+RELAPSE_S = 10.0
+"""A machine that fails again within this time continues with its earlier pause."""
+SKIP_TIMEOUT_S, POLL_S = 10.0, 0.05
+UNAVAILABLE = "{} is stalled at this member; try again, or ask another member"
+
+log = Logger("comitia.stalls")
+
+
+class Supervisor(Supervision):
+    """Supervises a multiplexer.  Without `attach`, as in a rescue, every failure is raised."""
+
+    def __init__(self, service: ReplicatedService, multiplexer: Multiplexer) -> None:
+        self._service, self.multiplexer, self.files = service, multiplexer, service.files
+        names = b"", *multiplexer.secondaries
+        self._names = dict(zip(services_of(multiplexer), names, strict=True))
+        self._services = {name: service for service, name in self._names.items()}
+        self.stalled: dict[str, StalledService] = {}
+        self.history = History()
+        self.base: Slot = 0
+        """The slot of the newest snapshot, after which the `history` begins."""
+        self._host: Host | None = None
+        self._until_start: list[Callable[[], object]] | None = []  # a thread loads the state
+        self._resumed: dict[bytes, tuple[float, float]] = {}  # when, and after which pause
+        self._delays: dict[str, asyncio.TimerHandle] = {}
+        self._closed = False
+        multiplexer.supervision = self
+
+    @property
+    def host(self) -> Host:
+        """The host, after `attach`."""
+        assert self._host is not None
+        return self._host
+
+    def attach(self, host: Host) -> None:
+        """Isolate failures from now on; call this before `host` starts."""
+        self._host, self._loop, self._tasks = host, asyncio.get_running_loop(), Tasks(host.fail)
+        self.files.on_failure = self.stall_soon
+        self.files.on_pause = lambda service: self._call_soon(lambda: self._time_delay(service))
+
+    def start(self) -> None:
+        """Begin to catch up, now that the host has loaded the state."""
+        calls, self._until_start = self._until_start or [], None
+        for call in calls:
+            call()
+
+    async def close(self) -> None:
+        """End all attempts."""
+        self._closed = True
+        for timer in self._delays.values():
+            timer.cancel()
+        await self._tasks.close()
+
+    def _call(self, call: Callable[[], object]) -> None:
+        if self._until_start is not None:
+            self._until_start.append(call)
+        elif not self._closed:
+            call()
+
+    def _call_soon(self, call: Callable[[], object]) -> None:
+        if not self._closed:
+            with contextlib.suppress(RuntimeError):  # the loop of a failed member is closed
+                self._loop.call_soon_threadsafe(self._call, call)
+
+    def replay(self, name: bytes) -> Replay:
+        """Return a new attempt for the machine `name`."""
+        return Replay(self.multiplexer, name, self._service.sessions, self.files.data)
+
+    # -- stalling and resuming --
+
+    def stall_soon(self, service: str, error: BaseException) -> None:
+        """Stall `service` between two batches.  Any thread may call this."""
+        self._call_soon(lambda: self._stall(self._names[service], error))
+
+    def _stall(
+        self, name: bytes, error: BaseException, sound_at: Slot | None = None
+    ) -> StalledService:
+        service, reason = self._services[name], describe(error)
+        if (stalled := self.stalled.get(service)) is not None:
+            stalled.fail(FileError(reason))
+            return stalled
+        log.error("service stalled", service=service, reason=reason)
+        mark("stall.begun")
+        report = Stall(service, reason, wall_ms())
+        new = StalledService(self, self.host, name, report, self._detach_shared(name))
+        resumed_s, pause_s = self._resumed.get(name, (-math.inf, 0.0))
+        if time.monotonic() < resumed_s + RELAPSE_S:
+            new.pause_s = pause_s
+        self.stalled = {**self.stalled, service: new}
+        self.multiplexer.route(name, StandIn(new.shared, new.save))
+        if self._until_start is None:
+            self._announce()
+        else:
+            self._call(self._announce)
+        self._call(lambda: self._tasks.start(new.run(sound_at)))
+        return new
+
+    def _detach_shared(self, name: bytes) -> SharedState | None:
+        machine = self.multiplexer.machine(name)
+        if not name and isinstance(machine, SharedStateOwner):
+            return machine.detach_shared_state()
+        return None
+
+    def resume(self, stalled: StalledService) -> None:
+        """Put a machine back into use, which has applied all slots that the others have."""
+        service, name = stalled.report.service, stalled.name
+        log.info("service resumed", service=service, attempts=stalled.report.attempts)
+        mark("stall.ended")
+        self.stalled = {key: each for key, each in self.stalled.items() if each is not stalled}
+        self._resumed[name] = time.monotonic(), stalled.pause_s
+        if stalled.shared is not None:
+            stalled.shared.attach()
+        self.multiplexer.route(name, self.multiplexer.machine(name))
+        self._announce()
+        self._time_delay(service)
+        self.host.file_snapshots.request_checkpoint()  # it drops the backlog
+        self._service.resumed()
+
+    def _announce(self) -> None:
+        self.files.set_stalled(self.stalled)
+        self._service.gate.set("stall", {each: UNAVAILABLE.format(each) for each in self.stalled})
+        self.host.links.send_report()
+
+    def _time_delay(self, service: str) -> None:
+        if (timer := self._delays.pop(service, None)) is not None:
+            timer.cancel()
+        if service in self.files.pausing:
+            self._delays[service] = self._loop.call_later(LONGEST_DELAY_S, self._overtake, service)
+
+    def _overtake(self, service: str) -> None:
+        """Let the other services go on without a slow one, whose work is not interrupted."""
+        name = self._names[service]
+        delays_others = name or self.multiplexer.used - {quota_baseline.NAME}
+        if service in self.files.pausing and service not in self.stalled and delays_others:
+            error = FileError("it applies its commands more slowly than they arrive")
+            self._stall(name, error, sound_at=self.host.applied)
+
+    def majority_serves(self, service: str) -> bool:
+        """Return whether a majority has the results of all commands in this member's snapshot."""
+        host, voters = self.host, self.host.view.voters
+        reports = [host.links.reports[id] for id in voters if id in host.reachable]
+        sound = [each for each in reports if each.serves(service) and each.committed >= self.base]
+        return len(sound) > len(voters) // 2
+
+    # -- see `Supervision` --
+
+    def failed(self, name: bytes, error: Exception) -> None:
+        if self._host is None or isinstance(error, UnsupportedLevel) or self._service.is_replying:
+            raise error
+        self._stall(name, error)
+
+    def failed_aside(self, name: bytes, error: Exception) -> None:
+        if self._host is None:
+            raise error
+        self.stall_soon(self._services[name], error)
+
+    def abandoned(self, count: int) -> None:
+        self._service.abandon_replies(count)
+
+    def forgot(self, origin: int) -> None:
+        if self._host is not None:
+            self.history.add(self._service.slot, Forget(self._service.slot, origin))
+
+    def restore(
+        self, multiplexer: Multiplexer, name: bytes, chunks: Iterator[bytes], directory: str | None
+    ) -> None:
+        first = shared = next(chunks, b"")
+        chunks = chain((first,), chunks) if first else chunks
+        stalled = self.stalled.get(self._services[name])
+        if first.startswith(MAGIC):
+            backlog = Backlog(chunks, directory)
+            if self._host is None:
+                self._replay_now(name, backlog)
+                return
+            mark("stall.backlog-restored")
+            shared = backlog.header.shared
+            stalled = stalled or self._stall(name, FileError("its snapshot has unapplied commands"))
+        elif stalled is None:
+            try:
+                super().restore(multiplexer, name, chunks, directory)
+                return
+            except (DecodeError, SnapshotError, UnsupportedLevel):
+                raise  # they concern the snapshot, and so all services
+            except Exception as error:
+                if self._host is None:
+                    raise
+                stalled = self._stall(name, error)
+        deque(chunks, maxlen=0)
+        stalled.retry()
+        if stalled.shared is not None:
+            stalled.shared.load(shared)
+
+    def _replay_now(self, name: bytes, backlog: Backlog) -> None:
+        replay = self.replay(name)
+        replay.skipped = backlog.header.skipped
+        replay.restore(backlog)
+        for entries in backlog.entries(0):
+            for waits in chain(replay.apply(entries), replay.settle()):
+                if waits:
+                    time.sleep(POLL_S)
+
+    def rebase(self, slot: Slot) -> None:
+        """Note that the snapshot of `slot` is the newest on disk."""
+        self.base = slot
+        self.history.drop(slot)
+
+    # -- skipping a command --
+
+    async def skip(self, service: str, command: str, propose: Callable[[bytes], None]) -> None:
+        """See `Application.skip_command`."""
+        host, view = self.host, self.host.view
+        reports = {id: host.links.reports[id] for id in host.reachable} | {host.id: host.report()}
+        for id in (host.id, *view.voters, *view.learners):
+            if id not in reports:
+                raise ValueError(f"n{id} does not answer, and may have executed the command")
+            failing = [each.command for each in reports[id].stalled if each.service == service]
+            if not command or failing != [command]:
+                raise ValueError(f"{service} does not fail at command {command} at n{id}")
+        if view.leader != host.id:
+            raise ValueError("only the leader can propose that a command is skipped")
+        name, stalled = self._names[service], self.stalled[service]
+        propose(SKIP_TAG + msgspec.msgpack.encode((name, command)))
+        async with asyncio.timeout(SKIP_TIMEOUT_S):
+            while stalled.last_skipped != command:
+                await asyncio.sleep(POLL_S)
+
+    def apply_skip(self, slot: Slot, value: bytes) -> None:
+        """Handle a decided value that begins with `SKIP_TAG`."""
+        name, command = msgspec.msgpack.decode(value[len(SKIP_TAG) :], type=tuple[bytes, str])
+        log.warning("command skipped", service=self._services[name], command=command)
+        self.history.add(slot, Skip(slot, name, command))
+        # Also if it has not failed here, as with a newer version: all must have the same state.
+        stalled = self.stalled.get(self._services[name])
+        stalled = stalled or self._stall(name, FileError(f"command {command} is being skipped"))
+        stalled.last_skipped = command
+        stalled.retry()
