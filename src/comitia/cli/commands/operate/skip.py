@@ -1,0 +1,25 @@
+"""`comitia skip`: lets all members pass a command that fails at every one of them."""
+
+from __future__ import annotations
+
+import click
+
+from comitia.cli.support.node_options import node_option
+from comitia.ops.admin_requests import request_change
+from comitia.ops.leadership import find_leader
+
+
+@click.command(epilog="Example: comitia skip etcd 4711.0")
+@click.argument("service")
+@click.argument("position")
+@click.confirmation_option(prompt="The command will never take effect. Skip it?")
+@node_option
+def command(service: str, position: str, nodes: tuple[str, ...]) -> None:
+    """Skip a command that stalls SERVICE at every member.
+
+    `comitia status` shows its POSITION.  Use this only if a bug is the cause: after a full disk or
+    a missing library, the service catches up by itself.  For SQL, this also discards the later
+    transactions of the same database, which may have been acknowledged.
+    """
+    request_change(find_leader(nodes)[1], "/skip", {"service": service, "command": position})
+    click.echo(f"skipped; {service} is catching up")

@@ -1,0 +1,337 @@
+"""A service that cannot apply its commands is unavailable alone, and catches up."""
+
+import asyncio
+import contextlib
+
+import pytest
+from changed_data import CASES, KEY, RIGHT, request
+from replicated_logs import every_log
+from scenario_helpers import etcd_at, redis_at, retried, roles, until
+
+from comitia.clients.errors import IndeterminateOutcome, RequestRefused
+from comitia.cluster_sim.backups import take_backup
+from comitia.cluster_sim.defects import defect
+from comitia.engine.couchdb.executor import CouchExecutor
+from comitia.engine.sql.executor import SqlExecutor
+from comitia.machines.redis.shared_state import RedisSharedState
+from comitia.service.outcome import Unknown
+from comitia.service.stalls import catch_up
+from comitia.service.stalls.backlog import Backlog
+from comitia.service.stalls.catch_up import StalledService
+from comitia.service.stalls.replay import Replay
+from comitia.service.stalls.supervisor import Supervisor
+from comitia.sim.mutants import Mutant, edited
+
+pytestmark = pytest.mark.slow
+REDIS, ETCD, SQL = CASES["redis"], CASES["etcd"], CASES["sql"]
+POISON = b"poison"
+
+
+def cases(*names):
+    return pytest.mark.parametrize("case", [CASES[name] for name in names], ids=names)
+
+
+def run(simulated, scenario, case=REDIS, **settings):
+    simulated(scenario, seeds=1, **settings, **({"store": case.store} if case.store else {}))
+
+
+def service(cluster, id):
+    return cluster.members[id].server.host.application
+
+
+def call(cluster, case, ids, *arguments):
+    return request(case, cluster.targets(case.service, *ids), *arguments)
+
+
+async def try_put(cluster, case, id, key):
+    """Return whether one attempt is acknowledged."""
+    client = case.client(cluster.targets(case.service, id))
+    try:
+        await client.put(key, b"7")
+    except (RequestRefused, IndeterminateOutcome):
+        return False
+    finally:
+        client.disconnect()
+    return True
+
+
+async def write_batch(cluster, id, *commands):
+    """Put `commands` of different clients into one batch, and return their outcomes."""
+    outcomes = []
+
+    async def write():
+        for command in commands:
+            service(cluster, id).write([command], 10, outcomes.extend)
+
+    await cluster.machine(id).run(write())
+    await until(lambda: len(outcomes) == len(commands))
+    return outcomes
+
+
+async def compact(cluster, *ids):
+    await asyncio.sleep(0.3)
+    slots = {cluster.hosts()[id]: cluster.hosts()[id].applied for id in ids}
+    for host in slots:
+        host.file_snapshots.request_checkpoint()
+    await until(lambda: all(host.compaction.durable >= slot for host, slot in slots.items()))
+
+
+async def reboot(cluster, *ids):
+    for id in ids:
+        cluster.lose_power(id)
+        cluster.start(id)
+    await until(lambda: cluster.hosts().keys() >= {*ids})
+
+
+async def assert_caught_up(cluster, case, *keys):
+    await until(lambda: not any(service(cluster, id).gate.closed for id in cluster.ids))
+    await cluster.compare_contents(await cluster.wait_until_healthy())
+    await asyncio.sleep(1)
+    for id in cluster.ids:
+        report = service(cluster, id).content_report()
+        assert not report.damaged and not report.repaired
+        assert report.services[case.service].agreeing == (1, 2, 3)
+        for key in keys:
+            assert await call(cluster, case, [id], "get", key) == RIGHT
+
+
+def one_member(case):
+    other = REDIS if case is ETCD else ETCD
+
+    async def scenario(cluster):
+        odd, *sound = await roles(cluster)
+        await call(cluster, case, (), "put", KEY, RIGHT)
+        await compact(cluster, odd)
+        await call(cluster, case, (), "put", b"before", RIGHT)
+        with defect(cluster, [odd], case.service, opens=False):
+            await reboot(cluster, odd)
+            for key in (b"a", b"b"):
+                await call(cluster, case, sound, "put", key, RIGHT)
+                await call(cluster, other, [odd], "put", key, RIGHT)
+                await compact(cluster, odd)
+            assert len(service(cluster, odd).stalls.history.after(0)) < 5
+            await reboot(cluster, odd)
+            await call(cluster, case, sound, "put", b"c", RIGHT)
+            await cluster.compare_contents(odd)
+            assert not await try_put(cluster, case, odd, b"refused")
+            assert await take_backup(cluster, odd) is None
+            assert "cannot be opened" in service(cluster, odd).stalled[case.service].reason
+            host = cluster.hosts()[odd]
+        await assert_caught_up(cluster, case, KEY, b"before", b"a", b"b", b"c")
+        assert cluster.hosts()[odd] is host, "it has restarted"
+
+    return scenario
+
+
+@cases("redis on disk", "locks", "etcd", "zookeeper", "sql", "couchdb")
+def test_a_member_compacts_and_restarts_without_one_service(simulated, case):
+    run(simulated, one_member(case), case)
+
+
+def only_source(case):
+    async def scenario(cluster):
+        leader, lost, lagging = await roles(cluster)
+        await call(cluster, ETCD, (), "put", KEY, RIGHT)
+        cluster.kill(lagging)
+        await call(cluster, case, [leader], "put", KEY, RIGHT)
+        await compact(cluster, leader)
+        with defect(cluster, [leader], case.service, opens=False):
+            await call(cluster, case, [lost], "put", b"journal", RIGHT)
+            await compact(cluster, leader)
+            cluster.kill(lost)
+            cluster.start(lagging)
+            await call(cluster, ETCD, [leader], "put", b"quorum", RIGHT)
+            for key in (KEY, b"journal"):
+                assert await call(cluster, case, [lagging], "get", key) == RIGHT
+            cluster.start(lost)
+        await assert_caught_up(cluster, case, KEY, b"journal")
+
+    return scenario
+
+
+@cases("redis on disk", "sql", "couchdb")
+def test_a_stalled_leader_sends_its_files_and_its_journal(simulated, case):
+    run(simulated, only_source(case), case)
+
+
+@every_log
+def test_every_protocol_transfers_a_backlog(simulated, protocol):
+    run(simulated, only_source(REDIS), protocol=protocol)
+
+
+async def skip(cluster, name):
+    def commands():
+        stalls = (service(cluster, id).stalled.get(name) for id in cluster.ids)
+        return [each and each.command for each in stalls]
+
+    await until(lambda: all(commands()) and cluster.leader())
+    await asyncio.sleep(1.5)  # the reports of the peers
+    await cluster.admin(cluster.leader(), "/skip", {"service": name, "command": commands()[0]})
+
+
+async def poisoned_batch(cluster):
+    leader, *_ = await roles(cluster)
+    with defect(cluster, cluster.ids, "redis", lambda command: POISON in command):
+        count, unlock = [b"INCR", b"n"], [b"sql", b"unlock", b"main", b"nobody"]
+        outcomes = await write_batch(cluster, leader, count, [b"INCR", POISON], unlock, count)
+        assert [type(each) for each in outcomes] == [int, Unknown, str, Unknown]
+        await compact(cluster, leader)
+        await reboot(cluster, *cluster.ids)
+        await call(cluster, ETCD, (), "put", KEY, RIGHT)
+        assert not any([await try_put(cluster, REDIS, id, b"refused") for id in cluster.ids])
+        await skip(cluster, "redis")
+        await reboot(cluster, leader)
+        await assert_caught_up(cluster, REDIS)
+    assert await write_batch(cluster, 1, count, [b"EXISTS", POISON, b"refused"]) == [3, 0]
+
+
+def test_an_operator_skips_only_the_command_that_fails_everywhere(simulated):
+    run(simulated, poisoned_batch)
+
+
+@cases("sql", "couchdb")
+def test_an_operator_skips_a_command_that_ends_every_engine(simulated, monkeypatch, case):
+    executor = SqlExecutor if case is SQL else CouchExecutor
+    apply, armed, poisoned = executor.apply, [], set()
+
+    def failing(self, commands):
+        if armed and not poisoned:
+            poisoned.add(commands[0].checksum)
+        assert poisoned.isdisjoint(each.checksum for each in commands)
+        return apply(self, commands)
+
+    monkeypatch.setattr(executor, "apply", failing)
+
+    async def scenario(cluster):
+        for key in (KEY, b"before"):
+            await call(cluster, case, (), "put", key, RIGHT)
+        await asyncio.sleep(0.5)
+        armed.append(True)
+        await try_put(cluster, case, 1, POISON)
+        await skip(cluster, case.service)
+        await call(cluster, case, (), "put", b"after", RIGHT)
+        await reboot(cluster, 2)
+        await assert_caught_up(cluster, case, KEY, b"before", b"after")
+
+    run(simulated, scenario)
+
+
+async def executed_somewhere(cluster):
+    sound, *others = await roles(cluster)
+    with defect(cluster, others, "redis"):
+        await call(cluster, REDIS, [sound], "put", KEY, RIGHT)
+        await asyncio.sleep(3)
+        command = service(cluster, others[0]).stalled["redis"].command
+        with contextlib.suppress(OSError):
+            await cluster.admin(sound, "/skip", {"service": "redis", "command": command})
+        with pytest.raises(OSError, match=f"does not fail at command {command} at n{sound}"):
+            await cluster.admin(others[0], "/skip", {"service": "redis", "command": command})
+    await assert_caught_up(cluster, REDIS, KEY)
+
+
+def test_a_command_that_one_member_has_executed_is_not_skipped(simulated):
+    run(simulated, executed_somewhere)
+
+
+async def shared_state(cluster):
+    leader, odd, _ = await roles(cluster)
+    with defect(cluster, [odd], "redis", opens=False):
+        client = redis_at(cluster, leader)
+        await client.execute(b"SET", b"brief", b"1", b"PX", b"200")
+        await client.execute(b"ACL", b"SETUSER", b"ann", b"on", b">secret", b"+@all", b"~*")
+        client.disconnect()
+        await compact(cluster, odd)
+        await reboot(cluster, odd)
+        assert b"ann" in cluster.members[odd].server.server.listeners["redis"].server.access.users
+        assert service(cluster, odd).level == service(cluster, leader).level > 0
+    await assert_caught_up(cluster, REDIS)
+
+
+def test_users_and_the_feature_level_stay_current_without_redis(simulated):
+    run(simulated, shared_state)
+
+
+def test_a_lease_outlasts_a_stall_in_which_nobody_could_renew_it(simulated):
+    async def scenario(cluster):
+        client = etcd_at(cluster)
+        await client.call("lease/grant", TTL=3, ID=7)
+        with defect(cluster, cluster.ids, "etcd"):
+            await try_put(cluster, ETCD, 1, KEY)
+            await asyncio.sleep(10)
+        await retried(lambda: client.call("kv/put", key=KEY, value=RIGHT, lease=7))
+        await asyncio.sleep(10)
+        assert "kvs" not in await retried(lambda: client.call("kv/range", key=KEY))
+        client.disconnect()
+
+    run(simulated, scenario)
+
+
+async def long_journal(cluster):
+    catch_up.JOURNAL_BYTES = 0
+    sound, first, second = await roles(cluster)
+    with defect(cluster, [first], "redis"):
+        with defect(cluster, [second], "redis"):
+            await call(cluster, REDIS, [sound], "put", KEY, RIGHT)
+            await compact(cluster, first)
+            await asyncio.sleep(3)
+            assert not cluster.hosts()[first].repair.damaged
+        assert await call(cluster, REDIS, [first], "get", KEY) == RIGHT
+        assert cluster.hosts()[first].repair.record.repaired
+
+
+def test_a_long_journal_is_given_up_only_for_the_data_of_a_majority(simulated):
+    run(simulated, long_journal)
+
+
+def test_a_slow_service_falls_behind_alone_and_keeps_its_engine(simulated):
+    async def scenario(cluster):
+        leader, slow, _ = await roles(cluster)
+        await call(cluster, SQL, [slow], "put", KEY, RIGHT)
+        await asyncio.sleep(3)
+        sql = service(cluster, slow).machine.machine(b"sql")
+        engine, process = sql._client, cluster.machine(slow).process
+        process.call_soon(sql._host.pause_delivery, True)
+        sql.is_settled = lambda: False
+        await call(cluster, SQL, [leader], "put", b"later", RIGHT)
+        await call(cluster, ETCD, [slow], "put", KEY, RIGHT)
+        await compact(cluster, slow)
+        del sql.is_settled
+        process.call_soon(sql._host.pause_delivery, False)
+        await assert_caught_up(cluster, SQL, KEY, b"later")
+        assert sql._client is engine
+
+    run(simulated, scenario)
+
+
+MUTANTS = {
+    "a compaction drops the older journal": (
+        StalledService, "_chunks", "backlog.take(JOURNAL)", "()", one_member(REDIS),
+    ),
+    "a stalled service takes writes": (
+        Supervisor, "_announce", "for each in self.stalled", "for each in ()", poisoned_batch,
+    ),
+    "a replay begins from the failed state": (
+        Replay, "restore", "    try:", "    return\n    try:", poisoned_batch,
+    ),
+    "a skip drops the rest of the batch": (
+        Replay, "_apply_run", "commands[:index]", "[]", poisoned_batch,
+    ),
+    "a peer gets no files": (
+        Backlog, "pack_files", "if root else", "if False else", only_source(SQL),
+    ),
+    "users wait for Redis": (
+        RedisSharedState, "apply", "found[0](self._databases[0], args)", "pass", shared_state,
+    ),
+    "a journal is given up for a single copy": (
+        Supervisor, "majority_serves", "len(voters) // 2", "0", long_journal,
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_mutant_of_the_rule_is_killed(simulated, name):
+    owner, method, old, new, scenario = MUTANTS[name]
+    mutant = Mutant(name, edited(name, getattr(owner, method), old, new).attributes, owner)
+    with mutant.at_work(), pytest.raises(pytest.fail.Exception):
+        run(simulated, scenario)
