@@ -35,8 +35,12 @@ def run(simulated, scenario, case=REDIS, **settings):
     simulated(scenario, seeds=1, **settings, **({"store": case.store} if case.store else {}))
 
 
+def host_of(cluster, id):
+    return cluster.members[id].server.host
+
+
 def service(cluster, id):
-    return cluster.members[id].server.host.application
+    return host_of(cluster, id).application
 
 
 def call(cluster, case, ids, *arguments):
@@ -70,7 +74,7 @@ async def write_batch(cluster, id, *commands):
 
 async def compact(cluster, *ids):
     await asyncio.sleep(0.3)
-    slots = {cluster.hosts()[id]: cluster.hosts()[id].applied for id in ids}
+    slots = {host_of(cluster, id): host_of(cluster, id).applied for id in ids}
     for host in slots:
         host.file_snapshots.request_checkpoint()
     await until(lambda: all(host.compaction.durable >= slot for host, slot in slots.items()))
@@ -80,10 +84,11 @@ async def reboot(cluster, *ids):
     for id in ids:
         cluster.lose_power(id)
         cluster.start(id)
-    await until(lambda: cluster.hosts().keys() >= {*ids})
+    await until(lambda: all(cluster.members[i].server and service(cluster, i).reporters for i in ids))
 
 
 async def assert_caught_up(cluster, case, *keys):
+    await cluster.wait_until_healthy()
     await until(lambda: not any(service(cluster, id).gate.closed for id in cluster.ids))
     await cluster.compare_contents(await cluster.wait_until_healthy())
     await asyncio.sleep(1)
@@ -116,7 +121,7 @@ def one_member(case):
             assert not await try_put(cluster, case, odd, b"refused")
             assert await take_backup(cluster, odd) is None
             assert "cannot be opened" in service(cluster, odd).stalled[case.service].reason
-            host = cluster.hosts()[odd]
+            host = host_of(cluster, odd)
         await assert_caught_up(cluster, case, KEY, b"before", b"a", b"b", b"c")
         assert cluster.hosts()[odd] is host, "it has restarted"
 
@@ -133,6 +138,7 @@ def only_source(case):
         leader, lost, lagging = await roles(cluster)
         await call(cluster, ETCD, (), "put", KEY, RIGHT)
         cluster.kill(lagging)
+        await asyncio.sleep(10)  # until no message waits for it any more
         await call(cluster, case, [leader], "put", KEY, RIGHT)
         await compact(cluster, leader)
         with defect(cluster, [leader], case.service, opens=False):
@@ -143,6 +149,7 @@ def only_source(case):
             await call(cluster, ETCD, [leader], "put", b"quorum", RIGHT)
             for key in (KEY, b"journal"):
                 assert await call(cluster, case, [lagging], "get", key) == RIGHT
+            assert host_of(cluster, lagging).snapshot_slot
             cluster.start(lost)
         await assert_caught_up(cluster, case, KEY, b"journal")
 
@@ -242,7 +249,7 @@ async def shared_state(cluster):
         client.disconnect()
         await compact(cluster, odd)
         await reboot(cluster, odd)
-        assert b"ann" in cluster.members[odd].server.server.listeners["redis"].server.access.users
+        assert b"ann" in cluster.members[odd].server.server.listeners["redis"].access.users
         assert service(cluster, odd).level == service(cluster, leader).level > 0
     await assert_caught_up(cluster, REDIS)
 
