@@ -84,7 +84,9 @@ async def reboot(cluster, *ids):
     for id in ids:
         cluster.lose_power(id)
         cluster.start(id)
-    await until(lambda: all(cluster.members[i].server and service(cluster, i).reporters for i in ids))
+    await until(
+        lambda: all(cluster.members[i].server and service(cluster, i).reporters for i in ids)
+    )
 
 
 async def assert_caught_up(cluster, case, *keys):

@@ -33,6 +33,7 @@ TASKS = {
         "members",
         "leader",
         "verify",
+        "skip",
         "backup",
         "restore",
         "import",

@@ -83,6 +83,13 @@ class NodeIdChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     number: int
 
 
+class SkipRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """The body of `POST /skip`: a stalled service, and the position of its failing command."""
+
+    service: str
+    command: str
+
+
 class LogChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The body of `POST /log`: the new log level."""
 
@@ -144,6 +151,7 @@ class AdminApi:
                 Route("/members", self.members, methods=["POST"]),
                 Route("/leader", self.leader, methods=["POST"]),
                 Route("/number", self.number, methods=["POST"]),
+                Route("/skip", self.skip, methods=["POST"]),
                 Route("/verify", self.verify, methods=["POST"]),
                 Route("/backup", self.backup, methods=["POST"]),
                 Route("/{service}/{path:path}", self.service, methods=["GET", "POST"]),
@@ -266,6 +274,8 @@ class AdminApi:
         """
         if (refusal := self._stranger(request)) is not None:
             return refusal
+        if stalled := self._host.application.stalled:
+            return error_response(503, f"{', '.join(stalled)} is stalled at this member")
         if self._digesting is None or self._digesting.done():
             self._digesting = asyncio.create_task(self._digest())
         try:
@@ -313,6 +323,15 @@ class AdminApi:
 
         async def act(body: bytes) -> None:
             assign_node_id(self._host, msgspec.json.decode(body, type=NodeIdChange).number)
+
+        return await self._operation(request, act)
+
+    async def skip(self, request: Request) -> Response:
+        """Skip a command that fails at every member; the request must be sent to the leader."""
+
+        async def act(body: bytes) -> None:
+            asked = msgspec.json.decode(body, type=SkipRequest)
+            await self._host.application.skip_command(asked.service, asked.command)
 
         return await self._operation(request, act)
 

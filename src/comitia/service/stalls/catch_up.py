@@ -135,7 +135,7 @@ class StalledService:
     async def _wait(self) -> None:
         """Pause; and wait for a repair, or for a snapshot that may be reading the machine."""
         host, service = self._host, self.report.service
-        self._retry_s = time.monotonic() + (0 if self._suspects else self.pause_s)
+        self._retry_s = time.monotonic() + (FIRST_PAUSE_S if self._suspects else self.pause_s)
         self.pause_s = min(2 * self.pause_s, LONGEST_PAUSE_S)
         while (
             time.monotonic() < self._retry_s
