@@ -13,6 +13,7 @@ from comitia.cluster_sim.backups import take_backup
 from comitia.cluster_sim.defects import defect
 from comitia.engine.couchdb.executor import CouchExecutor
 from comitia.engine.sql.executor import SqlExecutor
+from comitia.kernel import Compact, replace
 from comitia.machines.redis.shared_state import RedisSharedState
 from comitia.service.outcome import Unknown
 from comitia.service.stalls import catch_up
@@ -140,7 +141,10 @@ def only_source(case):
         leader, lost, lagging = await roles(cluster)
         await call(cluster, ETCD, (), "put", KEY, RIGHT)
         cluster.kill(lagging)
-        await asyncio.sleep(10)  # until no message waits for it any more
+        submit = host_of(cluster, leader).request
+        host_of(cluster, leader).request = lambda each: submit(
+            replace(each, trailing=False) if isinstance(each, Compact) else each
+        )
         await call(cluster, case, [leader], "put", KEY, RIGHT)
         await compact(cluster, leader)
         with defect(cluster, [leader], case.service, opens=False):

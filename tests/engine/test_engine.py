@@ -195,7 +195,7 @@ def test_a_file_that_does_not_match_the_checkpoint_is_refused(
 
 
 @pytest.mark.parametrize("act", [lambda m: replay(m, b"a", b"x", b"c"), lambda m: write(m, b"a")])
-def test_a_file_with_commands_that_the_log_lacks_stops_the_member(
+def test_a_file_with_commands_that_the_log_lacks_stalls_the_service(
     opened: Opener, act: Callable[[Notes], object]
 ) -> None:
     before = opened()
@@ -296,7 +296,7 @@ def test_a_paused_read_gets_one_window_at_a_time(opened: Opener) -> None:
     assert items[3:] == [None]
 
 
-def test_a_full_disk_stops_the_member_instead_of_failing_the_command(opened: Opener) -> None:
+def test_a_full_disk_stalls_the_service_instead_of_failing_the_command(opened: Opener) -> None:
     machine, results = opened(), []
     machine.options["max_pages"] = 10
     machine.result(machine.submit("main", b"x" * 100_000), results.append)
@@ -305,7 +305,7 @@ def test_a_full_disk_stops_the_member_instead_of_failing_the_command(opened: Ope
     assert results == [NO_RESULT]
 
 
-def test_a_file_that_is_removed_while_in_use_stops_the_member(
+def test_a_file_that_is_removed_while_in_use_stalls_the_service(
     opened: Opener, tmp_path: Path
 ) -> None:
     machine = opened()
@@ -315,7 +315,7 @@ def test_a_file_that_is_removed_while_in_use_stops_the_member(
         replay(machine, b"b")
 
 
-def test_a_slow_engine_pauses_delivery_and_a_dead_one_stops_the_member(
+def test_a_slow_engine_pauses_delivery_and_a_dead_one_stalls_the_service(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(engine_machine, "BUSY_BYTES", 1000)

@@ -19,7 +19,6 @@ from comitia.engine import machine as engine_machine
 from comitia.engine.messages import Position
 from comitia.frontends import registry
 from comitia.machines.cluster_state import LEVEL
-from comitia.machines.file_owner import FileError
 from comitia.node.config import Config
 from comitia.node.storage import file_snapshots, snapshots
 from comitia.node.storage.compaction import SnapshotBusy
@@ -147,7 +146,7 @@ def test_a_member_that_lags_receives_the_files_while_clients_write(
     asyncio.run(scenario())
 
 
-def test_a_killed_engine_stops_its_member_and_a_restart_loses_nothing(
+def test_a_killed_engine_is_replaced_and_loses_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     offer(monkeypatch, Notes)
@@ -158,10 +157,12 @@ def test_a_killed_engine_stops_its_member_and_a_restart_loses_nothing(
             await members.compact(1)
             await members.write(b"b")
             os.kill(members.engine(1).machine.pid, signal.SIGKILL)
-            with pytest.raises(FileError, match="ended by signal 9"):
-                await members.running[1].host.failure
-            await members.stop(1)
-            await members.start(1)
+            service, reasons = members.running[1].host.application, []
+            service.gate.on_change.append(
+                lambda: reasons.extend(each.reason for each in service.stalled.values())
+            )
+            await eventually(lambda: reasons and not service.stalled)
+            assert "ended by signal 9" in reasons[0]
             assert await members.write(b"c") == 3
             assert await members.notes(1) == [b"a", b"b", b"c"]
 
