@@ -27,7 +27,7 @@ class CouchClient(HttpClient):
         answer: Any = await self.exchange(method, path, body, headers)
         if answer and self.headers.get("content-type", "").startswith(JSON):
             answer = msgspec.json.decode(answer)
-        if self.status == 503:
+        if self.status in (503, 507):
             self.disconnect()
             unknown = MAY_HAVE_HAPPENED in str(answer)
             raise (IndeterminateOutcome if unknown else RequestRefused)(str(answer))

@@ -13,6 +13,7 @@ import threading
 import time
 import traceback
 
+from comitia.engine.heap import heap_limit
 from comitia.engine.messages import (
     FrameBuffer,
     Heartbeat,
@@ -24,9 +25,12 @@ from comitia.engine.messages import (
 from comitia.engine.scheduler import Scheduler
 from comitia.engine.worker import Engine
 from comitia.system.logging import Logger
+from comitia.system.memory_limit import volunteer_for_oom_killer
 
 CHECK_S = 1.0
 """How often the engine checks its files and its jobs, and that its parent is alive."""
+BUSY_CHECK_S, CHECK_PART = 0.1, 200
+"""After a message it checks sooner, for the quotas, but for at most 1/`CHECK_PART` of its time."""
 COALESCED_BYTES = 2048
 """Answers leave once they have this size, so that the member can work on them meanwhile."""
 
@@ -39,7 +43,8 @@ class MemberConnection:
         self._scheduler = Scheduler()
         self._engine: Engine | None = None
         self._frames = FrameBuffer()
-        self._check_s = time.monotonic() + CHECK_S
+        self._checked_s, self._pause_s = time.monotonic(), CHECK_S
+        self._busy_pause_s = BUSY_CHECK_S
         self._readable = select.poll()
         self._readable.register(member, select.POLLIN)
         self._unsent = bytearray()
@@ -50,20 +55,25 @@ class MemberConnection:
         self._scheduler.run(self._receive, self._flush)
 
     def _receive(self) -> bool:
-        if self._readable.poll(CHECK_S * 1000):
+        if self._readable.poll(self._pause_s * 1000):
+            self._pause_s = self._busy_pause_s
             if (payloads := self._frames.receive(self._member)) is None:
                 return False
             for message in map(decode_to_engine, payloads):
                 if isinstance(message, Start):
+                    heap_limit.set(message.heap_bytes)
                     self._engine = Engine(message, self._send, self._scheduler)
                 else:
                     assert self._engine is not None
                     self._engine.handle(message)
-        if time.monotonic() < self._check_s:
+        if time.monotonic() < self._checked_s + self._pause_s:
             return True
-        self._check_s = time.monotonic() + CHECK_S
+        self._checked_s, self._pause_s = time.monotonic(), CHECK_S
         if self._engine is not None:
+            before_s = time.thread_time()
             self._engine.check_files()
+            pause_s = CHECK_PART * (time.thread_time() - before_s)
+            self._busy_pause_s = min(max(pause_s, BUSY_CHECK_S), CHECK_S)
             self._send(Heartbeat(self._engine.jobs.check()))
         # A fork of the member may hold the other end of the socket, so its end does not suffice.
         return os.getppid() == self._parent
@@ -96,6 +106,7 @@ def main() -> None:
     with contextlib.suppress(ValueError, OSError):  # macOS refuses an unlimited number
         most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each connection needs two
+    volunteer_for_oom_killer()
     Logger.to_logging = True  # which writes warnings to the member's standard error
     code = 0
     try:

@@ -54,6 +54,9 @@ class Observer(Protocol):
     def engine_progressed(self, database: str, events: list[Any]) -> None:
         """Called when commands of `database` are committed, with the events that they published."""
 
+    def usage_changed(self) -> None:
+        """Called when `EngineClient.usage` has a new value."""
+
     def engine_failed(self, error: FileError) -> None:
         """Called once if the engine stops by itself."""
 
@@ -242,6 +245,7 @@ class EngineClient:
             self.found[message.database] = message
         elif isinstance(message, Usage):
             self.usage = message
+            self._observer.usage_changed()
         else:
             self.close(error := (FileDamaged if message.damaged else FileError)(message.reason))
             self._observer.engine_failed(error)

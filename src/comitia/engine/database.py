@@ -75,6 +75,7 @@ class Database:
             """The connection of the writer thread."""
             self.position = self._prepare()
             self.page_bytes: int = self.writer.pragma("page_size")
+            self.measure()
         except BaseException:
             os.close(self._fd)
             raise
@@ -212,6 +213,15 @@ class Database:
         if not os.path.samestat(found, os.fstat(self._fd)):
             raise FileDamaged(f"{self.path} was replaced while it was in use")
         return found.st_size + wal.st_size
+
+    def measure(self) -> None:
+        """Update `live_bytes`; only the writer thread may call this."""
+        pages, free = self.writer.execute("PRAGMA page_count; PRAGMA freelist_count").get
+        self._live_bytes: int = (pages - free) * self.page_bytes
+
+    def live_bytes(self) -> int:
+        """Return the bytes of the pages in use."""
+        return self._live_bytes
 
     def close(self) -> None:
         """Close all connections of this object, and the file."""

@@ -5,11 +5,10 @@ from __future__ import annotations
 import fcntl
 import os
 import re
-import shutil
 from pathlib import Path
 
 from comitia.machines.file_owner import FileError
-from comitia.system import time
+from comitia.system import disk, time
 
 SUFFIX = ".sqlite"
 WAL_SUFFIX = SUFFIX + "-wal"
@@ -20,12 +19,11 @@ COPIED_SUFFIXES = SUFFIX, WAL_SUFFIX, SUFFIX + CHECKSUMS, f"{SUFFIX}{JOURNAL}1"
 DATABASE_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
 """Names have no capitals, because some file systems would take two of them for one file."""
 LOCK_TIMEOUT_S = 30.0
-RESERVE_BYTES = 256 << 20
 
 
 def reserve_bytes(directory: Path) -> int:
-    """Return the free space below which a disk is low: at most a twentieth of a small one."""
-    return min(RESERVE_BYTES, shutil.disk_usage(directory).total // 20)
+    """Return the free space below which a disk is low."""
+    return disk.reserve_of(disk.total_bytes(directory))
 
 
 def lock(directory: Path) -> int:

@@ -16,7 +16,16 @@ import msgspec
 from comitia.engine import snapshots
 from comitia.engine.client import NO_RESULT, EngineClient, Stream
 from comitia.engine.directory import DATABASE_NAME
-from comitia.engine.messages import EngineCommand, Kind, Notify, Open, Position, Start, encode
+from comitia.engine.messages import (
+    EngineCommand,
+    Kind,
+    Notify,
+    Open,
+    Position,
+    Start,
+    Usage,
+    encode,
+)
 from comitia.engine.stepped_request import SteppedRequest, contents_of
 from comitia.kernel import DecodeError
 from comitia.machines.contents import ContentQuery, Contents
@@ -65,11 +74,14 @@ class EngineMachine(FileOwner):
         """The position of each database that has had a command."""
         self.options: dict[str, Any] = {}
         """This member's settings for the executor, which must not change what a command does."""
+        self.heap_bytes: Callable[[], int] = lambda: 0
+        """Returns `Start.heap_bytes`, whenever an engine starts."""
         self.on_events: Callable[[str, list[Any]], None] = lambda database, events: None
         """Called with the events that committed commands of a database have published."""
         self.on_room: list[Callable[[], None]] = []
         """Called whenever the engine has made progress and is not `busy`."""
         self.watchdog = Watchdog()
+        self._on_usage: Callable[[], None] = lambda: None
         self._host: FileHost | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._client: EngineClient | None = None
@@ -183,8 +195,27 @@ class EngineMachine(FileOwner):
         return self._client is not None and self._client.pending_bytes > BUSY_BYTES
 
     @property
+    def usage(self) -> Usage | None:
+        """The engine's last report of its files."""
+        return self._client.usage if self._client else None
+
+    @property
+    def live_bytes(self) -> int | None:
+        sizes = self.usage.live_bytes if self.usage else {}
+        if sizes.keys() >= self.databases.keys():
+            return sum(sizes[name] for name in self.databases)
+        return None
+
+    def watch_usage(self, callback: Callable[[], None]) -> None:
+        self._on_usage = callback
+
+    def usage_changed(self) -> None:
+        """Pass the engine's report on, unless another thread is restoring a snapshot."""
+        if self._loop is _running_loop():
+            self._on_usage()
+
+    @property
     def disk_low(self) -> bool:
-        """Whether the disk is nearly full.  Refuse writes then: a full one stalls the service."""
         return bool(self._client and self._client.usage and self._client.usage.disk_low)
 
     @property
@@ -216,7 +247,7 @@ class EngineMachine(FileOwner):
 
     def _start(self) -> EngineClient:
         assert self._host is not None, "the machine has no directory: call open_files first"
-        start = Start(self._host.directory, self.executor, self.options)
+        start = Start(self._host.directory, self.executor, self.options, self.heap_bytes())
         in_process = self.in_process or seams.simulator is not None
         self._client = EngineClient(start, in_process, self, self.linger_s)
         return self._client

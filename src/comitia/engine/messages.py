@@ -52,6 +52,8 @@ class Start(Message):
     executor: str
     """The subclass of `Executor`, as `module:name`."""
     options: dict[str, Any]
+    heap_bytes: int = 0
+    """The most memory for SQLite in a child process, or 0; see `comitia.engine.heap`."""
 
 
 class Open(Message):
@@ -158,6 +160,10 @@ class Usage(Message):
     disk_low: bool
     alarms: dict[str, str]
     mismatches: int = 0
+    live_bytes: dict[str, int] = {}
+    """The size of each open database, without its free pages and its journals."""
+    disk_critical: bool = False
+    """Whether even half of the disk's reserve is used."""
 
 
 class Heartbeat(Message):

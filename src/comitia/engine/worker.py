@@ -139,11 +139,14 @@ class Engine:
 
     def _check_files(self) -> None:
         opened = [each for each in self._writers.values() if each.opened]
+        free, reserve = disk.free_bytes(self.directory), directory.reserve_bytes(self.directory)
         usage = Usage(
             sum(each.database.size() for each in opened),
-            disk.free_bytes(self.directory) < directory.reserve_bytes(self.directory),
+            free < reserve,
             {name: text for each in opened for name, text in each.executor.alarms().items()},
             sum(each.executor.mismatches() for each in opened),
+            {name: w.database.live_bytes() for name, w in self._writers.items() if w.opened},
+            free < reserve // 2,
         )
         if usage != self._usage:
             self._usage = usage

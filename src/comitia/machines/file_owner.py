@@ -101,6 +101,24 @@ class FileOwner:
         return 0
 
     @property
+    def live_bytes(self) -> int | None:
+        """What a quota counts: `file_bytes` without free space.  None while it is unknown."""
+        return self.file_bytes
+
+    @property
+    def disk_low(self) -> bool:
+        """Whether the disk is so full that the files should not grow."""
+        return False
+
+    def watch_usage(self, callback: Callable[[], None]) -> None:
+        """Call `callback` when `live_bytes` or `disk_low` change, if this machine can tell."""
+
+    @property
+    def pid(self) -> int | None:
+        """The id of the child process that works on the files, if there is one."""
+        return None
+
+    @property
     def files_ahead(self) -> bool:
         """Whether the files may hold the effects of commands that were not yet applied again since
         a restart.

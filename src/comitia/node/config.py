@@ -100,6 +100,14 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The most memory for etcd's keys, history and leases; 0 chooses it by the members' memory."""
     zookeeper_quota_bytes: int = 0
     """The most memory for ZooKeeper's nodes and sessions; 0 chooses it by the members' memory."""
+    sql_quota_bytes: int = 0
+    """The most bytes in all SQL databases together; 0 chooses it by the members' disks."""
+    couchdb_quota_bytes: int = 0
+    """The most bytes in all CouchDB databases together; 0 chooses it by the members' disks."""
+    redis_quota_bytes: int = 0
+    """The most bytes of Redis keys on disk, before compression; 0 chooses it by the disks."""
+    sql_memory_bytes: int = 0
+    """The most memory for SQLite at this node; 0 chooses it by the node's memory."""
     sql_functions: str = ""
     """A function, as MODULE:NAME, that adds SQL functions with the methods of `sqlite3.Connection`;
     this node then runs them itself, and does not call its client for each row.
@@ -305,7 +313,9 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         if self.etcd_max_txn_ops < 1:
             raise ConfigError("etcd_max_txn_ops: want 1 or more")
         self.etcd_retention()
-        for setting in ("etcd_quota_bytes", "zookeeper_quota_bytes"):
+        if self.sql_memory_bytes and not 16 << 20 <= self.sql_memory_bytes < 1 << 63:
+            raise ConfigError(f"sql_memory_bytes: want 0, or {16 << 20} or more")
+        for setting in (name for name in self.__struct_fields__ if name.endswith("_quota_bytes")):
             if not 0 <= getattr(self, setting) < 1 << 63:
                 raise ConfigError(f"{setting}: want a number of bytes, or 0 for the default")
         for setting in ("peer", "http") if self.redis == OFF else ("redis", "peer", "http"):

@@ -43,6 +43,10 @@ COMPARED: Final[Mapping[str, Uniformity]] = {
     "etcd_auto_compaction_retention": _RETENTION,
     "etcd_quota_bytes": _QUOTA,
     "zookeeper_quota_bytes": _QUOTA,
+    "sql_quota_bytes": _QUOTA,
+    "couchdb_quota_bytes": _QUOTA,
+    "redis_quota_bytes": _QUOTA,
+    "sql_memory_bytes": Free("It fails statements at this member, before they reach the log."),
     "sql_functions": Free("One member calls a function, and the log carries the effect."),
     "tls_optional": Free("It lets a member accept peers and clients that do not encrypt."),
 }

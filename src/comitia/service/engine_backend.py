@@ -1,7 +1,7 @@
 """The backend of a front end whose state machine has an engine (`comitia.engine`).
 
 The reply of such a machine is only a command's number.  This module waits for the result with that
-number, and keeps writes out of the log while the engine is behind or its disk is nearly full.
+number, and keeps writes out of the log while the engine is behind or out of space.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown
+from comitia.system.operator_statistics import Summary
+from comitia.system.process_usage import child_figures
 
 DISK_LOW = NotExecuted(Reason.DISK_FULL, "this member's disk is nearly full")
 ENGINE_BEHIND = NotExecuted(Reason.BUSY, "the database is still busy with earlier writes")
@@ -56,11 +58,14 @@ class EngineBackend:
 
         An integer reply of the state machine is a command's number, and the result is the
         executor's.  Any other reply is itself the result.  A write that `frees_space` is accepted
-        even if the disk is nearly full.
+        even if the quota is used up, or the disk nearly full.
         """
         size = sum(map(len, command))
         if self.machine.disk_low and not frees_space:
             asyncio.get_running_loop().call_soon(done, DISK_LOW)
+        elif not frees_space and self.backend.quota.full:
+            refusal = NotExecuted(Reason.DISK_FULL, self.backend.quota.cause)
+            asyncio.get_running_loop().call_soon(done, refusal)
         elif self._held or self.machine.busy:
             self._hold(command, size, done)
         else:
@@ -131,6 +136,14 @@ class EngineBackend:
         finally:
             stream.cancel()
         return items if error is None else NotExecuted(Reason.BUSY, error)
+
+
+def report_resources(summary: Summary, backend: MachineBackend, machine: EngineMachine) -> None:
+    """Add the engine's files and processes to `summary`, and an alarm if it is out of space."""
+    summary.stored["file_bytes"] = machine.file_bytes
+    summary.local |= child_figures(machine.pid)
+    if backend.quota.full:
+        summary.alarms["NOSPACE"] = f"{backend.quota.cause}: delete data, or add space"
 
 
 def _settle(future: asyncio.Future[Any], result: Any) -> None:

@@ -139,7 +139,7 @@ class MachineBackend:
         summary.stored["size_bytes"] = self.quota.size
         if self.quota.limit:
             summary.stored["quota_bytes"] = self.quota.limit
-        if self.quota.safe:
+        if self.quota.safe and self.quota.resource == "memory":
             summary.stored["safe_bytes"] = self.quota.safe
         if listens and self.outdated and self.refusal is OUTDATED:
             summary.alarms[operator_statistics.OUTDATED] = (

@@ -1,11 +1,11 @@
-"""Quotas: how much memory the data of each service may take.
+"""Quotas: how much memory or disk space the data of each service may take.
 
 A member checks its own clients' writes before they reach the log.  So no state machine knows of a
 quota, and the replicas stay identical even if members have different settings or versions.  Writes
 that are in flight when a quota is reached still take effect.
 
 A quota is the lowest value that any member has configured.  Without a setting, the services in use
-get equal shares of what the member with the least memory can hold.  That default is at least
+get equal shares of what the member with the least memory, or disk, can hold.  That is at least
 `GROWTH` times the service's size at the upgrade that introduced quotas.  The log records this size
 once (`comitia.machines.quota_baseline`); until then there is no default.
 """
@@ -13,20 +13,26 @@ once (`comitia.machines.quota_baseline`); until then there is no default.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence, Set
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from comitia.machines import quota_baseline
-from comitia.machines.multiplexer import Multiplexer, find_machine
+from comitia.machines.file_owner import FileOwner
+from comitia.machines.multiplexer import Multiplexer, find_machine, services_of
 from comitia.machines.quota_baseline import QuotaBaseline
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import MemoryReporter
 from comitia.node.transport.peer_status import MemoryReport
 from comitia.service.outcome import FailedOutcomes
 from comitia.service.replicated import ReplicatedService
+from comitia.system import disk
+from comitia.system.io_thread import IOJob, IOThread
 from comitia.system.logging import Logger
 from comitia.system.memory_limit import capacity, memory_left, memory_limit
 from comitia.system.periodic import PeriodicTimer
+from comitia.system.process_usage import process_tree, resident_bytes
 
 GROWTH: Final = 2
 CHECK_S: Final = 1.0
@@ -34,6 +40,8 @@ MARGIN, MARGIN_PART = 96 << 20, 16
 """Data without a quota must leave `MARGIN` bytes free, or a sixteenth of the memory if more."""
 MAX_RESERVED: Final = 256 << 20
 """Data without a quota must also leave the unused quotas of services free, up to this total."""
+SPARE_COPIES: Final = 2
+"""The default quotas leave room on disk for this many copies of one service, as VACUUM needs."""
 
 log = Logger("comitia")
 
@@ -42,6 +50,10 @@ class Quota:
     """The memory quota of one service at this member: the limit on the size of the service's data,
     and whether that limit has been reached.
     """
+
+    resource = "memory"
+    level = quota_baseline.NEEDS
+    """The feature level from which all members enforce such a quota."""
 
     def __init__(self, name: str, machine: MemoryReporter | None = None) -> None:
         self.name, self._machine = name, machine
@@ -67,6 +79,16 @@ class Quota:
         """Whether the data are larger than the limit."""
         return 0 < self.limit < self.size
 
+    @property
+    def excess(self) -> str:
+        """Says that the data do not fit, and names the setting."""
+        return f"the quota of {self.limit:,} bytes is used up ({self.name}_quota_bytes)"
+
+    @property
+    def cause(self) -> str:
+        """Why the quota is `full`."""
+        return self.excess
+
     def use_default(self, share: int, held: int) -> None:
         """Set the limit for a service without a configured quota: the larger of `share` and
         `GROWTH` times `held`.
@@ -77,11 +99,12 @@ class Quota:
         self.limit = max(share, GROWTH * held)
         if self.limit > share and not self.safe:
             log.warning(
-                "the data are older than their quota, and may outgrow the members' memory",
+                f"the data are older than their quota, and may outgrow the members' "
+                f"{self.resource}",
                 service=self.name,
                 quota=self.limit,
                 safe=share,
-                advice=f"add memory, or delete data and set {self.name}_quota_bytes",
+                advice=f"add {self.resource}, or delete data and set {self.name}_quota_bytes",
             )
         self.safe = share if self.limit > share else 0
 
@@ -103,9 +126,38 @@ class Quota:
         self._logged_full = self.full
         figures = {"service": self.name, "bytes": self.size, "quota": self.limit}
         if self.full:
-            log.error("out of quota: writes that need memory are refused", **figures)
+            log.error(f"out of quota: writes that need {self.resource} are refused", **figures)
         else:
             log.info("within the quota again", **figures)
+
+
+class DiskQuota(Quota):
+    """The quota of a service that keeps its data in files.  It is also `full` if disks are low."""
+
+    resource, level = "disk", 4
+
+    def __init__(self, name: str, owner: FileOwner) -> None:
+        super().__init__(name)
+        self.owner, self._size = owner, 0
+        self.is_low: Callable[[], bool] = lambda: owner.disk_low
+        """Returns whether this member's disk is nearly full."""
+        self.majority_low = False
+        """Whether the members with room are no majority.  A minority must not stop the service."""
+        self.alarmed = lambda: self.majority_low or self.is_low()
+
+    @property
+    def size(self) -> int:
+        """The live bytes in the service's files, when they were last known."""
+        if (size := self.owner.live_bytes) is not None:
+            self._size = size
+        return self._size
+
+    @property
+    def cause(self) -> str:
+        """Why the quota is `full`."""
+        if self.is_low():
+            return "this member's disk is nearly full"
+        return "the disks of most members are nearly full" if self.majority_low else self.excess
 
 
 class QuotaManager:
@@ -120,11 +172,22 @@ class QuotaManager:
             for name, each in (shared.secondaries.items() if shared else ())
             if isinstance(each, MemoryReporter)
         }
-        self.by_name = {quota.name: quota for quota in self._quotas.values()}
+        self.on_disk = {
+            name: DiskQuota(name, each)
+            for name, each in services_of(machine).items()
+            if shared and isinstance(each, FileOwner)
+        }
+        """The quotas of the services that can keep their data in files."""
+        self.by_name = {quota.name: quota for quota in self._quotas.values()} | self.on_disk
         """The quota of each service whose state machine reports its size."""
         self.memory = 0
         """The memory limit of the member that has the least."""
-        self._baseline = find_machine(machine, QuotaBaseline) or QuotaBaseline()
+        self.child_bytes = 0
+        """The memory of this member's child processes, at the last check."""
+        self._disk_bytes, self._prober = 0, IOThread("disk size")
+        self._probe: IOJob[int] | None = None
+        baseline = find_machine(machine, QuotaBaseline)
+        self._baseline, self._has_baseline = baseline or QuotaBaseline(), baseline is not None
         self._seen = (0, 0)  # the numbers of used machines and of baselines, at the last check
         self._recording = False
         self._checking = PeriodicTimer(lambda: CHECK_S, self.check)
@@ -144,7 +207,11 @@ class QuotaManager:
         given = {name: getattr(settings, f"{name}_quota_bytes", 0) for name in self.by_name}
         served = tuple(name for name in settings.listens() if name in self.by_name)
         own = MemoryReport(
-            memory_limit(), {name: most for name, most in given.items() if most}, served
+            memory_limit(),
+            {name: most for name, most in given.items() if most},
+            served,
+            self._disk_bytes,
+            tuple(name for name, quota in self.on_disk.items() if quota.is_low()),
         )
         self._service.memory = own
         return own
@@ -152,6 +219,10 @@ class QuotaManager:
     def start(self) -> None:
         """Start to check the quotas, after each change and once a second."""
         self._service.on_change = self._changed
+        with suppress(FileNotFoundError):  # a service without settings
+            self._disk_bytes = disk.total_bytes(Path(self._service.settings.data))
+        for quota in self.on_disk.values():
+            quota.owner.watch_usage(partial(self._usage_changed, quota))
         self._checking.start()
         self.check()
 
@@ -170,13 +241,53 @@ class QuotaManager:
         served = {name.encode() for member in members for name in member.served}
         share = capacity(self.memory) // max(len(self._quotas.keys() & (served | used)), 1)
         for name, quota in self._quotas.items():
-            given = [each.quotas[quota.name] for each in members if quota.name in each.quotas]
-            if given or (name in used and name not in held):
-                quota.limit, quota.safe = min(given, default=0), 0
-            else:
-                quota.use_default(share, held.get(name, 0))
-            quota.check()
-            quota.log_change()
+            self._set_limit(quota, members, share, name in used)
+        self._check_disks(members, served)
+        trees = (process_tree(quota.owner.pid) for quota in self.on_disk.values())
+        self.child_bytes = sum(resident_bytes(pid) for tree in trees for pid in tree)
+
+    def _set_limit(
+        self, quota: Quota, members: list[MemoryReport], share: int, is_used: bool
+    ) -> None:
+        given = [each.quotas[quota.name] for each in members if quota.name in each.quotas]
+        held = self._baseline.held.get(quota.name.encode())
+        if given or not share or (is_used and held is None):
+            quota.limit, quota.safe = min(given, default=0), 0
+        else:
+            quota.use_default(share, held or 0)
+        quota.check()
+        quota.log_change()
+
+    def _check_disks(self, members: list[MemoryReport], served: Set[bytes]) -> None:
+        if self._multiplexer is None:
+            return
+        used = {name for name, quota in self.on_disk.items() if quota.owner.uses_files}
+        # The port of the primary service does not tell whether its data are in files.
+        expected = {name.decode() for name in self._multiplexer.secondaries if name in served}
+        sharing = max(len(self.on_disk.keys() & (used | expected)), 1)
+        smallest = min((each.disk_bytes for each in members if each.disk_bytes), default=0)
+        share = (smallest - disk.reserve_of(smallest)) // (sharing + SPARE_COPIES)
+        for name, quota in self.on_disk.items():
+            quota.majority_low = 2 * sum(name in each.disk_low for each in members) > len(members)
+            self._set_limit(quota, members, share, name in used)
+            self._usage_changed(quota)
+        if used:
+            self._measure_disk()
+
+    def _measure_disk(self) -> None:
+        """Notice that the disk was enlarged.  It may hang, so a thread asks for its size."""
+        if (probe := self._probe) is None or probe.wait(0):
+            if probe is not None and probe.error is None:  # the log reports a missing directory
+                self._disk_bytes = probe.result()
+            data = Path(self._service.settings.data)
+            self._probe = self._prober.submit(partial(disk.total_bytes, data))
+
+    def _usage_changed(self, quota: DiskQuota) -> None:
+        quota.check()
+        is_due = self._has_baseline and quota.name.encode() not in self._baseline.held
+        is_due = is_due and quota.owner.uses_files and quota.name not in self._service.gate.closed
+        if is_due and quota.owner.live_bytes is not None:
+            self._begin_record(quota)
 
     def spare(self) -> int:
         """Return the bytes of memory left for data that no quota covers, after a safety margin and
@@ -189,7 +300,7 @@ class QuotaManager:
         used = [quota for name, quota in self._quotas.items() if name in self._used]
         reserved = sum(max(quota.limit - quota.size, 0) for quota in used)
         margin = max(MARGIN, self.memory // MARGIN_PART)
-        return memory_left(self.memory) - margin - min(reserved, MAX_RESERVED)
+        return memory_left(self.memory - self.child_bytes) - margin - min(reserved, MAX_RESERVED)
 
     def _changed(self) -> None:
         used, held = self._used, self._baseline.held
@@ -209,7 +320,7 @@ class QuotaManager:
         version with quotas.  It is not recorded until all members support the log command for it.
         """
         service = self._service
-        if service.leads and service.level >= quota_baseline.NEEDS and not self._recording:
+        if service.leads and service.level >= quota.level and not self._recording:
             self._recording = True
             service.sync(partial(self._record_size, quota))  # a new leader may be behind
 

@@ -8,6 +8,7 @@ A front end whose port is off still does its background work, because this membe
 from __future__ import annotations
 
 import asyncio
+import os
 import socket
 import ssl
 from collections.abc import Mapping
@@ -25,7 +26,9 @@ from comitia.service.outcome import FailedOutcomes
 from comitia.service.quota import QuotaManager
 from comitia.service.replicated import ReplicatedService
 from comitia.system import time
+from comitia.system.memory_limit import shared_limit
 from comitia.system.operator_statistics import Reporter, Usage
+from comitia.system.process_usage import resident_bytes
 
 if TYPE_CHECKING:
     from comitia.node.host import Host
@@ -178,6 +181,9 @@ class Server:
         for pool in (self.budget.unfinished, self.budget.unread):
             name = f"{pool.what.replace(' ', '_')}_bytes"
             found[name] = Usage(used=pool.size, limit=pool.limit, refused=pool.disconnected)
+        if self.quotas is not None and self.quotas.child_bytes:
+            used = resident_bytes(os.getpid()) + self.quotas.child_bytes
+            found["memory_bytes"] = Usage(used=used, limit=shared_limit(), refused=0)
         return found
 
     async def _catch_up(self) -> None:

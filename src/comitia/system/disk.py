@@ -13,6 +13,10 @@ from pathlib import Path
 
 from comitia.system import seams
 
+MIN_RESERVE, MAX_RESERVE = 128 << 20, 256 << 20
+"""The first covers the log's growth between two snapshots, its next segment, and a journal."""
+SIMULATED_BYTES = 100 << 30
+
 
 def write(fd: int, data: bytes | memoryview) -> int:
     """Write to a file as `os.write` does."""
@@ -42,6 +46,16 @@ def free_bytes(directory: Path) -> int:
     if seams.simulator is not None:
         return seams.simulator.free_bytes()
     return shutil.disk_usage(directory).free
+
+
+def total_bytes(directory: Path) -> int:
+    """Return the size of the disk that holds `directory`."""
+    return SIMULATED_BYTES if seams.simulator is not None else shutil.disk_usage(directory).total
+
+
+def reserve_of(total: int) -> int:
+    """Return the space that clients must leave free on a disk of `total` bytes, for the log."""
+    return min(max(total // 20, MIN_RESERVE), MAX_RESERVE, total // 3)
 
 
 def drop_cached(path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import os
 import resource
@@ -23,6 +24,7 @@ DATA_PART, LEAST_PART = 3, 16
 """Of the memory beyond `RESERVE`, the data and the log get 1/`DATA_PART` each; the rest is for
 messages, snapshots and fragmentation.  Each gets at least 1/`LEAST_PART` of all memory.
 """
+ENGINE_PART, MIN_ENGINE_BYTES = 8, 64 << 20
 STACK_BYTES = 2 << 20
 _M_ARENA_MAX = -8  # as in malloc.h
 
@@ -35,10 +37,14 @@ def memory_limit() -> int:
     """
     if seams.simulator is not None:
         return seams.simulator.memory_limit()
-    machine = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     own = (resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_DATA, resource.RLIMIT_AS))
-    limits = (machine, *own, *cgroup_limits())
+    limits = (shared_limit(), *own)
     return min(limit for limit in limits if limit != resource.RLIM_INFINITY)
+
+
+def shared_limit() -> int:
+    """Return the bytes that this process and its children may use together."""
+    return min([os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), *cgroup_limits()])
 
 
 def capacity(memory: int) -> int:
@@ -47,6 +53,17 @@ def capacity(memory: int) -> int:
     The result leaves enough memory for a log of the same size.
     """
     return max((memory - RESERVE) // DATA_PART, memory // LEAST_PART)
+
+
+def engine_share(memory: int) -> int:
+    """Return how much of a member's `memory` the requests of clients may take in one engine."""
+    return max(memory // ENGINE_PART, MIN_ENGINE_BYTES)
+
+
+def volunteer_for_oom_killer() -> None:
+    """Ask Linux to kill this process and its children before its parent, if memory runs out."""
+    with contextlib.suppress(OSError):  # other systems have no such file
+        Path("/proc/self/oom_score_adj").write_text("1000")
 
 
 def memory_left(limit: int) -> int:

@@ -11,7 +11,7 @@ import apsw
 import pytest
 from page_replicas import Replica, fill
 
-from comitia.engine.pages import files, page
+from comitia.engine.pages import page
 from comitia.engine.pages.errors import Overtaken
 from comitia.engine.pages.page import PAGE_BYTES, difference, patched
 from comitia.system import disk
@@ -165,7 +165,7 @@ def test_a_transaction_that_would_fill_the_disk_fails_alone(
     replica: Replica, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = replica.rows(ROWS)
-    monkeypatch.setattr(files.ScratchFile, "_granted", 20_000)
+    monkeypatch.setattr("comitia.engine.pages.scratch_budget.CHECK_BYTES", 20_000)
     monkeypatch.setattr(disk, "free_bytes", lambda directory: 0)
     for sql in (fill(1000), "UPDATE t SET b = 1"):
         with pytest.raises(apsw.FullError):

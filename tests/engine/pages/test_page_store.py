@@ -11,7 +11,7 @@ import pytest
 from page_replicas import Replica, failing_disk, fill
 
 from comitia.engine.messages import Position
-from comitia.engine.pages import files, snapshot
+from comitia.engine.pages import snapshot
 from comitia.engine.pages.errors import DamagedPage, SnapshotTooOld
 from comitia.engine.pages.main_file import MainFile
 from comitia.engine.pages.page import PAGE_BYTES
@@ -186,7 +186,7 @@ def test_a_reader_whose_old_images_do_not_fit_fails_alone(
     reader.begin_read()
     replica.execute(REWRITE)
     if shortage == "space":
-        monkeypatch.setattr(files.ScratchFile, "_granted", 0)
+        monkeypatch.setattr("comitia.engine.pages.scratch_budget.CHECK_BYTES", 0)
         monkeypatch.setattr(disk, "free_bytes", lambda directory: 0)
     else:
         monkeypatch.setattr(snapshot, "MAX_OLD_SETS", 0)

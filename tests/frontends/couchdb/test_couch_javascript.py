@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from couch_cluster import Client, couch_cluster
 
 from comitia.engine.couchdb import sandbox, validation
 from comitia.frontends.couchdb.hub import Hub
+from comitia.system.process_usage import resident_bytes
 
 OWNERS = """function (doc, old, user) {
   if (old && old.owner !== user.name) throw {forbidden: require('lib/words').mine + old._rev};
@@ -100,3 +102,16 @@ def test_code_that_never_ends_is_stopped_while_other_writes_go_on(tmp_path: Path
         assert memory.result().status == 500
         found = db("POST", "/_find", {"selector": {"text": {"$regex": "!$"}}})
         assert len(json.loads(found.data)["docs"]) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux limits a process's memory")
+def test_the_functions_of_many_databases_share_the_memory_of_a_sandbox() -> None:
+    design = json.dumps({"f": "() => globalThis.kept = new Uint8Array(25e6).fill(1)"}).encode()
+    process = sandbox.Sandbox()
+    try:
+        for db in range(12):
+            assert process.run(sandbox.Task("filter", design, [b"[]"], db, ["f"])) == [None, [True]]
+            assert resident_bytes(process._process.pid) < sandbox.PROCESS_BYTES
+    finally:
+        process.close()

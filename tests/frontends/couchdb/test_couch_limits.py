@@ -166,8 +166,25 @@ def test_a_full_disk_refuses_writes_until_a_deletion_has_shrunk_the_file(
             return cluster.listener().summary().alarms
 
         wait(lambda: "NOSPACE" in alarms(), "the alarm")
-        assert kept("PUT", "/e", {}).error == (503, "service_unavailable")
+        assert kept("PUT", "/e", {}).error == (507, "insufficient_storage")
         dropped.ok("DELETE")
         wait(lambda: not alarms(), "the file to shrink")
         kept.put("e")
         assert kept("GET", "/d/a").data == data
+
+
+@pytest.mark.slow
+def test_the_quota_ends_with_a_compaction_and_keeps_no_refused_upload(tmp_path: Path) -> None:
+    with couch_cluster(tmp_path) as cluster:
+        db, backend = cluster.client().new_database(), cluster.listener().backend
+        file = tmp_path / "n1/couchdb/main.sqlite"
+        revision = db.ok("PUT", "/d/a", Random(1).randbytes(3_000_000))["rev"]
+        backend.settings.couchdb_quota_bytes = 2_000_000
+        wait(lambda: backend.quota.full, "the quota")
+        assert db("PUT", "/e", {}).error == (507, "insufficient_storage")
+        db.ok("DELETE", f"/d?rev={revision}")
+        db.ok("POST", "/_compact", {})
+        wait(lambda: not backend.quota.full and file.stat().st_size < 500_000, "the space")
+        assert db("PUT", "/e/a", bytes(4_000_000)).error == (507, "insufficient_storage")
+        wait(lambda: backend.quota.size < 500_000, "the removal of the upload")
+        db.put("e")

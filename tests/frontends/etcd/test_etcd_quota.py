@@ -160,7 +160,11 @@ def test_a_restart_does_not_make_the_default_grow(tmp_path, memory):
 
 def test_services_with_a_port_share_the_memory(tmp_path, memory):
     with Stage(tmp_path, zookeeper="127.0.0.1:0", **QUICK) as stage:
-        limits = [each.limit for each in stage.members[1].server.quotas.by_name.values()]
+        limits = [
+            each.limit
+            for each in stage.members[1].server.quotas.by_name.values()
+            if each.resource == "memory"
+        ]
         assert limits == [QUOTA // 2] * 2
 
 

@@ -108,6 +108,9 @@ class CouchExecutor(Executor):
                 return self._write(command)
             case m.Piece():
                 blobs.add_piece(sql, command, time_ms)
+            case m.Abandon(uploads):
+                for upload in uploads:
+                    sql("UPDATE uploads SET time_ms = ? WHERE upload = ?", (-ABANDONED_MS, upload))
             case m.Initialize(uuid, secret):
                 if not sql("SELECT 1 FROM settings LIMIT 1").get:
                     self._configure(*m.UUID, uuid)

@@ -94,6 +94,12 @@ class Piece(Message):
     data: bytes
 
 
+class Abandon(Message):
+    """Lets the next `Sweep` remove those of the uploads that no document uses; feature level 4."""
+
+    uploads: list[bytes]
+
+
 class Write(Message):
     """Stores documents; the result has the new revision or the error for each."""
 
@@ -103,7 +109,17 @@ class Write(Message):
 
 
 AnyCommand: TypeAlias = (
-    Initialize | Renew | Configure | Create | Drop | Alter | Compact | Sweep | Piece | Write
+    Initialize
+    | Renew
+    | Configure
+    | Create
+    | Drop
+    | Alter
+    | Compact
+    | Sweep
+    | Piece
+    | Abandon
+    | Write
 )
 
 # -- reads with one value as their answer --

@@ -19,10 +19,13 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from comitia.system.memory_limit import engine_share, memory_limit
 from comitia.wire.couchdb.errors import CouchError, unavailable
 from comitia.wire.couchdb.selectors import compile_selector
 
 PROCESSES: Final = 4
+PROCESS_BYTES: Final = 128 << 20
+"""The memory of one process, besides that for the documents of its task."""
 MAX_WAITING: Final = 16
 """Fewer than the engine's reader threads, so that reads without users' code always find one."""
 LIMIT_S: Final = 1.0
@@ -86,7 +89,8 @@ class Sandboxes:
     def __init__(self) -> None:
         self._idle: list[Sandbox] = []
         self._admitted = threading.Semaphore(PROCESSES + MAX_WAITING)
-        self._running = threading.Semaphore(PROCESSES)
+        affordable = max(engine_share(memory_limit()) // PROCESS_BYTES, 1)
+        self._running = threading.Semaphore(min(affordable, PROCESSES))
 
     def run(self, task: Task) -> list[Any]:
         """Return the result of each call.  Raises CouchError."""

@@ -4,20 +4,27 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
+import resource
 import signal
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Iterator
 from functools import lru_cache
 from multiprocessing.connection import Connection
 from typing import Any, Final
 
 import msgspec
 
-from comitia.engine.couchdb.sandbox import LIMIT_S, Task
+from comitia.engine.couchdb.sandbox import LIMIT_S, PROCESS_BYTES, Task
+from comitia.system.memory_limit import trim_heap
+from comitia.system.process_usage import resident_bytes
 from comitia.wire.couchdb.errors import CouchError
 from comitia.wire.couchdb.selectors import compile_selector
 
 MEMORY_BYTES: Final = 32 << 20
 """The memory of a design document's functions, besides that for their arguments."""
+EXPANSION: Final = 48
+"""Parsed JSON and its copies take at most this many times the bytes of the text."""
 
 # What CouchDB offers to the functions of a design document, and the way to call one of them.
 RUNTIME: Final = r"""
@@ -112,6 +119,28 @@ def _limited(function: Callable[[Any], Any], argument: Any) -> Any:
         signal.setitimer(signal.ITIMER_PROF, 0)
 
 
+@contextlib.contextmanager
+def _memory_for(task: Task) -> Iterator[None]:
+    """Limit the memory of this process during `task`; only Linux enforces such a limit."""
+    if sys.platform != "linux":
+        yield
+        return
+    if resident_bytes(os.getpid()) > PROCESS_BYTES // 2:  # other functions have kept that
+        _compile.cache_clear()
+        trim_heap()
+    soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
+    sizes = [0, *map(len, task.calls)]
+    limit = PROCESS_BYTES + sum(sizes) + EXPANSION * (len(task.source) + max(sizes))
+    if soft == resource.RLIM_INFINITY or limit < soft:
+        resource.setrlimit(resource.RLIMIT_DATA, (limit, hard))
+    try:
+        yield
+    except MemoryError:
+        raise CouchError(500, "out_of_memory", "a function or a $regex needs too much") from None
+    finally:
+        resource.setrlimit(resource.RLIMIT_DATA, (soft, hard))
+
+
 def main() -> None:
     """Answer the tasks that arrive on the socket at standard input, until it closes."""
     engine = Connection(0)
@@ -120,8 +149,10 @@ def main() -> None:
             task = msgspec.msgpack.decode(engine.recv_bytes(), type=Task)
             answer: tuple[Any, Any]
             try:
-                function = _limited(_function, task)
-                answer = None, [_limited(function, call) for call in task.calls]
+                with _memory_for(task):
+                    function = _limited(_function, task)
+                    answer = None, [_limited(function, call) for call in task.calls]
+                    del function  # only the cache may keep its context
             except CouchError as error:
                 answer = error.args, None
             engine.send_bytes(msgspec.msgpack.encode(answer))

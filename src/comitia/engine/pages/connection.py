@@ -9,7 +9,7 @@ import apsw
 from comitia.engine.pages.errors import Obsolete
 from comitia.engine.pages.page import PAGE_BYTES
 from comitia.engine.pages.vfs import CHANGE_COUNTER, DatabaseFile, PageVfs
-from comitia.engine.pages.view import View, read
+from comitia.engine.pages.view import View, live_bytes, read
 
 CACHED_STATEMENTS: Final = 256
 
@@ -122,6 +122,11 @@ class PageConnection:
         """The bytes by which the private pages enlarge the file."""
         base, newest = self._file.base, self._file.draft or self._file.view
         return newest.size - base.size if base and newest else 0
+
+    @property
+    def live_bytes(self) -> tuple[int, int]:
+        """The bytes of the pages in use, before and after the private commits."""
+        return live_bytes(self._file.base or self.view), live_bytes(self.view)
 
     def close(self) -> None:
         """Close the connection."""

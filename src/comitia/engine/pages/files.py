@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import weakref
 from collections.abc import Callable
@@ -10,14 +9,13 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
-from comitia.engine.directory import reserve_bytes
 from comitia.engine.pages.errors import DamagedPage
+from comitia.engine.pages.scratch_budget import ScratchBudget
 from comitia.system import disk, fsync
 
 SCRATCH: Final = "-scratch"
 UNSYNCED_BYTES = 16 << 20
 """A bulk write syncs this often.  One sync of gigabytes would hold up those of the member's log."""
-_SPACE_CHECK_BYTES: Final = 4 << 20
 
 
 class File:
@@ -85,14 +83,33 @@ class File:
 class ScratchFile(File):
     """A file that no restart needs.  It never takes the disk's last space, which the log needs."""
 
-    _granted = _SPACE_CHECK_BYTES
+    def __init__(self, path: Path, budget: ScratchBudget) -> None:
+        budget.admit_file()
+        super().__init__(path, os.O_CREAT | os.O_EXCL, lambda text: None)  # it needs no repair
+        self._budget, self._end = budget, 0
 
     def write(self, offset: int, data: bytes) -> None:
-        if offset + len(data) > self._granted:
-            if disk.free_bytes(self.path.parent) < reserve_bytes(self.path.parent) // 2:
-                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-            self._granted = offset + len(data) + _SPACE_CHECK_BYTES
+        if (end := offset + len(data)) > self._end:
+            self._budget.admit_growth(self._end, end)
+            self._end = end
         super().write(offset, data)
+
+
+class DormantFile(File):
+    """Stands for a small, durable file that nobody writes to, and holds no descriptor."""
+
+    def __init__(self, file: File) -> None:
+        self.path, self._on_damage = file.path, file._on_damage
+        self._contents = file.read(0, file.size())
+
+    def read(self, offset: int, size: int) -> bytes:
+        return self._contents[offset : offset + size].ljust(size, b"\0")
+
+    def sync(self) -> None:
+        """Do nothing: it is durable."""
+
+    def size(self) -> int:
+        return len(self._contents)
 
 
 class Files:
@@ -103,6 +120,7 @@ class Files:
         self.path, self._on_damage = path, on_damage
         self._open: weakref.WeakSet[File] = weakref.WeakSet()
         self._scratch_numbers = count()
+        self.budget = ScratchBudget(path.parent)
         for suffix in self.suffixes(SCRATCH):
             self.remove(suffix)
 
@@ -124,7 +142,7 @@ class Files:
     def scratch(self, named: bool = False) -> File:
         """Create a scratch file.  If it is `named`, the caller must remove it."""
         path = self.named(f"{SCRATCH}.{next(self._scratch_numbers)}")
-        file = ScratchFile(path, os.O_CREAT | os.O_EXCL, lambda text: None)  # it needs no repair
+        file = ScratchFile(path, self.budget)
         self._open.add(file)
         if not named:
             path.unlink()

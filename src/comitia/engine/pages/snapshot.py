@@ -66,9 +66,10 @@ class Snapshot:
         return [*map(self.page, range(first, min(first + count, self.pages)))]
 
     def expire(self, reason: str) -> None:
-        """Give the old images up; reads that may need them fail from now on."""
+        """Give up the old images and the journals, with their files; reads fail from now on."""
         self.expired = reason
         self.old_images = ()
+        self._journals = []  # last, or a read could take an old image for a journaled page
 
 
 class OldImages:

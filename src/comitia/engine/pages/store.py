@@ -16,7 +16,7 @@ from typing import Final
 from comitia.engine.directory import CHECKSUMS, JOURNAL
 from comitia.engine.messages import Position
 from comitia.engine.pages.entries import Change, Header
-from comitia.engine.pages.files import Files
+from comitia.engine.pages.files import DormantFile, Files
 from comitia.engine.pages.journal import Frame, Journal, State, Version, encode_record
 from comitia.engine.pages.main_file import MainFile, encode_checksums
 from comitia.engine.pages.page import PAGE_BYTES, ZEROS, checksum_of, page_count, patched
@@ -176,6 +176,8 @@ class PageStore:
             self._publish(replaced=True)
             self._snapshots = weakref.WeakSet([self.snapshot])  # the others keep the removed files
         self._write_back()
+        (journal,) = self._journals
+        journal.file = DormantFile(journal.file)  # a program may remove any number of databases
 
     def forget_history(self) -> None:
         """Remove the journals of an empty file, as if it had never had a command."""
@@ -187,6 +189,8 @@ class PageStore:
         self._publish()
 
     def _begin_entry(self) -> None:
+        if self._journals and type((last := self._journals[-1]).file) is DormantFile:
+            last.file = self.files.open(f"{JOURNAL}{last.serial}")
         # A commit in the same journal would also commit the frames of an abandoned entry.
         if not self._journals or self.state.staged is not None:
             self._begin_journal()

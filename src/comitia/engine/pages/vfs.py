@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from comitia.engine.pages.files import File, Files
 from comitia.engine.pages.overlay import Overlay
+from comitia.engine.pages.scratch_budget import ScratchBudget, temporary_directory
 from comitia.engine.pages.view import Draft, Layers, View, read, stacked
 
 JOURNAL_MEMORY_BYTES = 2 << 20
@@ -193,8 +194,25 @@ class RollbackJournal(_PrivateFile):
         return self._spilled + len(self._tail)
 
 
+class TemporaryFile(apsw.VFSFile):
+    """One of SQLite's own temporary files, on the disk that also holds the log."""
+
+    def __init__(self, budget: ScratchBudget, flags: list[int]) -> None:
+        super().__init__("", None, flags)
+        self._budget, self._end = budget, 0
+
+    def xWrite(self, data: Any, offset: int) -> None:
+        if (end := offset + len(data)) > self._end:
+            try:
+                self._budget.admit_growth(self._end, end)
+            except OSError as error:
+                raise _disk_full(error) from error
+            self._end = end
+        super().xWrite(data, offset)
+
+
 class PageVfs(apsw.VFS):
-    """The VFS of one database.  Temporary files and the clock are those of the VFS `base`."""
+    """The VFS of one database.  The clock is that of the VFS `base`."""
 
     def __init__(self, overlay: Overlay, base: str = "") -> None:
         self._name = f"comitia-pages-{id(self)}"
@@ -213,13 +231,22 @@ class PageVfs(apsw.VFS):
 
     def xOpen(self, name: str | apsw.URIFilename | None, flags: list[int]) -> Any:
         if name is None:
-            return super().xOpen(name, flags)
+            return self._open_temporary(flags)
         flags[1] = flags[0]
         if flags[0] & apsw.SQLITE_OPEN_MAIN_JOURNAL:
             return RollbackJournal(self.overlay.files)
         if (file := getattr(self._opening, "file", None)) is None:
             raise _error(apsw.SQLITE_CANTOPEN, "a replicated database can open no other file")
         return file
+
+    def _open_temporary(self, flags: list[int]) -> apsw.VFSFile:
+        budget = self.overlay.files.budget
+        try:
+            budget.admit_file()
+            is_covered = budget.covers(temporary_directory())
+        except OSError as error:
+            raise _error(apsw.SQLITE_CANTOPEN, f"unable to open database file: {error}") from error
+        return TemporaryFile(budget, flags) if is_covered else super().xOpen(None, flags)
 
     def xAccess(self, pathname: str, flags: int) -> bool:
         return False  # there is never a journal to recover

@@ -100,3 +100,10 @@ def stacked(newer: Layers, older: Layers) -> Layers:
     if newer and older and (both := newer[-1].merged_over(older[0])) is not None:
         return (*newer[:-1], both, *older[1:])
     return newer + older
+
+
+def live_bytes(view: View) -> int:
+    """Return the size of a SQLite file without the free pages that its header counts."""
+    header = read(view, 0, 40)
+    page_bytes, free_pages = int.from_bytes(header[16:18]), int.from_bytes(header[36:40])
+    return view.size - free_pages * (65_536 if page_bytes == 1 else page_bytes)

@@ -10,10 +10,12 @@ import errno
 import math
 import re
 from collections.abc import Callable, Iterator
+from itertools import chain, islice
 from typing import Final
 
 import apsw
 
+from comitia.engine.heap import heap_limit
 from comitia.engine.pages.connection import PageConnection
 from comitia.engine.pages.errors import Overtaken, PageError, SnapshotTooOld
 from comitia.engine.sql import functions, messages
@@ -40,6 +42,7 @@ STATEMENT_ERRORS: Final = (
 """What apsw raises when a statement, its arguments or its rows are wrong."""
 REQUEST_ERRORS: Final = (*STATEMENT_ERRORS, PageError, OSError)
 """Each of these fails one request, and never the member."""
+OUT_OF_MEMORY: Final = MemoryError, apsw.NoMemError
 PROGRESS_STEPS: Final = 20_000
 """SQLite calls `Connection.should_stop` after this many steps of its virtual machine."""
 _PRAGMA: Final = re.compile("pragma", re.IGNORECASE)
@@ -112,10 +115,14 @@ class Connection:
         """Roll back whatever is not published, and give up the snapshot."""
         should_stop, self.should_stop = self.should_stop, None
         self.pages.set_budget(math.inf)
-        if self.db.in_transaction:
-            self.db.execute("ROLLBACK")
-        if self._settings & messages.DEFER_FOREIGN_KEYS:  # SQLite may have reset it by itself
-            self._use_settings(self._settings & ~messages.DEFER_FOREIGN_KEYS)
+        try:
+            if self.db.in_transaction:
+                self.db.execute("ROLLBACK")
+            if self._settings & messages.DEFER_FOREIGN_KEYS:  # SQLite may have reset it by itself
+                self._use_settings(self._settings & ~messages.DEFER_FOREIGN_KEYS)
+        except OUT_OF_MEMORY:  # other clients hold it all
+            with heap_limit.unlimited():
+                self.release()
         self.pages.release()
         self.should_stop = should_stop
 
@@ -279,10 +286,18 @@ class Rows:
 
     def __init__(self, connection: Connection, cursor: apsw.Cursor, cols: list[Col]) -> None:
         self._connection, self._cursor, self.cols = connection, cursor, cols
+        self._rest: Iterator[tuple[Value, ...]] = cursor
 
     def __iter__(self) -> Iterator[tuple[Value, ...]]:
         self._connection.resume()
-        return self._cursor
+        return self._rest
+
+    def confirm(self) -> None:
+        """Raise `REQUEST_ERRORS` if the last row was wrong.
+
+        SQLite returns an empty value if it lacks the memory for one, and fails only the next step.
+        """
+        self._rest = chain([*islice(self._rest, 1)], self._cursor)
 
     def close(self) -> None:
         """Abandon the rest."""
@@ -304,8 +319,9 @@ def explain(error: BaseException) -> Error:
         return failure("SQLITE_FULL", f"database or disk is full: {error}").error
     if isinstance(error, PageError | OSError):  # another member can serve the request
         return failure(UNAVAILABLE, f"{error}; try again").error
-    if isinstance(error, MemoryError):
-        return Error("out of memory", "SQLITE_NOMEM", apsw.SQLITE_NOMEM)
+    if isinstance(error, OUT_OF_MEMORY):
+        text = "out of memory: the statements at one member share its sql_memory_bytes"
+        return Error(text, "SQLITE_NOMEM", apsw.SQLITE_NOMEM)
     if isinstance(error, HranaError):
         return error.error
     if isinstance(error, KeyError):

@@ -9,16 +9,17 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Generator, Iterator, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from comitia.engine.directory import CHECKSUMS, SUFFIX
 from comitia.engine.executor import BaseExecutor, Call, DatabaseHost
+from comitia.engine.heap import heap_limit
 from comitia.engine.messages import EngineCommand, Position, encode
 from comitia.engine.pages import entries, view
 from comitia.engine.pages.connection import PageConnection
-from comitia.engine.pages.errors import Obsolete
+from comitia.engine.pages.errors import Obsolete, PageError
 from comitia.engine.pages.files import Files
 from comitia.engine.pages.journal import Version
 from comitia.engine.pages.overlay import Entry, Overlay
@@ -46,6 +47,8 @@ class SqlDatabase:
         self._files = Files(self.path, lambda text: host.fail(FileDamaged(text)))
         self._legacy: LegacyDatabase | None = None
         self._retired: LegacyDatabase | None = None
+        self._exemption = ExitStack()  # no limit on memory may fail the statements of the log
+        self._live_bytes = self._legacy_bytes = 0
         self._legacy_users = 0  # the copies and checks in progress
         self._switching = threading.RLock()  # held while the main file's name changes hands
         try:
@@ -155,7 +158,9 @@ class SqlDatabase:
         with self._switching:
             if self.version.number:
                 raise Obsolete("the database has been converted")
-            self._legacy = self._legacy or LegacyDatabase(self.path.parent, self.name)
+            if self._legacy is None:
+                self._exemption.enter_context(heap_limit.unlimited())
+                self._legacy = LegacyDatabase(self.path.parent, self.name)
             return self._legacy
 
     def _execute_statements(self, batch: Sequence[EngineCommand]) -> list[Any]:
@@ -188,6 +193,7 @@ class SqlDatabase:
         if self._retired is not None and not self._legacy_users:
             self._retired.close()
             self._retired = None
+            self._exemption.close()
 
     def _using_legacy(self, items: Iterator[Any]) -> Iterator[Any]:
         """Yield `items`, which read the legacy file, and keep that open beyond a conversion."""
@@ -231,10 +237,15 @@ class SqlDatabase:
         size = self._store.size()
         if self._switching.acquire(blocking=False):
             try:
-                size += self._legacy.file.size() if self._legacy else 0
+                self._legacy_bytes = self._legacy.file.size() if self._legacy else 0
             finally:
                 self._switching.release()
-        return size
+        return size + self._legacy_bytes
+
+    def live_bytes(self) -> int:
+        with suppress(PageError):  # any damage is reported already
+            self._live_bytes = view.live_bytes(self.overlay.decided)
+        return self._live_bytes or self._legacy_bytes
 
     def close(self) -> None:
         self._vfs.unregister()

@@ -253,6 +253,14 @@ class SessionRequest(msgspec.Struct, array_like=True, tag=True):
     """Whether any `Reply` has said so.  A new engine must not go on without those objects."""
 
 
+class Growth(_Record):
+    """What a transaction does to the size of its database."""
+
+    file_bytes: int
+    live_before: int
+    live_after: int
+
+
 class Reply(_Record):
     """The answer to any request."""
 
@@ -273,6 +281,8 @@ class Reply(_Record):
     """See `Connection.failed_counts`."""
     has_temporary: bool = False
     """Whether the session may have temporary objects."""
+    growth: Growth | None = None
+    """That of a transaction which `Commit.most_bytes` holds back."""
 
 
 class Notice(_Record):

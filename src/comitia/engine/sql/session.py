@@ -18,7 +18,7 @@ from comitia.engine.executor import Call as EngineCall
 from comitia.engine.pages.connection import PageConnection
 from comitia.engine.pages.errors import PageError
 from comitia.engine.sql import copies, functions, messages
-from comitia.engine.sql.connection import REQUEST_ERRORS, Connection, Rows, explain
+from comitia.engine.sql.connection import OUT_OF_MEMORY, REQUEST_ERRORS, Connection, Rows, explain
 from comitia.engine.sql.database import SqlDatabase
 from comitia.engine.sql.errors import failure, lock_lost, time_is_up
 from comitia.engine.sql.groups import Groups
@@ -91,7 +91,7 @@ class Session:
             connection.caller = partial(self._call, request, call, should_stop)
             self._handle(connection, request, reply)
         except REQUEST_ERRORS as error:
-            broken = broken or isinstance(error, PageError | OSError)
+            broken = broken or isinstance(error, (PageError, OSError, *OUT_OF_MEMORY))
             reply.error = self._connection.explain(error) if self._connection else explain(error)
             if time.monotonic() > deadline and reply.error.errno == apsw.SQLITE_INTERRUPT:
                 reply.error = time_is_up("statement", request.time_limit).error
@@ -234,6 +234,8 @@ class Session:
             connection.db.execute("COMMIT")  # a violated foreign key leaves the transaction open
         reply.written_bytes = size = connection.pages.written_bytes
         self._committed = commit.most_bytes is not None and size > commit.most_bytes
+        if self._committed:
+            reply.growth = messages.Growth(connection.pages.growth, *connection.pages.live_bytes)
         if self._import is not None:
             self._commit = self._groups.publish(tenure, self._import.publish)
         elif size and not self._committed:
@@ -274,7 +276,9 @@ class Session:
         if self._rows is None:
             raise failure("SQLITE_MISUSE", "the result is closed")
         result = fetch(self._rows, self._noted, paged, want_rows)
-        if not result.more:
+        if result.more:
+            self._rows.confirm()
+        else:
             self._close_rows()
         return result
 

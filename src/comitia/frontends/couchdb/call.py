@@ -100,6 +100,8 @@ class Call:
     """The database in the path, if the route has one."""
     inline_bytes: int = 0
     """The bytes of the request's attachments that wait in memory for their document's command."""
+    uploads: list[bytes] = field(default_factory=list)
+    """The names of the uploads that the request has begun."""
 
     @property
     def hub(self) -> Hub:

@@ -43,8 +43,8 @@ class CouchConnection(HttpConnection):
             response = reply(error.as_json(), error.status)
             if error.status == 401 and hub.last_settings.requires_login:
                 response.headers = [("WWW-Authenticate", 'Basic realm="server"')]
-            listener.failures += error.status == 503
-            listener.errors += error.status != 503
+            listener.failures += error.status in (503, 507)
+            listener.errors += error.status not in (503, 507)
         response.headers = [*response.headers, *HEADERS, *self._cors_headers(request)]
         return response
 

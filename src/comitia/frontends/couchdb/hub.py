@@ -1,6 +1,6 @@
 """The front end's access to the cluster: commands, reads, and a cache of the rules.
 
-Every failure of the cluster becomes status 503 here, and nowhere else does the front end see one.
+Every failure of the cluster becomes status 503 or 507 here; the front end sees none elsewhere.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from comitia.frontends.couchdb.settings import Settings
 from comitia.service.engine_backend import EngineBackend
 from comitia.service.http import HttpRequest, HttpResponse, gathered
 from comitia.service.machine_backend import MachineBackend
-from comitia.service.outcome import NotExecuted, Unknown
+from comitia.service.outcome import NotExecuted, Reason, Unknown
 from comitia.system import random
 from comitia.wire.couchdb.documents import USERS
 from comitia.wire.couchdb.errors import MAY_HAVE_HAPPENED, CouchError, no_database, unavailable
@@ -33,6 +33,7 @@ SWEEP_S: Final = 3600
 SANDBOX_READS: Final = 8
 """The reads that may run users' code at once; the engine would refuse many more."""
 SANDBOX_WAIT_S: Final = 30
+ABANDON_LEVEL: Final = 4
 
 encode = msgspec.msgpack.encode
 
@@ -46,6 +47,15 @@ def _needs_sandbox(read: m.AnyRead) -> bool:
     if isinstance(read, m.GetChanges):
         return bool(read.filter.design) or b'"$regex"' in read.filter.selector
     return isinstance(read, m.Validate | m.CheckDesign)
+
+
+def _is_exempt_from_quota(command: m.AnyCommand) -> bool:
+    if isinstance(command, m.Write):  # a compaction frees the bodies of deleted documents
+        return command.new_edits and all(
+            each.deleted and each.history and each.body == b"{}" and not each.attachments
+            for each in command.documents
+        )
+    return isinstance(command, m.Drop | m.Compact | m.Sweep | m.Abandon | m.Alter)
 
 
 class Group(msgspec.Struct):
@@ -100,21 +110,27 @@ class Hub:
         command: m.AnyCommand,
         changes: Sequence[bytes] = (),
         guard: Database | None = None,
+        uploads: Sequence[bytes] = (),
     ) -> Any:
         """Return the result of `command`, which `changes` the rules with these keys.
 
-        Raises RulesChanged if the rules of `guard` are outdated.
+        Raises RulesChanged if the rules of `guard` are outdated.  If space is lacking, the
+        `uploads` of the request are removed, which no client could do.
         """
         condition = [database_key(guard.name), b"%d" % guard.version] if guard else [b"", b""]
-        frees_space = isinstance(command, m.Drop | m.Compact | m.Sweep)
         words = [encode(command), *condition, *changes]
-        match await self._engine.execute(words, frees_space=frees_space):
+        match await self._engine.execute(words, frees_space=_is_exempt_from_quota(command)):
             case [None, result]:
                 return result
             case [error, None]:
                 raise CouchError(*error)
             case Unknown(text=text):
                 raise unavailable(f"{MAY_HAVE_HAPPENED}: {text}")
+            case NotExecuted(reason=Reason.DISK_FULL, text=text):
+                if uploads and self._engine.backend.usable >= ABANDON_LEVEL:
+                    await self.execute(m.Abandon([*uploads]))
+                    self.sweep()
+                raise CouchError(507, "insufficient_storage", text)
             case NotExecuted(text=text):
                 raise unavailable(text)
             case reply:

@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from comitia.engine.couchdb.machine import NO_JAVASCRIPT, CouchDb
+from comitia.service.engine_backend import report_resources
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.operator_statistics import Summary
@@ -53,10 +54,8 @@ class CouchListener(Listener["CouchConnection"]):
         summary.totals |= {"requests": self.requests, "errors": self.errors}
         summary.local["feeds"] = len(self._service.watchers) if self._service else 0
         self.backend.report(summary, bool(self.port))
-        summary.stored["size_bytes"] = self.machine.file_bytes
+        report_resources(summary, self.backend, self.machine)
         summary.alarms |= self.machine.alarms
-        if self.machine.disk_low:
-            summary.alarms["NOSPACE"] = "writes are refused: make room on the disk of this member"
         return summary
 
     async def close(self) -> None:

@@ -103,7 +103,10 @@ class Pieces:
     async def _store(self) -> None:
         self._call.keep()
         data = bytes(self.rest[:PIECE_BYTES])
-        await self._call.hub.execute(m.Piece(self._name, self._count, data))
+        piece = m.Piece(self._name, self._count, data)
+        await self._call.hub.execute(piece, uploads=self._call.uploads)
+        if not self._count:
+            self._call.uploads.append(self._name)
         del self.rest[:PIECE_BYTES]
         self._count += 1
 
@@ -170,7 +173,7 @@ async def _attempt(
     if any(id.startswith(DESIGN) for id in ids):
         changes.append(database_key(database.name))
     try:
-        outcomes = await call.hub.execute(write, changes, guard=database)
+        outcomes = await call.hub.execute(write, changes, guard=database, uploads=call.uploads)
     except RulesChanged:
         return results
     for number, outcome in zip(accepted, outcomes, strict=True):

@@ -65,7 +65,11 @@ class MemoryLimiter:
         self.low_memory = False
         """Whether commands are refused because memory runs out, although there is no limit."""
         self.low_disk = False
-        """Whether commands are refused because the keys are on a disk that is nearly full."""
+        """Whether commands are refused because the keys have filled their disk, or its quota."""
+        self.disk_quota = quotas.on_disk.get("redis")
+        self._own_disk_low = False
+        if self.disk_quota is not None:
+            self.disk_quota.is_low = lambda: self._own_disk_low
         self.stored = 0
         """The approximate bytes of all keys and values."""
         self.evicted = 0
@@ -106,6 +110,8 @@ class MemoryLimiter:
 
         Measuring the data takes up to `busy_s` seconds.
         """
+        if "redis" in self._service.gate.closed:
+            return
         self._check_disk()
         most, policy = self.limit
         if not most:
@@ -121,7 +127,7 @@ class MemoryLimiter:
         self._refuse_more(self.low_disk or (over > 0 and (late or not removes)))
 
     def _check_disk(self) -> None:
-        """Notice a nearly full disk: a store that cannot write stops the member, so that clients
+        """Notice a nearly full disk: a store that cannot write stalls the service, so that clients
         could not even delete keys.  Also free the space of deleted keys.
         """
         space = self._databases.check_disk()
@@ -129,7 +135,11 @@ class MemoryLimiter:
             # A member keeps only the first checkpoint of a slot, so a write without effect must
             # come first.  Otherwise a cluster that is idle, or refuses writes, would free nothing.
             self._service.write([NO_EFFECT], 16, lambda _: self._databases.request_checkpoint())
-        was_low, self.low_disk = self.low_disk, space.is_low
+        was_low = self.low_disk
+        self.low_disk = self._own_disk_low = space.is_low
+        if self.disk_quota is not None:
+            self.disk_quota.check()
+            self.low_disk = self.disk_quota.full
         if self.low_disk and not was_low:
             log.error("out of disk space: writes that store more are refused", service="redis")
 
@@ -182,6 +192,8 @@ class MemoryLimiter:
         spot = random.randrange(1 << 32)
         asked = [b"VICTIMS", b"%d" % min(count + 1, MAX_EVICTIONS), b"%d" % spot]
         commands = cast(list[list[bytes]], self._service.read_local(asked))
+        if type(commands) is not list:  # the store has just failed
+            return False
         facts = self._service.facts()
         if commands and not self._removing and facts["leader"] == facts["member"]:
             self._removing = True

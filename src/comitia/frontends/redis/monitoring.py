@@ -10,6 +10,7 @@ from comitia.machines.redis import Redis
 from comitia.machines.redis.value_cache import StoreStatistics
 from comitia.service.command_stats import CommandStats
 from comitia.system.operator_statistics import Reporter, Summary
+from comitia.system.process_usage import child_figures
 
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
@@ -46,7 +47,14 @@ def add_to_summary(
             summary.stored["size_bytes"] = limiter.stored
         if limit and policy == "noeviction":  # a cache is meant to be full
             summary.stored["quota_bytes"] = limit
-    if limiter is not None and limiter.low_disk:
+    quota = limiter.disk_quota if limiter else None
+    if quota is not None and quota.owner.uses_files:
+        summary.local |= child_figures(quota.owner.pid)
+        if quota.limit and "quota_bytes" not in summary.stored:
+            summary.stored |= {"size_bytes": quota.size, "quota_bytes": quota.limit}
+    if quota is not None and quota.exceeded:
+        summary.alarms["OOM"] = f"{quota.excess}: delete data, or add space"
+    elif limiter is not None and limiter.low_disk:
         summary.alarms["OOM"] = LOW_DISK
     elif out_of_memory:
         summary.alarms["OOM"] = LOW_MEMORY if limiter is not None and limiter.low_memory else OOM

@@ -37,6 +37,7 @@ from comitia.wire.redis.outcomes import not_executed
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
 
+OVER_QUOTA = Failure("OOM command not allowed when the keys on disk > 'redis_quota_bytes'.")
 OUT_OF_DISK = Failure("OOM command not allowed when the disk of the store is nearly full.")
 
 
@@ -182,6 +183,8 @@ class ServerState(Listener[ClientState]):
     @property
     def no_room(self) -> Failure:
         """The error for a command that stores more, while `out_of_memory` is set."""
+        if self.limiter and self.limiter.disk_quota and self.limiter.disk_quota.exceeded:
+            return OVER_QUOTA
         return OUT_OF_DISK if self.limiter is not None and self.limiter.low_disk else OUT_OF_MEMORY
 
     def allows(self, level: int) -> bool:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from comitia.engine.sql import messages
 from comitia.engine.sql.errors import failure, lock_lost
-from comitia.frontends.sql.free_space import require_everywhere
+from comitia.frontends.sql import free_space
 from comitia.frontends.sql.settings import MAX_SECONDS
 from comitia.frontends.sql.statements import StatementRunner
 from comitia.frontends.sql.transaction import Transaction
@@ -45,7 +45,7 @@ class FileImport:
         if not request.data.startswith(_MAGIC):
             raise failure("SQLITE_NOTADB", "file is not a database")
         # A scratch file, the journal and the database each hold the file once.
-        await require_everywhere(self._databases.backend, "the import", 3 * _size(request.data))
+        await self._require_space(_size(request.data), copies=3)
         limits = replace(options, idle_timeout=options.time_limit, time_limit=MAX_SECONDS)
         transaction = self._transaction = Transaction(runner.session, options=limits)
         await transaction.lock()
@@ -62,9 +62,17 @@ class FileImport:
         _checked(await transaction.write(messages.ImportChunk(request.data)))
         self._offset += len(request.data)
         if request.last:
-            await require_everywhere(self._databases.backend, "the import", 2 * self._offset)
+            await self._require_space(self._offset, copies=2)
             await transaction.commit(large=True)
             self.abandon()
+
+    async def _require_space(self, size: int, copies: int) -> None:
+        backend, machine = self._databases.backend, self._databases.machine
+        database = self._runner.session.options.database
+        growth = messages.Growth(size, free_space.live_bytes(machine, database), size)
+        free_space.admit_growth(backend, machine, database, growth)
+        needed = copies * size + free_space.reserve(backend)
+        await free_space.require_everywhere(backend, "the import", needed)
 
     def abandon(self) -> None:
         """End an unfinished import, and free the lock."""

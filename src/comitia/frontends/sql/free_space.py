@@ -1,17 +1,21 @@
-"""Checks that every member has room for a large write, because a full disk stops a member."""
+"""Checks that the quota and the members' disks have room for a write, before it enters the log."""
 
 from __future__ import annotations
 
 import asyncio
-import os
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
 
+from comitia.engine.directory import reserve_bytes
+from comitia.engine.pages.scratch_budget import temporary_directory
 from comitia.engine.sql.errors import failure
+from comitia.engine.sql.machine import Sql
+from comitia.engine.sql.messages import Growth
 from comitia.service.machine_backend import MachineBackend
 from comitia.system import disk
+from comitia.wire.hrana import HranaError
 
 QUESTION: Final = b"space"
 
@@ -28,11 +32,36 @@ class FreeSpace(NamedTuple):
 def own_free_space(backend: MachineBackend) -> FreeSpace:
     """Return the free space of this member."""
     data = Path(backend.settings.data)
-    # SQLite takes the first of these that it may write to.
-    candidates = os.getenv("SQLITE_TMPDIR"), os.getenv("TMPDIR"), "/var/tmp", "/usr/tmp", "/tmp"
-    usable = (Path(each) for each in candidates if each and os.access(each, os.W_OK | os.X_OK))
-    temporary = next(usable, Path())
+    temporary = temporary_directory()
     return FreeSpace(backend.settings.node, disk.free_bytes(data), disk.free_bytes(temporary))
+
+
+def reserve(backend: MachineBackend) -> int:
+    """Return the bytes that a write must leave free on a disk like this member's."""
+    return reserve_bytes(Path(backend.settings.data))
+
+
+def disk_full(cause: str) -> HranaError:
+    """Return SQLite's error for a lack of space."""
+    return failure("SQLITE_FULL", f"database or disk is full: {cause}")
+
+
+def admit_growth(backend: MachineBackend, machine: Sql, database: str, growth: Growth) -> None:
+    """Raise HranaError unless there is room for `growth`.
+
+    As in SQLite, a write may still use the free pages of its file when the disk is nearly full.
+    """
+    quota, usage = backend.quota, machine.usage
+    if quota.alarmed() and (growth.file_bytes > 0 or (usage and usage.disk_critical)):
+        raise disk_full(quota.cause)
+    others = sum(live_bytes(machine, name) for name in machine.databases if name != database)
+    if growth.live_after > growth.live_before and 0 < quota.limit < others + growth.live_after:
+        raise disk_full(quota.excess)
+
+
+def live_bytes(machine: Sql, database: str) -> int:
+    """Return the size of `database` that the engine has last reported."""
+    return machine.usage.live_bytes.get(database, 0) if machine.usage else 0
 
 
 async def require_everywhere(
@@ -54,8 +83,7 @@ def require(space: FreeSpace, what: str, data: int, temporary: int = 0) -> None:
         (temporary, space.temporary, "temporary"),
     ):
         if free < needed:
-            raise failure(
-                "SQLITE_FULL",
-                f"database or disk is full: {what} needs {needed // 10**6:,} MB in the {place} "
+            raise disk_full(
+                f"{what} needs {needed // 10**6:,} MB in the {place} "
                 f"directory of n{space.member}, and {free // 10**6:,} MB are free",
             )

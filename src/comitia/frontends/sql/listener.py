@@ -12,9 +12,11 @@ import msgspec
 from comitia.engine.sql.commands import WRITE_BACK
 from comitia.engine.sql.machine import Sql
 from comitia.service.database_rights import DatabaseRight
+from comitia.service.engine_backend import report_resources
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.login_throttle import TooManyAttempts
+from comitia.system.memory_limit import engine_share, memory_limit
 from comitia.system.operator_statistics import Excerpt, HeldLock, Summary
 
 if TYPE_CHECKING:
@@ -44,6 +46,9 @@ class SqlListener(Listener["SqlConnection"]):
         self._converter: Converter | None = None
         backend.guard.follow_users(self._review_users)
         backend.service.sql_queries.answer = self._answer_member
+        machine.heap_bytes = lambda: (
+            backend.settings.sql_memory_bytes or engine_share(memory_limit())
+        )
 
     @cached_property
     def databases(self) -> Databases:
@@ -209,15 +214,13 @@ class SqlListener(Listener["SqlConnection"]):
         summary.local["streams"] = len(self._streams)
         self.backend.report(summary, bool(self.port))
         summary.stored |= {
-            "size_bytes": machine.file_bytes,
             "databases": len(machine.databases),
             "lock_claims": len(machine.locks),
         }
         summary.alarms |= machine.alarms
         if self._converter is not None and self._converter.obstacle:
             summary.alarms["CONVERSION"] = self._converter.obstacle
-        if machine.disk_low:
-            summary.alarms["NOSPACE"] = "writes are refused: make room on the disk of this member"
+        report_resources(summary, self.backend, machine)
         return summary
 
     def excerpt(self, prefix: bytes) -> Excerpt:

@@ -170,7 +170,7 @@ class StatementRunner:
         if (
             self._temporary
             or self.settings.flags & messages.DEFER_FOREIGN_KEYS
-            or databases.machine.disk_low
+            or databases.backend.quota.full
             or databases.uses_statements(session.options.database)
             or not all(text.dml for text in texts)
             or len(messages.encode(statements)) > MAX_SINGLE_BYTES

@@ -13,13 +13,11 @@ from typing import Final
 from comitia.engine.sql import messages
 from comitia.engine.sql.errors import failure, lock_lost, time_is_up
 from comitia.engine.sql.messages import Operation, Phase, Reply
+from comitia.frontends.sql import free_space
 from comitia.frontends.sql.engine_session import EngineSession
-from comitia.frontends.sql.free_space import require_everywhere
-from comitia.frontends.sql.outcomes import error_for
 from comitia.frontends.sql.writing import legacy
 from comitia.frontends.sql.writing.tenure import Tenure
 from comitia.frontends.sql.writing.writer import LocalLock
-from comitia.service.engine_backend import DISK_LOW
 from comitia.wire.hrana import UNAVAILABLE, Error, HranaError, Options
 
 LARGE_BYTES = 16 << 20
@@ -183,8 +181,6 @@ class Transaction:
         refusal = None
         try:
             self._check()
-            if self._needs_space and self._databases.machine.disk_low:
-                raise error_for(DISK_LOW)
             if self._lock is not None and self._has_written:
                 self._committing = True  # neither a time limit nor the stream's end stops it now
                 refusal = await self._replicate(self._lock, large)
@@ -203,15 +199,18 @@ class Transaction:
         tenure, session, self.lost_commit = lock.tenure, self._session, True
         if large:
             await tenure.clearance(tenure.published)
-        reply = await self._publish(tenure, LARGE_BYTES)
+        quota = self._databases.backend.quota
+        if quota.full and self._needs_space and not tenure.runs_ahead:  # its growth is unknown
+            raise free_space.disk_full(quota.cause)
+        reply = await self._publish(tenure, 0 if quota.full else LARGE_BYTES)
         if reply.error is not None:
             await tenure.clearance(reply.commit)
             self.lost_commit, self.over = False, self.over or reply.phase != "write"
             return reply.error
         if reply.phase == "write":
-            large, needed = True, (1 + self._needs_space) * reply.written_bytes
+            large = True
             await tenure.clearance(reply.commit)
-            await require_everywhere(self._databases.backend, "the transaction", needed)
+            await self._require_space(reply)
             reply = await self._publish(tenure, None)
             if reply.error is not None:
                 raise HranaError(reply.error)
@@ -224,6 +223,18 @@ class Transaction:
         session.commits += 1
         session.own_commits += reply.written_bytes > 0
         return None
+
+    async def _require_space(self, held: Reply) -> None:
+        """Raise HranaError unless there is room for the commit that the engine holds back."""
+        backend, machine, growth = self._databases.backend, self._databases.machine, held.growth
+        assert growth is not None
+        # A deletion may need some pages, as in a full-text index, but its triggers get no more.
+        grows = self._needs_space or growth.file_bytes > LARGE_BYTES
+        if grows:
+            free_space.admit_growth(backend, machine, self._session.options.database, growth)
+        if held.written_bytes > LARGE_BYTES:
+            needed = (1 + grows) * (held.written_bytes + free_space.reserve(backend) // 2)
+            await free_space.require_everywhere(backend, "the transaction", needed)
 
     async def _publish(self, tenure: Tenure, most_bytes: int | None) -> Reply:
         unsent, self._unsent, ask = self._unsent, [], self._session.ask

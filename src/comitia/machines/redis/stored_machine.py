@@ -231,6 +231,12 @@ class StoredRedis(Redis, FileOwner):
         return cache.live_bytes + cache.resident_bytes  # a snapshot is not compressed
 
     @property
+    def live_bytes(self) -> int:
+        if (cache := self._cache) is None:
+            return 0
+        return min(self.file_bytes, sum(cache.weights.values()))  # deletions reach the rows later
+
+    @property
     def pid(self) -> int | None:
         return None if self._cache is None else self._cache.store.pid
 

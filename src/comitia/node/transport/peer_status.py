@@ -25,6 +25,10 @@ class MemoryReport(Record):
     """The quotas in the node's configuration, by service."""
     served: tuple[str, ...]
     """The services with a quota for which the node has a listener."""
+    disk_bytes: int = 0
+    """The size of the disk with the node's data; 0 if it is unknown."""
+    disk_low: tuple[str, ...] = ()
+    """The services whose files should not grow, because that disk is nearly full."""
 
 
 class PeerReport(Record):

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from comitia.machines.file_owner import FileDamaged, FileError
+from comitia.system.memory_limit import volunteer_for_oom_killer
 from comitia.system.rocksdb.messages import MISSING, Reply, receive, send
 
 SWITCH_S = 0.0005
@@ -53,6 +54,7 @@ class Server:
 
 def main() -> None:
     """Serve the member whose process id and sockets are the arguments."""
+    volunteer_for_oom_killer()
     parent, *descriptors = map(int, sys.argv[1:])
     # systemd signals all processes of a service at once, and a stopping member still applies.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):

@@ -90,6 +90,10 @@ class ServeCommand(click.Command):
 )
 @click.option("--etcd-quota-bytes", type=int, help="The most memory for etcd's data.")
 @click.option("--zookeeper-quota-bytes", type=int, help="The most memory for ZooKeeper's data.")
+@click.option("--sql-quota-bytes", type=int, help="The most disk space for SQL's data.")
+@click.option("--couchdb-quota-bytes", type=int, help="The most disk space for CouchDB's data.")
+@click.option("--redis-quota-bytes", type=int, help="The most bytes of Redis keys on disk.")
+@click.option("--sql-memory-bytes", type=int, help="The most memory for SQL statements.")
 @click.option("--sql-functions", metavar="MODULE:NAME", help="A function that adds SQL functions.")
 @click.option(
     "--doors", metavar="NAME=HOST:PORT,...", help="The address of each front end, by its name."
