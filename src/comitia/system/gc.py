@@ -48,6 +48,13 @@ def freeze() -> None:
     gc.freeze()
 
 
+def collect_discarded_state() -> None:
+    """Collect everything now, if this process would never do so by itself."""
+    if gc.get_threshold()[2] in (NEVER, 0):  # some versions report 0, whatever was set
+        unfreeze()
+        gc.freeze()
+
+
 def unfreeze() -> None:
     """Undo `freeze` and collect everything, before another node starts in this process."""
     gc.unfreeze()

@@ -19,11 +19,12 @@ from comitia.machines.file_owner import FileError, FileOwner
 from comitia.node import delivery
 from comitia.node.stall_report import Stall
 from comitia.node.storage import datadir, snapshots
+from comitia.node.storage.compaction import CpuTimer
 from comitia.service.stalls import journal
 from comitia.service.stalls.backlog import BASE, DATA, FILE, JOURNAL, Backlog
 from comitia.service.stalls.journal import Entry, Event, Skip
 from comitia.service.stalls.replay import Replay
-from comitia.system import time
+from comitia.system import gc, time
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
 
@@ -41,6 +42,10 @@ LAST_EVENTS, LAST_BYTES = 500, 4 << 20
 READ_BYTES = 4 << 20
 JOURNAL_BYTES = 256 << 20
 """A journal that exceeds both this and its base is replaced by the data of a majority, if any."""
+REST_FACTOR = 3
+"""A failed attempt that took long is followed by a pause of this multiple of its processor time."""
+GARBAGE_S = 0.25
+"""The states that attempts have built are freed once building them has taken this long."""
 REASON_LENGTH = 2000
 
 log = Logger("comitia.stalls")
@@ -82,6 +87,8 @@ class StalledService:
         self._is_open = True  # whether the machine may be writing to its files
         self._suspects = range(0)
         self._retry_s = 0.0
+        self._garbage_s = GARBAGE_S  # the failed state may have any size
+        self._effort = CpuTimer()
         self._is_too_long = False
         machine = self._machine = supervisor.multiplexer.machine(name)
         self._file_bytes = machine.file_bytes if isinstance(machine, FileOwner) else 0
@@ -135,7 +142,10 @@ class StalledService:
     async def _wait(self) -> None:
         """Pause; and wait for a repair, or for a snapshot that may be reading the machine."""
         host, service = self._host, self.report.service
-        self._retry_s = time.monotonic() + (FIRST_PAUSE_S if self._suspects else self.pause_s)
+        cost_s, self._effort = self._effort.spent_s, CpuTimer()
+        self._garbage_s += cost_s
+        pause_s = FIRST_PAUSE_S if self._suspects else max(self.pause_s, REST_FACTOR * cost_s)
+        self._retry_s = time.monotonic() + pause_s
         self.pause_s = min(2 * self.pause_s, LONGEST_PAUSE_S)
         while (
             time.monotonic() < self._retry_s
@@ -198,16 +208,27 @@ class StalledService:
         path = snapshots.snapshot_path(self._snapshots, base)
         size = (await self._thread.run_async(path.stat)).st_size if base else 0
         self._check()
+        if replay.working_directory is None:
+            self._free_state()
+        elif backlog.directory is None and self._host.compaction.durable < base:
+            raise _Interrupted  # after a crash, the older checkpoint would need the replaced files
         opens_files = isinstance(self._machine, FileOwner) and not self._machine.files_survive
         if opens_files or size > delivery.RESTORED_BYTES:
-            await self._thread.run_async(partial(replay.restore, backlog))
+            await self._thread.run_async(partial(self._effort.of, replay.restore, backlog))
         else:
-            replay.restore(backlog)
+            self._effort.of(replay.restore, backlog)
+
+    def _free_state(self) -> None:
+        """Empty a machine in memory, because two of its states may not fit."""
+        if self._garbage_s >= GARBAGE_S:
+            self._machine.restore(self._supervisor.multiplexer.initial(self.name))
+            gc.collect_discarded_state()
+            self._garbage_s = 0.0
 
     async def _drive(self, steps: Iterator[bool]) -> None:
         self._check()
         until_s = time.monotonic() + SLICE_S
-        for waits in steps:
+        while (waits := self._effort.of(next, steps, None)) is not None:
             while waits or self._is_paused or time.monotonic() > until_s:
                 await asyncio.sleep(POLL_S if waits or self._is_paused else 0)
                 self._check()
