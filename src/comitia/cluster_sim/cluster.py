@@ -18,6 +18,7 @@ import msgspec
 
 from comitia.clients.streams import open_stream
 from comitia.cluster_sim.application import Application
+from comitia.cluster_sim.defects import Defect
 from comitia.cluster_sim.disk import Disk
 from comitia.cluster_sim.embedded_program import EmbeddedProgram
 from comitia.cluster_sim.member_checks import ClusterHistory, MemberChecks
@@ -35,6 +36,8 @@ from comitia.node.host import Host
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.node.storage.wal_segment import CorruptLog
 from comitia.service.member_process import ServerMember, serve_until
+from comitia.service.replicated import ReplicatedService
+from comitia.service.stalls.supervisor import Behind
 from comitia.system.addresses import Address
 from comitia.torture.workloads import EMBEDDED
 
@@ -177,6 +180,8 @@ class SimulatedCluster:
                 return f"the disk of n{id} takes no writes: {disk}"
             if self.checks_members and host.repair.damaged:
                 return f"n{id} is not repaired: {host.repair.damaged}"
+            for stall in host.application.stalled.values():
+                return f"{stall.service} is stalled at n{id}: {stall.reason}"
             if not host.caught_up or not {*self.ids} <= {id, *host.links.connected}:
                 return f"n{id} has not caught up, or does not reach all others"
         return None
@@ -254,6 +259,7 @@ class SimulatedCluster:
                 self._limit_log(server.host)
                 if self.checks_members:
                     MemberChecks(self.world, self.history, server.host)
+                    self._check_stalls(id, server.host)
                 member.server = server
                 if isinstance(server, EmbeddedProgram):
                     await server.serve_until(stop)
@@ -273,6 +279,21 @@ class SimulatedCluster:
                 mark("member.stopped-by-damage")
         if process.alive:
             self.kill(id)
+
+    def _check_stalls(self, id: int, host: Host) -> None:
+        """Fail the run if a service stalls without a fault: its recovery would hide the bug."""
+        service, process = host.application, self.world.running
+        if not isinstance(service, ReplicatedService) or service._supervisor is None:
+            return
+        stall = service._supervisor._stall
+
+        def checked(name: bytes, error: BaseException, **options: Any) -> object:
+            explained = isinstance(error, Defect | Behind) or self._expects(id, error)
+            if process.alive and not explained:
+                self.world.fail("service-stalls", f"at n{id}: {describe(error)}")
+            return stall(name, error, **options)
+
+        vars(service._supervisor)["_stall"] = checked
 
     def _expects(self, id: int, error: BaseException) -> bool:
         """Return whether a fault of its disk allows member `id` to stop with `error`."""

@@ -9,8 +9,10 @@ from random import Random
 
 from comitia.cluster_sim.backups import restore_backup, take_backup
 from comitia.cluster_sim.cluster import RECOVERY_TIMEOUT_S
+from comitia.cluster_sim.defects import defect
 from comitia.cluster_sim.disk import SECTOR_BYTES
 from comitia.cluster_sim.injection import Injection
+from comitia.frontends.registry import FRONTENDS, PRIMARY
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.multiplexer import Multiplexer
 from comitia.node.storage import datadir
@@ -102,6 +104,20 @@ class DataInjection(Injection):
             return (redis.apply if command[0] == b"SET" else redis.read)([[*command]], 0)[0]
 
         return await self._machine.run(execute())
+
+    async def stall(self) -> None:
+        cluster, rng, used = self._cluster, self._rng, set[str]()
+        for host in cluster.hosts().values():
+            if isinstance(machine := getattr(host.application, "machine", None), Multiplexer):
+                used |= FRONTENDS.keys() & map(bytes.decode, machine.used)
+        service = rng.choice((PRIMARY, *3 * sorted(used)))
+        ids = rng.choice(([self._victim], self._others, [*cluster.ids]))
+        self._note(ids, f"in {service}")
+        self._compact(ids)
+        with defect(cluster, ids, service, lambda _: rng.random() < 0.7, rng.random() < 0.5):
+            await asyncio.sleep(rng.random())
+            self._compact(ids)
+            await rng.choice((self._last, self.isolation, self.power_loss))()
 
     async def backup(self) -> None:
         self._note([self._victim])

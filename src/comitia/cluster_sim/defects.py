@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.frontends.registry import FRONTENDS
 from comitia.machines.state_machine import Command
+
+if TYPE_CHECKING:
+    from comitia.cluster_sim.cluster import SimulatedCluster
 
 
 class Defect(Exception):

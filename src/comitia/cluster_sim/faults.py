@@ -39,6 +39,7 @@ FAULTS = {
     "io-error": FaultKind("a few writes or syncs fail with EIO", (0.2, 1), 2),
     "damaged-sector": FaultKind("a synced file is damaged", (0.3, 1), 2),
     "changed-data": FaultKind("one member gets a key that the log does not have", (0, 0.5), 2),
+    "stall": FaultKind("one service fails at some members, or at all", (0.2, 4), 4),
     "lost-disk": FaultKind("a member starts with an empty disk, and is replaced", (0.3, 2)),
     "wrong-clock": FaultKind("a wall clock jumps by up to a day, and later back", (1, 8)),
     "slow-reader": FaultKind("a client asks for much, and reads it only later", (1, 5)),

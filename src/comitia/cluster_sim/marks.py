@@ -23,6 +23,8 @@ RARE = {
     "sql.forwarded-write-repeated",
     "sql.holder-evicted",
     "sql.undecided-commits-dropped",
+    "stall.backlog-restored",
+    "stall.files-unpacked",
     "transfer.aborted",
     "wal.disk-full",
     "wal.disk-hangs",

@@ -123,7 +123,7 @@ class MemberChecks:
         A digest of the `files` writes caches back, and so would hide bugs between two snapshots.
         """
         application, id = self._host.application, self._host.id
-        if id in self._history.altered or self._host.repair.damaged:
+        if id in self._history.altered or self._host.repair.damaged or application.stalled:
             return
         found = {"memory": application.digest()}
         if files:

@@ -22,7 +22,7 @@ from comitia.torture.workloads import EMBEDDED, HISTORIES, RANDOM, SIMULATED_WOR
 DEFAULT_SECONDS = 8
 SHARES = (0, 0.3, 0.5, 0.5, 0.7, 0.7, 0.9, 0.9)
 """A seed changes one of these shares of all thresholds and settings."""
-SERVER_FAULTS = ("slow-reader", "flood", "changed-data", "backup", "restore")
+SERVER_FAULTS = ("slow-reader", "flood", "changed-data", "stall", "backup", "restore")
 """These need the services of `comitia serve`."""
 FLOODED_COMMAND_S = 500e-6
 """A run with a flood has processors this slow, so that few commands overload them."""

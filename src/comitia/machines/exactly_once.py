@@ -179,6 +179,8 @@ def _kept(replies: Sequence[Reply]) -> Sequence[Reply]:
 
 
 def _weight(reply: Reply) -> int:
+    if reply == DEFERRED:
+        return 0  # a stalled member must omit no reply that the others keep
     if isinstance(reply, bytes | str):
         return len(reply)
     if isinstance(reply, dict):

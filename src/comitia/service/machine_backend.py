@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 
 from comitia._deprecated.members import old_members
 from comitia.extension import USED, native
@@ -175,7 +176,17 @@ class MachineBackend:
 
         This is a read barrier; `done` gets no replies.
         """
-        self.service.sync(done)
+        self.service.sync(partial(self._synced, done))
+
+    def _synced(self, done: ReplyCallback, outcomes: Sequence[Reply] | FailedOutcomes) -> None:
+        refusal = self.unavailable
+        done(outcomes if refusal is None else FailedOutcomes((), refusal))
+
+    @property
+    def unavailable(self) -> NotExecuted | None:
+        """Why the state machine must not be read now: its state is old or wrong."""
+        gate = self.service.gate
+        return gate.refusal([[self._name]]) if gate.closed else None
 
     @property
     def is_synced(self) -> bool:
@@ -183,7 +194,7 @@ class MachineBackend:
         host = self.service.host
         assert isinstance(host.node, Replica)
         index = host.node.leased_read_index(time.since_boot_ns() // 1000)
-        return index is not None and index <= host.applied
+        return index is not None and index <= host.applied and self.unavailable is None
 
     @property
     def level(self) -> int:

@@ -154,7 +154,6 @@ class StalledService:
             or service in host.repair.damaged
         ):
             if self._is_too_long and self._supervisor.majority_serves(service):
-                mark("stall.journal-replaced")
                 host.repair.report(service, f"it has been stalled too long: {self.report.reason}")
             await asyncio.sleep(FIRST_PAUSE_S)
         self._failure, self._is_open = None, True

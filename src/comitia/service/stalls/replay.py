@@ -8,7 +8,6 @@ from itertools import chain
 from pathlib import Path
 
 from comitia.kernel import Slot
-from comitia.kernel.coverage_marks import mark
 from comitia.machines.exactly_once import SessionTable
 from comitia.machines.file_owner import FileOwner, restore_from
 from comitia.machines.multiplexer import Multiplexer
@@ -98,7 +97,6 @@ class Replay:
         machine, origin = self._machine, calls.batch[0]
         for index, command in enumerate(commands) if self.skipped else ():
             if (name := f"{calls.slot}.{first + index}") in self.skipped:
-                mark("stall.command-skipped")
                 before = machine.apply(commands[:index], calls.time_ms, origin)
                 if isinstance(machine, CommandSkipper):
                     machine.begin_skip(name, command, origin)

@@ -44,6 +44,10 @@ UNAVAILABLE = "{} is stalled at this member; try again, or ask another member"
 log = Logger("comitia.stalls")
 
 
+class Behind(FileError):
+    """The reason for stalling a machine that has not failed."""
+
+
 class Supervisor(Supervision):
     """Supervises a multiplexer.  Without `attach`, as in a rescue, every failure is raised."""
 
@@ -169,7 +173,7 @@ class Supervisor(Supervision):
         name = self._names[service]
         delays_others = name or self.multiplexer.used - {quota_baseline.NAME}
         if service in self.files.pausing and service not in self.stalled and delays_others:
-            error = FileError("it applies its commands more slowly than they arrive")
+            error = Behind("it applies its commands more slowly than they arrive")
             self._stall(name, error, sound_at=self.host.applied)
 
     def majority_serves(self, service: str) -> bool:
@@ -211,7 +215,7 @@ class Supervisor(Supervision):
                 return
             mark("stall.backlog-restored")
             shared = backlog.header.shared
-            stalled = stalled or self._stall(name, FileError("its snapshot has unapplied commands"))
+            stalled = stalled or self._stall(name, Behind("its snapshot has unapplied commands"))
         elif stalled is None:
             try:
                 super().restore(multiplexer, name, chunks, directory)
@@ -268,6 +272,6 @@ class Supervisor(Supervision):
         self.history.add(slot, Skip(slot, name, command))
         # Also if it has not failed here, as with a newer version: all must have the same state.
         stalled = self.stalled.get(self._services[name])
-        stalled = stalled or self._stall(name, FileError(f"command {command} is being skipped"))
+        stalled = stalled or self._stall(name, Behind(f"command {command} is being skipped"))
         stalled.last_skipped = command
         stalled.retry()

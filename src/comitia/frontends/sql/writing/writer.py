@@ -154,6 +154,12 @@ class Writer:
         if self._closed:
             self._fail_all(failure(UNAVAILABLE, "this member is stopping").error)
             return
+        if (refusal := self._databases.backend.unavailable) is not None:
+            # The locks may return to the past, and would then let a write be forwarded twice.
+            self._fail_all(failure(UNAVAILABLE, refusal.text).error)
+            if self._claim is not None:
+                self._drop_claim(self._claim)
+            return
         self._requeue(self._forwarder.take_back())
         while self._readers and (
             self._readers[0][0] <= self._groups or not self._locks.answers_early(self._database)
