@@ -3,6 +3,7 @@
 import asyncio
 import base64
 from collections.abc import Callable
+from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
@@ -91,6 +92,18 @@ def change_etcd(machine):
 def change_znode(machine):
     tree = machine.machine(b"zookeeper").tree
     tree._put(b"/" + KEY, tree.get(b"/" + KEY).replace(RIGHT, WRONG))
+
+
+def change_files(directory, old=RIGHT, new=WRONG):
+    """Overwrite the value in place, wherever the service has stored it; return whether it has."""
+    changed = False
+    for path in filter(Path.is_file, directory.rglob("*")):
+        with path.open("r+b") as file:
+            data, at = file.read(), -1
+            while (at := data.find(old, at + 1)) >= 0:
+                file.seek(at)
+                changed = file.write(new)
+    return changed
 
 
 class Case(NamedTuple):

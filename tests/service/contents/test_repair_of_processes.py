@@ -4,7 +4,7 @@ import signal
 from pathlib import Path
 
 import pytest
-from changed_data import CASES, KEY, RIGHT, WRONG, request_at
+from changed_data import CASES, KEY, RIGHT, change_files, request_at
 from timeouts import wait
 
 from comitia.node.storage import damage_record
@@ -12,18 +12,6 @@ from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
 
 SERVER = str(Path(__file__).with_name("changing_server.py"))
-
-
-def change_files(directory):
-    """Overwrite the value in place, wherever the service has stored it; return whether it has."""
-    changed = False
-    for path in filter(Path.is_file, directory.rglob("*")):
-        with path.open("r+b") as file:
-            data, at = file.read(), -1
-            while (at := data.find(RIGHT, at + 1)) >= 0:
-                file.seek(at)
-                changed = file.write(WRONG)
-    return changed
 
 
 @pytest.mark.slow

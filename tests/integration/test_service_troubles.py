@@ -1,0 +1,332 @@
+"""Each service gets each trouble, at the leader and at all members, and fails alone.
+
+Meanwhile a lease of etcd and a session of ZooKeeper live on, abandoned ones expire, the other
+services answer at the troubled member, and no acknowledged write is lost.
+
+A service in memory has no process, files or library of its own, and so has only two troubles.  The
+full disk of a whole member is the last test.
+"""
+
+import asyncio
+import contextlib
+import itertools
+import os
+import subprocess
+import sys
+from pathlib import Path
+from random import Random
+
+import pytest
+from changed_data import CASES, KEY, RIGHT, WRONG, change_files, request
+from timeouts import steady_variables, wait
+
+from comitia.clients.errors import IndeterminateOutcome, RequestRefused, UnexpectedReply
+from comitia.clients.zookeeper import ZooKeeperClient
+from comitia.ops.cluster_health import assess_health
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.addresses import Address
+from comitia.system.ports import free_block
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(sys.platform != "linux", reason="only Linux limits another process"),
+]
+MEMBER = str(Path(__file__).with_name("troubled_member.py"))
+SERVICES = ("redis", "zookeeper", "etcd", "sql", "couchdb")
+OF_PROCESSES = ("killed", "hung", "out of disk", "out of files", "missing library", "damaged")
+TROUBLES = {
+    **dict.fromkeys(("sql", "couchdb", "redis on disk"), OF_PROCESSES),
+    **dict.fromkeys(("redis", "etcd", "zookeeper"), ("killed", "damaged")),
+}
+SECOND_TIER = {("sql", "hung", "leader"), ("sql", "out of disk", "all")}
+TABLE = [
+    pytest.param(*row, marks=[pytest.mark.campaign] * (row not in SECOND_TIER))
+    for victim, troubles in TROUBLES.items()
+    for row in itertools.product([victim], troubles, ["leader", "all"])
+]
+TTL_S, EPHEMERAL = 10, 1
+keys = (b"k%d" % number for number in itertools.count())
+
+
+class TroubledCluster(LocalCluster):
+    def __init__(self, directory, victim):
+        self.victim, self.case = victim, CASES[victim]
+        if self.case.store:
+            pytest.importorskip("rocksdict")
+        options = steady_variables()["COMITIA_OPTIONS"]
+        super().__init__(directory, Ports.free(3), {"store": self.case.store, "options": options})
+        self.programs = {id: (MEMBER, str(directory / f"trouble{id}"), victim) for id in self.ids}
+        self.doors = {name: free_block(range(3)) for name in SERVICES[1:]}
+
+    def log(self, id):
+        return self.data / f"log{id}"  # beside a disk that may be full
+
+    def open(self):
+        self.start_all()
+        list(self.wait_until_served())
+        for service in SERVICES:
+            asyncio.run(self.call(service, self.ids, "put", KEY, RIGHT))
+
+    def targets(self, service, ids):
+        if service == "redis":
+            return lambda: self.addresses(ids)
+        return lambda: [Address("127.0.0.1", self.door(service, id)) for id in ids]
+
+    async def call(self, service, ids, *arguments):
+        return await request(CASES[service], self.targets(service, ids), *arguments)
+
+    def health(self):
+        for id, process in self.processes.items():
+            assert process.poll() is None, self.tail(id, 30)
+        found = {id: status for id in self.ids if (status := self.status(id)) and status.services}
+        return assess_health(found, {}) if len(found) == len(self.ids) else None
+
+    def is_healthy(self):
+        return (health := self.health()) and health.healthy and not health.alarms
+
+    def alarm(self, id):
+        summary = (status := self.status(id)) and status.services.get(self.case.service)
+        return summary and summary.alarms.get("UNAVAILABLE")
+
+    async def set_trouble(self, ids, name):
+        for id in ids:
+            (self.data / f"trouble{id}").write_text(name)
+            (self.data / f"trouble{id}.new").touch()
+        await until(lambda: not any(self.data.glob("*.new")), "the trouble")
+
+    async def restart(self, id, meanwhile=lambda: None):
+        self.kill(id)
+        meanwhile()
+        self.start(id)
+        await until(self.health, f"the start of n{id}")
+
+
+async def until(condition, what):
+    """Wait beside the clients."""
+    for _ in range(400):
+        if await asyncio.to_thread(condition):
+            return
+        await asyncio.sleep(0.3)
+    raise AssertionError(f"waited in vain for {what}")
+
+
+async def retried(send):
+    async with asyncio.timeout(120):
+        while True:
+            try:
+                return await send()
+            except UnexpectedReply:
+                raise
+            except (RequestRefused, IndeterminateOutcome):
+                await asyncio.sleep(0.1)
+
+
+class Lease:
+    """A key of etcd that lasts while it is renewed."""
+
+    def __init__(self, targets, ttl_s):
+        self.key, self.ttl_s, self.client = next(keys), ttl_s, CASES["etcd"].client(targets)
+
+    async def begin(self):
+        self.id = (await self.client.call("lease/grant", TTL=self.ttl_s))["ID"]
+        await self.client.call("kv/put", key=self.key, value=b"1", lease=self.id)
+
+    async def renew(self):
+        await self.client.call("lease/keepalive", ID=self.id)
+
+    async def sees(self, other):
+        return "kvs" in await self.client.call("kv/range", key=other.key)
+
+
+class Session:
+    """The same in ZooKeeper."""
+
+    def __init__(self, targets, ttl_s):
+        self.key, self.client = b"/" + next(keys), ZooKeeperClient(targets, ttl_s, Random(1))
+
+    async def begin(self):
+        await self.client.create(self.key, flags=EPHEMERAL)
+
+    async def renew(self):
+        await self.client.ping()
+
+    async def sees(self, other):
+        return await self.client.stat(other.key) is not None
+
+
+def holders(cluster, ttl_s):
+    kinds = {"etcd": Lease, "zookeeper": Session}
+    kinds.pop(cluster.case.service, None)
+    return [kind(cluster.targets(name, cluster.ids), ttl_s) for name, kind in kinds.items()]
+
+
+@contextlib.asynccontextmanager
+async def clients(cluster, services):
+    """Keep a lease and a session, and write to `services`; at the end, nothing may be lost."""
+    written, ended, kept = [], asyncio.Event(), holders(cluster, TTL_S)
+
+    async def keep(holder):
+        while not ended.is_set():
+            await retried(holder.renew)
+            await asyncio.sleep(1)
+        assert await retried(lambda: holder.sees(holder)), f"{holder} has expired"
+        holder.client.disconnect()
+
+    async def write(service):
+        ids = itertools.cycle(cluster.ids)
+        while not ended.is_set():
+            client = CASES[service].client(cluster.targets(service, [next(ids)]))
+            try:
+                await client.put(key := next(keys), b"7")
+                written.append((service, key))
+            except (RequestRefused, IndeterminateOutcome) as error:
+                # Only a full disk has errors that are not the protocol's temporary one.
+                assert len(services) > 1 or not isinstance(error, UnexpectedReply)
+            client.disconnect()
+            await asyncio.sleep(0.3)
+
+    async with asyncio.TaskGroup() as tasks:
+        for holder in kept:
+            await retried(holder.begin)
+            tasks.create_task(keep(holder))
+        for service in services:
+            tasks.create_task(write(service))
+        await until(lambda: written, "a write")
+        yield
+        await until(cluster.is_healthy, "the recovery")
+        before = len(written)
+        await until(lambda: {name for name, _ in written[before:]} == {*services}, "more writes")
+        ended.set()
+    for id in cluster.ids:
+        assert await cluster.call(cluster.case.service, [id], "get", KEY) == RIGHT
+        for service, key in written:
+            assert await cluster.call(service, [id], "get", key) == b"7"
+
+
+async def assert_others_serve(cluster, id):
+    abandoned = holders(cluster, 4)
+    for holder in abandoned:
+        await retried(holder.begin)
+        holder.client.disconnect()
+    for service in {*SERVICES} - {cluster.case.service}:
+        await cluster.call(service, [id], "put", key := next(keys), b"7")
+        assert await cluster.call(service, [id], "get", key) == b"7"
+    async with asyncio.timeout(60):
+        for holder, observer in zip(abandoned, holders(cluster, TTL_S), strict=True):
+            while await retried(lambda: observer.sees(holder)):  # noqa: B023
+                await asyncio.sleep(0.3)
+            observer.client.disconnect()
+
+
+async def lasting(cluster, ids, trouble):
+    """A trouble that outlasts a restart, until the operator removes its cause."""
+    await cluster.set_trouble(ids, trouble)
+    await until(lambda: all(map(cluster.alarm, ids)), "the alarms")
+    print("alarm:", cluster.alarm(ids[0]))
+    if len(ids) == 1:
+        await until(lambda: cluster.leader() != ids[0], "the handover")
+    await cluster.restart(ids[0])
+    await assert_others_serve(cluster, ids[0])
+    await until(lambda: all(map(cluster.alarm, ids)), "the alarms after the restart")
+    await cluster.set_trouble(ids, "")
+
+
+async def hung(cluster, ids, trouble):
+    """The members replace a suspended process by themselves."""
+
+    def resumptions(id):
+        return cluster.log(id).read_text().count("service resumed")
+
+    before = {id: resumptions(id) for id in ids}
+    await cluster.set_trouble(ids, trouble)
+    await assert_others_serve(cluster, ids[0])
+    await until(lambda: all(resumptions(id) > before[id] for id in ids), "new processes")
+    await cluster.set_trouble(ids, "")
+
+
+async def damaged(cluster, ids, trouble):
+    """One member repairs itself.  If all are damaged, the operator must put the data right."""
+    case, first = cluster.case, cluster.data / f"n{ids[0]}"
+    if case.change:
+        await cluster.set_trouble(ids, trouble)
+    for id in () if case.change else ids:
+        files = cluster.data / f"n{id}" / case.service
+        wait(lambda: change_files(files), "the value in a file")  # noqa: B023
+    await assert_others_serve(cluster, ids[0])
+    if len(ids) == 1:
+        await until(lambda: any(first.glob("damaged/*")) and cluster.is_healthy(), "the repair")
+    elif case.change:
+        await until(lambda: (health := cluster.health()) and health.data.disputes, "the dispute")
+    else:
+        await until(lambda: all(map(cluster.alarm, ids)), "the alarms")
+        for id in ids:
+
+            def put_right(directory=cluster.data / f"n{id}"):
+                change_files(directory / case.service, WRONG, RIGHT)
+                (directory / "damage").unlink()
+
+            await cluster.restart(id, put_right)
+    await cluster.set_trouble(ids, "")
+
+
+@pytest.fixture(scope="module")
+def idle():
+    """Holds the cluster of the last row, if that has passed."""
+    clusters = []
+    yield clusters
+    for cluster in clusters:
+        cluster.stop()
+
+
+@pytest.mark.parametrize(("victim", "trouble", "where"), TABLE)
+def test_a_service_fails_alone(victim, trouble, where, idle, tmp_path_factory, monkeypatch):
+    async def scenario():
+        await until(cluster.is_healthy, "a healthy cluster")
+        for id in cluster.ids:
+            assert await cluster.call(cluster.case.service, [id], "get", KEY) == RIGHT
+        ids = cluster.ids if where == "all" else [cluster.leader()]
+        async with clients(cluster, [cluster.case.service]):
+            await {"hung": hung, "damaged": damaged}.get(trouble, lasting)(cluster, ids, trouble)
+
+    monkeypatch.setenv("COMITIA_COMPARE_MS", "5000")
+    if idle and idle[0].victim != victim:
+        idle.pop().stop()
+    cluster = idle.pop() if idle else TroubledCluster(tmp_path_factory.mktemp("troubles"), victim)
+    with contextlib.ExitStack() as on_failure:
+        on_failure.callback(cluster.stop)
+        print("logs in", cluster.data)
+        if not cluster.processes:
+            cluster.open()
+        asyncio.run(scenario())
+        on_failure.pop_all()
+    idle.append(cluster)
+
+
+@pytest.mark.campaign
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs to mount small disks")
+def test_leases_outlive_disks_that_another_program_fills(tmp_path):
+    async def scenario(ids):
+        fillers = [tmp_path / f"n{id}" / "filler" for id in ids]
+        async with clients(cluster, ["redis", "sql", "couchdb"]):
+            for filler in fillers:
+                with pytest.raises(OSError, match="No space"), filler.open("wb", 0) as file:
+                    file.writelines(itertools.repeat(bytes(1 << 20)))
+            await until(lambda: not cluster.is_healthy(), "an alarm")
+            await asyncio.sleep(TTL_S)
+            await cluster.restart(ids[0])
+            for service in ("etcd", "zookeeper"):
+                assert await cluster.call(service, ids[:1], "get", KEY) == RIGHT
+            for filler in fillers:
+                filler.unlink()
+
+    cluster = TroubledCluster(tmp_path, "redis on disk")
+    with contextlib.ExitStack() as cleanup:
+        for id in cluster.ids:
+            (disk := tmp_path / f"n{id}").mkdir()
+            subprocess.run(["mount", "-t", "tmpfs", "-o", "size=400m", "tmpfs", disk], check=True)
+            cleanup.callback(subprocess.run, ["umount", "-l", disk], check=True)
+        cleanup.callback(cluster.stop)
+        cluster.open()
+        asyncio.run(scenario([cluster.leader()]))
+        asyncio.run(scenario(cluster.ids))
