@@ -129,3 +129,23 @@ def test_an_engine_that_hangs_is_killed(what, tmp_path, monkeypatch):
         wait(lambda: not os.path.exists(f"/proc/{pid}"), "the end of the engine")
     finally:
         machine.close_files()
+
+
+@pytest.mark.slow
+def test_an_engine_that_gets_many_messages_counts_a_wait_no_faster(tmp_path):
+    def blocked_checks():
+        machine.notify("main", None)
+        machine._client.poll()
+        return machine.watchdog.standstill.blocked_checks
+
+    os.mkfifo(fifo := tmp_path / "fifo")
+    machine = Notes()
+    machine.open_files(offline_files(tmp_path / "notes"))
+    try:
+        machine.apply([[b"main", b"first"]])
+        machine.drain()
+        began_s = time.monotonic()
+        machine.apply([[b"main", b"wait for %b" % fifo]])
+        assert wait(blocked_checks, "a heartbeat") * watchdog.CHECK_S <= time.monotonic() - began_s
+    finally:
+        machine.close_files()

@@ -12,9 +12,10 @@ import sys
 import threading
 import time
 import traceback
+from typing import TYPE_CHECKING
 
-from comitia.engine.heap import heap_limit
 from comitia.engine.messages import (
+    Fatal,
     FrameBuffer,
     Heartbeat,
     Start,
@@ -23,14 +24,17 @@ from comitia.engine.messages import (
     framed,
 )
 from comitia.engine.scheduler import Scheduler
-from comitia.engine.worker import Engine
 from comitia.system.logging import Logger
 from comitia.system.memory_limit import volunteer_for_oom_killer
+from comitia.system.watchdog import CHECK_S
 
-CHECK_S = 1.0
-"""How often the engine checks its files and its jobs, and that its parent is alive."""
+if TYPE_CHECKING:
+    from comitia.engine.worker import Engine
+
 BUSY_CHECK_S, CHECK_PART = 0.1, 200
-"""After a message it checks sooner, for the quotas, but for at most 1/`CHECK_PART` of its time."""
+"""The engine checks its files every `CHECK_S`.  After a message it does so sooner, for the quotas,
+but for at most 1/`CHECK_PART` of its time.
+"""
 COALESCED_BYTES = 2048
 """Answers leave once they have this size, so that the member can work on them meanwhile."""
 
@@ -45,6 +49,7 @@ class MemberConnection:
         self._frames = FrameBuffer()
         self._checked_s, self._pause_s = time.monotonic(), CHECK_S
         self._busy_pause_s = BUSY_CHECK_S
+        self._heartbeat_s = self._checked_s
         self._readable = select.poll()
         self._readable.register(member, select.POLLIN)
         self._unsent = bytearray()
@@ -61,10 +66,8 @@ class MemberConnection:
                 return False
             for message in map(decode_to_engine, payloads):
                 if isinstance(message, Start):
-                    heap_limit.set(message.heap_bytes)
-                    self._engine = Engine(message, self._send, self._scheduler)
-                else:
-                    assert self._engine is not None
+                    self._start(message)
+                elif self._engine is not None:
                     self._engine.handle(message)
         if time.monotonic() < self._checked_s + self._pause_s:
             return True
@@ -74,9 +77,21 @@ class MemberConnection:
             self._engine.check_files()
             pause_s = CHECK_PART * (time.thread_time() - before_s)
             self._busy_pause_s = min(max(pause_s, BUSY_CHECK_S), CHECK_S)
-            self._send(Heartbeat(self._engine.jobs.check()))
+            if self._checked_s >= self._heartbeat_s + CHECK_S:  # each one counts as that long
+                self._heartbeat_s = self._checked_s
+                self._send(Heartbeat(self._engine.jobs.check()))
         # A fork of the member may hold the other end of the socket, so its end does not suffice.
         return os.getppid() == self._parent
+
+    def _start(self, start: Start) -> None:
+        try:
+            from comitia.engine.heap import heap_limit
+            from comitia.engine.worker import Engine
+        except (ImportError, OSError) as error:
+            self._send(Fatal(f"{start.directory}: the engine cannot load its libraries: {error}"))
+        else:
+            heap_limit.set(start.heap_bytes)
+            self._engine = Engine(start, self._send, self._scheduler)
 
     def _send(self, message: ToMember | Heartbeat) -> None:
         data = framed([message])

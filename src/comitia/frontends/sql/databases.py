@@ -27,9 +27,11 @@ _TOTALS: Final = ("requests", "errors", "failures", "transactions", "groups", "l
 
 @cache
 def sqlite_version() -> str:
-    """Return the version of this member's SQLite."""
-    import apsw  # only once SQL is used
-
+    """Return the version of this member's SQLite; without one, the engine raises the alarm."""
+    try:
+        import apsw  # only once SQL is used
+    except ImportError:
+        return ""
     return apsw.sqlite_lib_version()
 
 
