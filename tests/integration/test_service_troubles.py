@@ -11,14 +11,16 @@ import asyncio
 import contextlib
 import itertools
 import os
+import re
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from random import Random
 
 import pytest
 from changed_data import CASES, KEY, RIGHT, WRONG, change_files, request
-from timeouts import steady_variables, wait
+from timeouts import steady_variables
 
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused, UnexpectedReply
 from comitia.clients.zookeeper import ZooKeeperClient
@@ -38,6 +40,12 @@ OF_PROCESSES = ("killed", "hung", "out of disk", "out of files", "missing librar
 TROUBLES = {
     **dict.fromkeys(("sql", "couchdb", "redis on disk"), OF_PROCESSES),
     **dict.fromkeys(("redis", "etcd", "zookeeper"), ("killed", "damaged")),
+}
+CAUSES = {
+    "killed": "by signal 9|MemoryError",
+    "out of disk": "File too large|disk I/O error",
+    "out of files": "Too many open files|unable to open",
+    "missing library": "apsw|rocksdict",
 }
 SECOND_TIER = {("sql", "hung", "leader"), ("sql", "out of disk", "all")}
 TABLE = [
@@ -88,6 +96,9 @@ class TroubledCluster(LocalCluster):
     def alarm(self, id):
         summary = (status := self.status(id)) and status.services.get(self.case.service)
         return summary and summary.alarms.get("UNAVAILABLE")
+
+    def names_cause(self, id, trouble):
+        return re.search(CAUSES[trouble], self.alarm(id) or "")
 
     async def set_trouble(self, ids, name):
         for id in ids:
@@ -214,7 +225,7 @@ async def assert_others_serve(cluster, id):
         assert await cluster.call(service, [id], "get", key) == b"7"
     async with asyncio.timeout(60):
         for holder, observer in zip(abandoned, holders(cluster, TTL_S), strict=True):
-            while await retried(lambda: observer.sees(holder)):  # noqa: B023
+            while await retried(partial(observer.sees, holder)):
                 await asyncio.sleep(0.3)
             observer.client.disconnect()
 
@@ -223,12 +234,12 @@ async def lasting(cluster, ids, trouble):
     """A trouble that outlasts a restart, until the operator removes its cause."""
     await cluster.set_trouble(ids, trouble)
     await until(lambda: all(map(cluster.alarm, ids)), "the alarms")
-    print("alarm:", cluster.alarm(ids[0]))
     if len(ids) == 1:
         await until(lambda: cluster.leader() != ids[0], "the handover")
     await cluster.restart(ids[0])
     await assert_others_serve(cluster, ids[0])
-    await until(lambda: all(map(cluster.alarm, ids)), "the alarms after the restart")
+    for id in ids:
+        await until(partial(cluster.names_cause, id, trouble), f"the cause in the alarm of n{id}")
     await cluster.set_trouble(ids, "")
 
 
@@ -252,7 +263,7 @@ async def damaged(cluster, ids, trouble):
         await cluster.set_trouble(ids, trouble)
     for id in () if case.change else ids:
         files = cluster.data / f"n{id}" / case.service
-        wait(lambda: change_files(files), "the value in a file")  # noqa: B023
+        await until(partial(change_files, files), "the value in a file")
     await assert_others_serve(cluster, ids[0])
     if len(ids) == 1:
         await until(lambda: any(first.glob("damaged/*")) and cluster.is_healthy(), "the repair")
