@@ -12,6 +12,8 @@ import signal
 import sys
 import time
 import urllib.request
+from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from comitia.bench.drivers.redis import RedisDriver
@@ -77,6 +79,15 @@ def fill(port: int, keys: int, size: int) -> None:
     firsts = range(0, keys, 500)
     driver = RedisDriver(loopback(port), map(mset, firsts))
     run_load([driver], round_trips=len(firsts)).without_errors()
+
+
+def with_children(pids: Sequence[int]) -> list[int]:
+    """Return `pids` and the processes that they have started."""
+    found = list(pids)
+    for path in [path for pid in pids for path in Path(f"/proc/{pid}/task").glob("*/children")]:
+        with suppress(FileNotFoundError):  # the thread has ended
+            found += map(int, path.read_text().split())
+    return found
 
 
 def cpu_seconds(pid: int) -> float:

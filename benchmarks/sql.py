@@ -24,12 +24,20 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from functools import partial
 from itertools import repeat
 from pathlib import Path
 
-from harness import CLIENTS, ComitiaLauncher, argument_parser, cpu_seconds, loopback, memory_bytes
+from harness import (
+    CLIENTS,
+    ComitiaLauncher,
+    argument_parser,
+    cpu_seconds,
+    loopback,
+    memory_bytes,
+    with_children,
+)
 from testbed import Testbed
 
 import comitia.sqlite
@@ -95,15 +103,6 @@ class SqlDriver(Driver):
         if (request := next(self._requests, None)) is not None:
             self._write(hrana.frame(request))
         return request is None
-
-
-def with_children(pids: Sequence[int]) -> list[int]:
-    """Return `pids` and the processes that they have started."""
-    found = list(pids)
-    for path in [path for pid in pids for path in Path(f"/proc/{pid}/task").glob("*/children")]:
-        with suppress(FileNotFoundError):  # the thread has ended
-            found += map(int, path.read_text().split())
-    return found
 
 
 def report(

@@ -21,8 +21,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import redis
-from harness import argument_parser, memory_bytes
-from sql import with_children
+from harness import argument_parser, memory_bytes, with_children
 
 import comitia.sqlite
 from comitia.ops.local_cluster import LocalCluster, Ports

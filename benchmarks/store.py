@@ -6,7 +6,7 @@ A new cluster for each store is filled with random values, which do not compress
 script writes these keys straight into the nodes' checkpoints, so their tables begin compacted.
 A client then adds further keys, which fills the cache and RocksDB's buffers.  Next, 64 clients read
 and write a thousand keys, which stay cached, and any key, which mostly misses.  Finally a node is
-killed and started again.  CPU time is the sum of all nodes, with the threads of RocksDB.  The files
+killed and started again.  CPU time is the sum of all nodes, with the processes of RocksDB.  Files
 stay in the operating system's cache as far as they fit, so a real disk adds its own delay to each
 miss.  TMPDIR chooses the disk.
 """
@@ -23,7 +23,7 @@ from random import Random
 from zlib import crc32
 
 import redis
-from harness import CLIENTS, argument_parser, cpu_seconds, loopback, print_memory
+from harness import CLIENTS, argument_parser, cpu_seconds, loopback, print_memory, with_children
 
 from comitia.bench.drivers.redis import RedisDriver
 from comitia.bench.load import LoadResult, run_load
@@ -47,6 +47,7 @@ FILL_BYTES = 100_000
 """The values of one MSET take about this much."""
 NEW_KEYS, NEW_BYTES = 300_000, 300 << 20
 """The limits on the keys that a client adds to the filled cluster."""
+BITS = 8 * 600_000
 
 rng = Random(1)
 
@@ -55,8 +56,14 @@ def key(number: int) -> bytes:
     return b"key:%012d" % number
 
 
+def processes_of(cluster: LocalCluster, id: int) -> list[int]:
+    """Return a node's process and that of its RocksDB, but not the brief one that checks files."""
+    node, *children = with_children([cluster.processes[id].pid])
+    return [node, *sorted(children)[:1]]
+
+
 def cpu_of(cluster: LocalCluster) -> float:
-    return sum(cpu_seconds(process.pid) for process in cluster.processes.values())
+    return sum(cpu_seconds(pid) for id in cluster.ids for pid in processes_of(cluster, id))
 
 
 def send(cluster: LocalCluster, commands: Iterator[bytes], count: int) -> LoadResult:
@@ -160,8 +167,28 @@ def restart(cluster: LocalCluster) -> None:
     cluster.start(id)
     while not cluster.serving(id):
         time.sleep(0.1)
-    took_s, cpu_s = time.monotonic() - began_s, cpu_seconds(cluster.processes[id].pid)
+    took_s, cpu_s = time.monotonic() - began_s, sum(map(cpu_seconds, processes_of(cluster, id)))
     print(f"start after kill -9: {took_s:.1f} s, {cpu_s:.1f} s of CPU", flush=True)
+
+
+def change_long_values(cluster: LocalCluster, count: int) -> None:
+    """Change small parts of hashes and of bitmaps, which each fill a third of the cache."""
+    values = max(int(cluster.settings["cache_mb"]) // 2, 1)
+    with redis.Redis(port=cluster.ports[cluster.leader()].redis, host="127.0.0.1") as client:
+        for number in range(values):
+            client.hset(f"hash{number}", mapping=dict.fromkeys(range(3000), bytes(100)))
+            client.setbit(f"bits{number}", BITS, 1)
+
+    def any_of(name: bytes) -> bytes:
+        return b"%b%d" % (name, rng.randrange(values))
+
+    measure(cluster, "HINCRBY", lambda: [b"HINCRBY", any_of(b"hash"), b"count", b"1"], count)
+    measure(
+        cluster,
+        "SETBIT",
+        lambda: [b"SETBIT", any_of(b"bits"), b"%d" % rng.randrange(BITS), b"1"],
+        max(count // 10, CLIENTS),
+    )
 
 
 def run(cluster: LocalCluster, keys: int, size: int, count: int) -> None:
@@ -182,12 +209,14 @@ def run(cluster: LocalCluster, keys: int, size: int, count: int) -> None:
             count,
         )
     print(f"elections: {'none' if cluster.status(1).epoch == epoch else 'some'}")
-    print_memory([process.pid for process in cluster.processes.values()], "memory")
+    for id in cluster.ids:
+        print_memory(processes_of(cluster, id), f"memory of the processes of n{id}")
     print(f"disk of one node: {disk_bytes(cluster.data / 'n1') // 10**6:,} MB")
     restart(cluster)
     for id in cluster.ids:
         with redis.Redis(port=cluster.ports[id].redis, host="127.0.0.1") as client:
             assert client.dbsize() == keys + added and client.strlen(key(keys // 2)) == size
+    change_long_values(cluster, count)
 
 
 def main() -> None:

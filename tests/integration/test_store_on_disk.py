@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 import signal
+import sys
 from collections.abc import Iterator
 from glob import glob
 from pathlib import Path
@@ -13,6 +15,7 @@ from urllib.request import urlopen
 
 import pytest
 import redis
+from harness import with_children
 from processes import Cluster, Load, comitia, serving, status_shows
 from timeouts import wait
 
@@ -119,13 +122,31 @@ def test_neither_a_slow_miss_nor_a_slow_checkpoint_causes_an_election(tmp_path: 
     with serving(cluster):
         leader = cluster.leader()
         client, epoch, directory = cluster.client(leader), cluster.status(leader).epoch, tmp_path
-        for work in (lambda: client.get("cold"), lambda: fill(client)):
+        for work in (lambda: client.delete("cold"), lambda: fill(client)):
             (directory / f"n{leader}/slow").touch()
             work()
             wait((directory / f"n{leader}/was slow").exists, "the delay")
             (directory / f"n{leader}/was slow").unlink()
         wait(lambda: has_checkpoint(cluster, leader), "the checkpoint")
         assert {cluster.status(id).epoch for id in cluster.ids} == {epoch}
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it finds the child in /proc")
+@pytest.mark.parametrize("command", ["GET cold", "SCAN 0", "KEYS *"])
+def test_a_member_serves_while_a_read_waits_for_the_disk(tmp_path: Path, command: str) -> None:
+    with serving(cluster := cluster_at(tmp_path, 1, store="disk")):
+        client, slow = cluster.client(1), cluster.client(1).connection_pool.make_connection()
+        client.set("cached", 0)
+        child = min(with_children([cluster.processes[1].pid])[1:])
+        os.kill(child, signal.SIGSTOP)
+        try:
+            slow.send_command(*command.split())
+            for count in range(1, 20):
+                assert client.incr("cached") == int(client.get("cached")) == count
+        finally:
+            os.kill(child, signal.SIGCONT)
+        assert slow.read_response() in (None, [b"0", [b"cached"]], [b"cached"])
+        assert "stalled" not in cluster._local.tail(1, 50)
 
 
 def test_the_space_of_deleted_keys_returns_although_nobody_writes_any_more(tmp_path: Path) -> None:
@@ -192,7 +213,8 @@ def test_import_metrics_eviction_and_a_nearly_full_disk(tmp_path: Path) -> None:
         comitia("import", str(source), f"--target=127.0.0.1:{cluster.redis[1]}")
         assert client.mget(KEYS) == [*KEYS.values()]
         info = client.info("persistence")
-        assert info["store_cache_bytes"] <= 1 << 20 < info["store_disk_bytes"]
+        assert info["store_cache_bytes"] <= 1 << 20
+        wait(lambda: client.info("persistence")["store_disk_bytes"] > 1 << 20, "a measurement")
         with urlopen(f"http://127.0.0.1:{cluster.http[1]}/metrics") as page:
             assert f"comitia_store_cache_misses_total {info['store_cache_misses']}" in str(
                 page.read()

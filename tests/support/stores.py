@@ -77,6 +77,11 @@ class SortedStore:
         self.read_bytes += sum(len(self.rows.get(key, b"")) for key in keys)
         return [self.rows.get(key) for key in keys]
 
+    try_get = get
+
+    def warm(self, keys, ranges) -> None:
+        pass
+
     def write(self, changes) -> None:
         self.writes.append(len(changes))
         for key, value in changes.items():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import multiprocessing
 import os
@@ -28,7 +29,6 @@ from stores import (
 from timeouts import wait
 
 from comitia.machines.file_owner import FileDamaged, FileError
-from comitia.machines.redis.stored_machine import DAMAGED
 from comitia.machines.store import Checkpoint, StoreFailed
 from comitia.system.rocksdb import checkpoints, database, process, space, waiting
 from comitia.system.rocksdb import store as rocks_store
@@ -85,7 +85,7 @@ def rows(count: int, size: int = 100, seed: int = 0) -> dict[bytes, bytes]:
     return {b"%06d" % number: rng.randbytes(size) for number in range(count)}
 
 
-def suspend(store: RocksStore) -> None:
+def suspend(store) -> None:
     os.kill(store.pid, signal.SIGSTOP)
     os.waitpid(store.pid, os.WUNTRACED)
 
@@ -190,15 +190,36 @@ def test_writes_views_and_checkpoints_do_not_wait_for_rocksdb(bench, child) -> N
     assert {path.stat().st_mode & 0o007 for path in bench.directory.rglob("*.sst")} == {0}
 
 
+def test_a_prefetch_does_not_wait_for_rocksdb_and_its_hang_is_noticed(tmp_path, child, monkeypatch):
+    machine = redis_on_disk(0, tmp_path)
+    machine.apply([[b"SET", b"k", bytes(5000)]])
+    suspend(machine)
+    commands = [each.split() for each in (b"GET k", b"scan 0 COUNT 5", b"1 KEYS *", b"STRLEN k")]
+    loads = [machine.prefetch([command]) for command in commands]
+    assert not any(is_loaded() for is_loaded in loads)
+    assert machine.prefetch([[b"DBSIZE"], [b"SCAN", b"nonsense"]]) is None
+    os.kill(machine.pid, signal.SIGCONT)
+    wait(loads[-1], "the prefetches")
+    assert machine.read(commands) == [bytes(5000), [b"0", [b"k"]], [], 5000]
+    suspend(machine)
+    monkeypatch.setattr(waiting, "HUNG_S", 0.01)
+    wait(lambda: machine.check_disk() and machine.host.failures, "the timeout")
+    machine.close_files()
+
+
 def test_a_write_that_hangs_ends_the_store_and_its_pause(bench, stall, monkeypatch) -> None:
     store = bench.open()
     monkeypatch.setattr(rocks_store, "BACKLOG_BYTES", 0)
     monkeypatch.setattr(waiting, "HUNG_S", 0.01)
     stall.set()
-    store.write(rows(1))
-    wait(
-        lambda: store.check_space(0, 1 << 30) and bench.host.pauses == [True, False], "the timeout"
-    )
+
+    async def write() -> None:
+        store.write(rows(1))
+        await asyncio.to_thread(wait, lambda: bench.host.failures, "the timeout")
+
+    monkeypatch.setattr(rocks_store, "WATCH_S", 0.01)
+    asyncio.run(write())
+    wait(lambda: bench.host.pauses == [True, False], "the timeout")
     assert "has not answered" in str(bench.host.failures[0])
 
 
@@ -378,15 +399,14 @@ def test_a_check_finds_damage_that_caches_and_open_files_hide(bench, where, harm
     assert len(bench.host.damage) == (where == "store")
 
 
-def test_a_member_starts_without_its_tables_and_asks_for_repair(tmp_path: Path) -> None:
+def test_a_machine_without_its_tables_asks_for_repair(tmp_path: Path) -> None:
     machine, restarted = redis_on_disk(0, tmp_path / "one"), unused_redis(0, tmp_path / "two")
-    machine.apply([[b"SET", b"k", b"v"]], time_ms=77)
+    machine.apply([[b"SET", b"k", b"v"]])
     chunks = [*filter(None, machine.checkpoint(str(tmp_path / "checkpoint")))]
     machine.close_files()
-    restarted.restore_checkpoint(chunks, str(tmp_path / "missing"))
+    with pytest.raises(FileDamaged):
+        restarted.restore_checkpoint(chunks, str(tmp_path / "missing"))
     assert restarted.host.damage.pop().endswith("is missing")
-    restarted.apply([[b"SET", b"k", b"w"]])
-    assert (restarted.time_ms, restarted.level, restarted.store) == (77, machine.level, "disk")
 
 
 def test_a_script_cannot_catch_the_failure_of_the_store(tmp_path: Path) -> None:
@@ -396,8 +416,9 @@ def test_a_script_cannot_catch_the_failure_of_the_store(tmp_path: Path) -> None:
     damage(tmp_path / "checkpoint")
     restarted.restore_checkpoint(chunks, str(tmp_path / "checkpoint"))
     script, told = b"for i = 0, 999 do pcall(redis.pcall, 'GET', string.format('%06d', i)) end", []
-    restarted.apply([[b"EVAL", script, b"0"]], told=told.extend)
-    assert told == [DAMAGED] and "Corruption" in restarted.host.damage.pop()
+    with pytest.raises(FileDamaged):
+        restarted.apply([[b"EVAL", script, b"0"]], told=told.extend)
+    assert not told and "Corruption" in restarted.host.damage.pop()
     with pytest.raises(FileDamaged):
         restarted.checkpoint(str(tmp_path / "later"))
     machine.close_files()

@@ -7,11 +7,11 @@ compact its log, a member takes a *checkpoint*, which only refers to files on it
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Protocol, cast
 
 from comitia.errors import Error
-from comitia.machines.state_machine import StateMachine
+from comitia.machines.state_machine import Command, StateMachine
 
 
 class FileError(Error):
@@ -85,6 +85,13 @@ class FileOwner:
 
     def close_files(self) -> None:
         """Release all files, threads and processes: a restore may follow, or another call."""
+
+    def prefetch(self, commands: Sequence[Command]) -> Callable[[], bool] | None:
+        """Begin to load what `read` needs for `commands`; only the primary machine is asked.
+
+        If the disk is slow, return a function that says whether `read` can now do without it.
+        """
+        return None
 
     def is_settled(self) -> bool:
         """Return whether no applied command is still being executed.  Raises FileError."""

@@ -218,6 +218,22 @@ class Multiplexer(FileOwner):
             first += len(run)
         return found
 
+    def is_for_primary(self, command: Command) -> bool:
+        """Return whether `command` goes to the primary machine."""
+        return command[0] not in self._names
+
+    def prefetch(self, commands: Sequence[Command]) -> Callable[[], bool] | None:
+        """Let the primary machine prefetch for its share of `commands`."""
+        if not isinstance(primary := self._routes[b""], FileOwner) or not primary.uses_files:
+            return None
+        if not self._all_for_primary(commands):
+            commands = [*filter(self.is_for_primary, commands)]
+        try:
+            return primary.prefetch(commands)
+        except Exception as error:  # noqa: BLE001 - see `Supervision`
+            self.supervision.failed_aside(b"", error)
+            return None
+
     def read(
         self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:

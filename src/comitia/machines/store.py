@@ -9,13 +9,15 @@ key as missing that it could not read.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from comitia.machines.file_owner import FileError
 
 Changes = Mapping[bytes, bytes | None]
 """New values by key; None deletes the key."""
+Range = tuple[bytes, bytes, int]
+"""The beginning and the end of a scan, and the most rows that it needs."""
 END: Final = b"\xff" * 8
 """Comes after every key of a store."""
 
@@ -60,6 +62,15 @@ class Store(Protocol):
 
     def get(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the value of each of `keys`, or None; many at once are cheaper than one by one."""
+
+    def try_get(self, keys: Sequence[bytes]) -> list[bytes | None] | None:
+        """Do what `get` does; but if the disk is slow, return None and go on as `warm` does."""
+
+    def warm(self, keys: Sequence[bytes], ranges: Sequence[Range]) -> Callable[[], bool] | None:
+        """Read rows in the background, so that the next read finds them in a cache.
+
+        Return None if that took only a moment, or else a function that says whether it has ended.
+        """
 
     def write(self, changes: Changes) -> None:
         """Put and delete keys, without waiting for the disk.

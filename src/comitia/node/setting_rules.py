@@ -95,7 +95,7 @@ LIBRARIES: Final[Mapping[str, Uniformity]] = {
     ),
     "rocksdict": Logged(
         "A new cluster adopts `store = disk` only when no member lacks the extra `store`, and "
-        "from then on a member needs it to start. Versions may differ: snapshots carry keys, not "
+        "from then on a member needs it for Redis. Versions may differ: snapshots carry keys, not "
         "RocksDB's files."
     ),
 }

@@ -42,6 +42,7 @@ from comitia.service.availability import ServiceGate
 from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.pending import MAX_BATCH, RESEND_MS, PendingBatch
+from comitia.service.cold_reads import ColdReads
 from comitia.service.command_stats import TimedBatch
 from comitia.service.contents import messages as content_messages
 from comitia.service.contents.check import ContentCheck
@@ -66,6 +67,7 @@ of the timeout.  A batch that fails together with an older one thus loses at mos
 
 NO_LEADER = NotExecuted(Reason.NO_LEADER, "this member knows of no leader; try again")
 NO_ANSWER = NotExecuted(Reason.NO_ANSWER, "the leader did not answer in time; try again")
+SLOW_DISK = NotExecuted(Reason.NO_ANSWER, "this member's disk did not answer in time; try again")
 BEHIND = NotExecuted(Reason.BEHIND, "the outcome of a command before it is unknown")
 UNKNOWN = Unknown(
     "the cluster did not answer in time (timeout_ms); the command may have been executed, or may "
@@ -129,6 +131,7 @@ class ReplicatedService(BaseService):
         self._token = 0
         self._requests: list[Request] = []  # for the next turn
         self._confirmed: list[tuple[Slot, PendingBatch]] = []  # reads, each with its read index
+        self._cold: ColdReads | None = None
         self._outside = False  # not a member: see `_is_outside`
         self._upgrading = False  # another member may lack features of this one
         self._blocked = False  # some writes wait because too many bytes are in flight
@@ -161,12 +164,16 @@ class ReplicatedService(BaseService):
         super().attach(host)
         self._node, self.member = host.node, host.node.id
         self._proposals.attach(host)
+        if isinstance(self.machine, Multiplexer):
+            self._cold = ColdReads(self.machine, host.wake)
         self.peer_queries.attach(host)
         self.lease_queries.attach(host)
         self.sql_queries.attach(host)
 
     def detach(self) -> None:
         self._key_expiry.stop()
+        if self._cold is not None:
+            self._cold.stop()
 
     # -- contents: see `comitia.service.contents` --
 
@@ -545,7 +552,9 @@ class ReplicatedService(BaseService):
         reads.asked_ms = now_ms
         self._requests.append(Read(self._token))
 
-    def _execute(self, reads: PendingBatch) -> None:
+    def _execute(self, reads: PendingBatch, prefetched: bool = False) -> None:
+        if self._cold is not None and not prefetched:
+            self._cold.set_aside(reads)
         if not reads.commands:
             self._reply_callback(reads)(())
             return
@@ -655,6 +664,9 @@ class ReplicatedService(BaseService):
                     self._execute(reads)
                 else:
                     self._confirmed.append((slot, reads))
+        if self._cold is not None and self._cold.waiting and not self._awaits_confirmation():
+            for reads in self._cold.take_ready():
+                self._execute(reads, prefetched=True)
         if self.member and self._node.leader != self._leader:
             self._leader = self._node.leader
             self.disturbances += 1
@@ -773,5 +785,7 @@ class ReplicatedService(BaseService):
         self._confirmed = [each for each in self._confirmed if each[1].since_ms >= too_old]
         for reads in too_late:
             self._fail(reads, refusal)
+        for reads in self._cold.take_older(too_old) if self._cold is not None else ():
+            self._fail(reads, SLOW_DISK)
         self._count()
         self.host.wake()

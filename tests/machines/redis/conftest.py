@@ -48,7 +48,7 @@ def _store(request: pytest.FixtureRequest) -> Iterator[None]:
             closers.append(weakref.finalize(self, self._cache.store.close))
 
         def snapshot(self):
-            return filter(None, super().snapshot())
+            return (chunk for chunk in super().snapshot() if chunk)
 
         digest = whole_digest
 

@@ -93,6 +93,7 @@ def assert_members_agree(kind: str, count: int, seed: int) -> None:
                 got, want = sorted(got), sorted(want)
             assert pack_replies([got]) == pack_replies([want]), args
         reads = [args for args in batch if in_memory.only_reads(args)]
+        members[1].prefetch(reads)
         members[1].read([args for args in reads if args[0].decode() not in PICKS])
         if rng.random() < 0.2:
             assert len(set(map(whole_digest, members))) == 1

@@ -9,16 +9,13 @@ Replies, watches and locks depend on the keys, so replay cannot skip a command t
 seen already.  A member therefore discards its working store at each start, and returns to exactly
 the slot of a checkpoint.
 
-If the store is damaged, the machine goes on without its keys until the member is repaired.  No
-client gets its replies then, but the other services still need its users and the feature level.
+If the store fails, the member stalls Redis, and later restores a checkpoint: see `FileHost.fail`.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack
-from functools import partial
+from contextlib import ExitStack, suppress
 from hashlib import blake2b
 from itertools import chain
 from typing import cast
@@ -26,17 +23,19 @@ from typing import cast
 import msgspec
 
 from comitia.kernel.coverage_marks import mark
-from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.file_owner import FileDamaged, FileError, FileHost, FileOwner
-from comitia.machines.redis.databases import Databases, SnapshotHeader, read_header
+from comitia.machines.redis import scan_arguments
+from comitia.machines.redis.arguments import CommandError
+from comitia.machines.redis.databases import Databases, SnapshotHeader, read_header, split_database
 from comitia.machines.redis.machine import Redis, flush_interval
-from comitia.machines.redis.store_layout import address_of
+from comitia.machines.redis.store_layout import CURSORS, address_of, key_range
 from comitia.machines.redis.stored_keyspace import Counters, StoredKeyspace
+from comitia.machines.redis.transactions import without_restrictions
 from comitia.machines.redis.value_cache import ValueCache
-from comitia.machines.reply import Failure, Reply
+from comitia.machines.reply import Reply
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.state_machine import Command, OnReplies
-from comitia.machines.store import Checkpoint, Disk, DiskSpace
+from comitia.machines.store import Checkpoint, Disk, DiskSpace, Range
 
 TRIM_EVERY = 32
 """The cache is trimmed after at most this many commands."""
@@ -45,7 +44,6 @@ CHECKPOINT_ROWS = 200_000
 """
 RESIDENT_BYTES_PER_ROW = 100
 """Saving this many bytes of resident values costs about as much as replaying one row."""
-DAMAGED = Failure("ERR this member's keys are damaged")
 
 
 class CheckpointRecord(msgspec.Struct, array_like=True):
@@ -68,7 +66,6 @@ class StoredRedis(Redis, FileOwner):
         self.disk_of: Callable[[FileHost], Disk] | None = None
         """Makes the disk for the member's files; a state machine cannot reach one by itself."""
         self._host: FileHost | None = None
-        self._damage: str | None = None
         self._disk: Disk | None = None
         self._cache: ValueCache | None = None
         self._replay_misses = 0  # the misses of logged commands
@@ -85,69 +82,52 @@ class StoredRedis(Redis, FileOwner):
     ) -> list[Reply]:
         if (cache := self._cache) is None:
             replies = Redis.apply(self, commands, time_ms, origin, told)
-            if self._databases.store == "disk" and self._damage is None:
+            if self._databases.store == "disk":
                 self.restore(self.snapshot())  # it has at most the keys of this batch
             return replies
         try:
-            return self._guarded(
-                partial(self._apply, cache, commands, time_ms, origin), commands, told
-            )
-        except FileDamaged:
-            return Redis.apply(self, commands, time_ms, origin)
+            return self._apply(cache, commands, time_ms, origin, told)
+        except FileDamaged as error:
+            self._report(error)
+            raise
 
     def read(
         self, commands: Sequence[Command], now_ms: int = 0, told: OnReplies | None = None
     ) -> list[Reply]:
-        if self._cache is None:
+        try:
             return Redis.read(self, commands, now_ms, told)
-        try:
-            return self._guarded(partial(Redis.read, self, commands, now_ms), commands, told)
-        except FileDamaged:
-            return [DAMAGED] * len(commands)
-
-    def due(self, now_ms: int) -> bool:
-        try:
-            return self._databases.next_deadline() <= now_ms
         except FileDamaged as error:
-            self._drop_keys(error)
-            return False
-
-    def _guarded(
-        self,
-        run: Callable[[OnReplies | None], list[Reply]],
-        commands: Sequence[Command],
-        told: OnReplies | None,
-    ) -> list[Reply]:
-        """Call `run`.  If it raises FileDamaged, first drop the keys and complete the replies."""
-        unanswered = len(commands)
-
-        def counting(replies: Sequence[Reply]) -> None:
-            nonlocal unanswered
-            assert told is not None
-            unanswered -= len(replies)
-            told(replies)
-
-        try:
-            return run(None if told is None else counting)
-        except FileDamaged as error:
-            self._drop_keys(error)
-            if told is not None and unanswered:
-                told([DAMAGED] * unanswered)
+            self._report(error)
             raise
 
-    def _drop_keys(self, error: FileDamaged, header: SnapshotHeader | None = None) -> None:
-        """Report the damage, and keep only the state that a snapshot has in its header."""
+    def prefetch(self, commands: Sequence[Command]) -> Callable[[], bool] | None:
+        if (cache := self._cache) is None:
+            return None
+        commands = [*commands]
+        try:
+            return cache.prefetch(self._addresses(commands), [*self._ranges(commands)])
+        except FileDamaged as error:
+            self._report(error)
+            raise
+
+    def _ranges(self, commands: Sequence[Command]) -> Iterator[Range]:
+        """Yield the rows that each SCAN and KEYS among `commands` will read."""
+        for args in commands:
+            if args[0] == b"GET":
+                continue
+            db, rest = split_database(self._db, without_restrictions(args))
+            name, prefix = rest[0].upper(), cast(StoredKeyspace, db).prefix
+            if name == b"KEYS":
+                yield *key_range(prefix), len(db) + 1
+            elif name == b"SCAN" and len(rest) > 1:
+                with suppress(CommandError):  # the command reports it
+                    count = min(scan_arguments.options(rest[2:], keys=True)[1], len(db))
+                    yield *key_range(prefix, scan_arguments.cursor_of(rest[1]) % CURSORS), count + 1
+
+    def _report(self, error: FileDamaged) -> None:
+        """Ask for a repair; the store itself knows nothing of rows that cannot be decoded."""
         assert self._host is not None
         self._host.report_damage(str(error))
-        header = header or read_header(self._databases.snapshot_with(iter(())))
-        databases = Databases().restore(header, ())
-        self.close_files()
-        self._cache, self._damage, databases.store = None, str(error), "disk"
-        self._replace(databases)
-
-    def _require_keys(self) -> None:
-        if self._damage is not None:
-            raise FileDamaged(self._damage)
 
     def _apply(
         self,
@@ -222,7 +202,7 @@ class StoredRedis(Redis, FileOwner):
 
     @property
     def uses_files(self) -> bool:
-        return self._cache is not None or self._damage is not None
+        return self._cache is not None
 
     @property
     def file_bytes(self) -> int:
@@ -259,19 +239,10 @@ class StoredRedis(Redis, FileOwner):
         return cast(Iterable[StoredKeyspace], self._databases)
 
     def check_files(self) -> Iterator[int]:
-        self._require_keys()
         return iter(()) if self._cache is None else self._cache.store.check_files()
 
     def check_checkpoint(self, directory: str) -> Iterator[int]:
         return iter(()) if self._cache is None else self._cache.store.check_checkpoint(directory)
-
-    def contents(self, query: ContentQuery) -> Contents | None:
-        self._require_keys()
-        return super().contents(query)
-
-    def snapshot(self) -> Iterator[bytes]:
-        self._require_keys()
-        return super().snapshot()
 
     def file_digest(self) -> Callable[[], bytes] | None:
         if self._cache is None:
@@ -312,11 +283,10 @@ class StoredRedis(Redis, FileOwner):
             try:
                 databases = self._load_store(header, chunks, directory)
             except FileDamaged as error:
-                deque(chunks, maxlen=0)  # the chunks of the next state machine follow these
-                self._drop_keys(error, header)
-                return
+                self._report(error)
+                raise
         self.close_files()
-        self._cache, self._replay_misses, self._damage = databases.cache, 0, None
+        self._cache, self._replay_misses = databases.cache, 0
         if self._cache is not None:
             self._plan_checkpoint(self._cache)
         databases.may_use_disk = True

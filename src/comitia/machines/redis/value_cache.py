@@ -21,7 +21,7 @@ reads.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 from typing import Final, NamedTuple
 
@@ -33,7 +33,7 @@ from comitia.machines.redis.keyspace import memory_of
 from comitia.machines.redis.store_layout import KEY_AT, PREFIX
 from comitia.machines.redis.types.value_base import Container, Value, type_of
 from comitia.machines.snapshot_chunks import as_chunk
-from comitia.machines.store import DiskSpace, Store
+from comitia.machines.store import DiskSpace, Range, Store
 
 LARGE_BYTES = 1 << 20
 """A container that takes more than this, in memory or encoded, stays in memory."""
@@ -205,39 +205,64 @@ class ValueCache:
             # For example, EXISTS with many long strings.  Strings are immutable, so this is safe.
             self._evict(keep_containers=True)
             self._ceiling = max(self.size, self.limit) + EXCESS_BYTES
-        room = min(PREFETCH_BYTES, self.limit // 4) // self._recent_weight
+        others = islice(self._uncached(self._expected), self._prefetch_room)
+        self._fetch([*dict.fromkeys((address, *others))], self.store.get)
+        return self._young[address[KEY_AT - 1] & self._mask][address]
+
+    @property
+    def _prefetch_room(self) -> int:
+        return min(min(PREFETCH_BYTES, self.limit // 4) // self._recent_weight, MAX_PREFETCH)
+
+    def _uncached(self, addresses: Iterable[bytes]) -> Iterator[bytes]:
         young, old, mask = self._young, self._old, self._mask
-        uncached = (
+        return (
             each
-            for each in self._expected
+            for each in addresses
             if each not in young[shard := each[KEY_AT - 1] & mask] and each not in old[shard]
         )
-        addresses = [*dict.fromkeys((address, *islice(uncached, min(room, MAX_PREFETCH))))]
-        self.misses += len(addresses)
-        heaviest = max(self._recent_weight // 4, ENTRY_BYTES)
-        for each, entry in self._read(addresses):
-            if entry.weight > heaviest:
-                heaviest = entry.weight
-            young[each[KEY_AT - 1] & mask][each] = entry
-            self.size += entry.charge
-        self._recent_weight = heaviest
-        return young[address[KEY_AT - 1] & mask][address]
 
-    def _read(self, addresses: list[bytes]) -> Iterator[tuple[bytes, Entry]]:
-        """Yield each of `addresses` with its entry from the store, in any order."""
-        long = []
-        for address, data in zip(addresses, self.store.get(addresses), strict=True):
+    def prefetch(
+        self, addresses: Iterable[bytes], ranges: list[Range]
+    ) -> Callable[[], bool] | None:
+        """Prepare reads between two commands, without waiting for a slow disk: see `Store.warm`."""
+        missing = [*dict.fromkeys(self._uncached(addresses))]
+        most = min(self.size, self.limit) + min(PREFETCH_BYTES, self.limit // 4)
+        while missing and self.size <= most:  # beyond that, the disk has shown that it is fast
+            count = 1 + self._prefetch_room
+            if not self._fetch(missing[:count], self.store.try_get):
+                return self.store.warm([*missing[count:], *map(layout.value_name, missing)], ranges)
+            del missing[:count]
+        return self.store.warm((), ranges) if ranges else None
+
+    def _fetch(
+        self, addresses: list[bytes], get: Callable[[list[bytes]], list[bytes | None] | None]
+    ) -> bool:
+        """Cache the entries at `addresses`; return False, and cache none, if `get` returns None."""
+        if (rows := get(addresses)) is None:
+            return False
+        found, long = [], []
+        for address, data in zip(addresses, rows, strict=True):
             if data is None:
-                yield address, Entry(None, None, None, 0, ENTRY_BYTES + len(address))
+                found.append((address, Entry(None, None, None, 0, ENTRY_BYTES + len(address))))
             elif (row := layout.decode(layout.ROWS, data)).kind:
                 long.append((address, row, len(address) + len(data)))
             else:
-                yield address, _entry_of(row, len(address) + len(data))
+                found.append((address, _entry_of(row, len(address) + len(data))))
         if long:
-            values = self.store.get([layout.value_name(address) for address, _, _ in long])
+            if (values := get([layout.value_name(address) for address, _, _ in long])) is None:
+                return False
             for (address, row, size), data in zip(long, values, strict=True):
                 row.value = layout.packed_in(data, row.kind)
-                yield address, _entry_of(row, size + len(address) + len(data or b""))
+                found.append((address, _entry_of(row, size + len(address) + len(data or b""))))
+        self.misses += len(found)
+        heaviest = max(self._recent_weight // 4, ENTRY_BYTES)
+        for address, entry in found:
+            if entry.weight > heaviest:
+                heaviest = entry.weight
+            self._young[address[KEY_AT - 1] & self._mask][address] = entry
+            self.size += entry.charge
+        self._recent_weight = heaviest
+        return True
 
     # -- writing --
 

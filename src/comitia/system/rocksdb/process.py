@@ -22,8 +22,8 @@ from comitia.machines.store import Changes, StoreFailed
 from comitia.system.io_thread import CLOSING_S
 from comitia.system.rocksdb.messages import Page, Reply, Usage, receive, send
 
-CHANNELS: Final = 5
-"""The calls that may run at once: a read, a write, a scan of a view, a compaction and a probe."""
+CHANNELS: Final = 6
+"""One for each thread: reads, prefetches, writes, views, compactions and measurements."""
 
 
 class DatabaseProcess:

@@ -52,7 +52,7 @@ class SpaceKeeper:
         self._linked_bytes = self.size  # the most that a checkpoint may keep alive
         self._peak_bytes = 0  # of the data, since space was last reclaimable
         self._drops = 0  # since the last compaction
-        self._retry_s = self._rested_s = 0.0
+        self._probed_s = self._retry_s = self._rested_s = 0.0
 
     @property
     def size(self) -> int:
@@ -63,6 +63,12 @@ class SpaceKeeper:
     def is_compacting(self) -> bool:
         """Whether a compaction of all tables is running."""
         return self._compaction is not None
+
+    @property
+    def unanswered_s(self) -> float:
+        """For how long a measurement has been waiting for the database."""
+        waits = self._probe is not None and not self._probe.wait(0)
+        return time.monotonic() - self._probed_s if waits else 0.0
 
     def _measure(self) -> tuple[Usage, int]:
         return self._database.usage(), disk.free_bytes(self._database.directory)
@@ -93,6 +99,7 @@ class SpaceKeeper:
         """See `Store.check_space`; `writes` is the last queued write.  Raises OSError."""
         if (probe := self._probe) is None or probe.wait(0):
             self._probe = self._prober.submit(self._measure)
+            self._probed_s = time.monotonic()
             if probe is not None:
                 self._usage, self._free_bytes = probe.result()
         has_compacted = self._finish_compaction(live_bytes)

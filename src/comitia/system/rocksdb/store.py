@@ -3,7 +3,8 @@
 Only threads call the database.
 
 A command's *reads* must end before the next command begins, so the event loop waits for them: see
-`waiting.py`.  It does not wait for those of a *view*, which serves snapshots and comparisons.
+`waiting.py`.  It does not wait for a *prefetch*, which precedes the read-only commands of clients,
+nor for a *view*, which serves snapshots and comparisons.
 
 *Writes* queue up for their thread, and until that is idle again, reads find them in the *backlog*.
 If the backlog grows too large, the member applies no further commands until it is written.
@@ -13,12 +14,15 @@ Any failure ends the store for good.  The member then opens another from its las
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import shutil
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from heapq import merge
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -26,7 +30,7 @@ from sortedcontainers import SortedDict
 
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileDamaged, FileError, FileHost
-from comitia.machines.store import Changes, DiskSpace, StoreFailed, View
+from comitia.machines.store import Changes, DiskSpace, Range, StoreFailed, View
 from comitia.system import time
 from comitia.system.io_thread import WAIT_TIMEOUT_S, IOJob, IOThread
 from comitia.system.rocksdb import checkpoints, verification
@@ -45,6 +49,10 @@ RETRY_S: Final = 0.02
 """The pause before a refused write is tried again."""
 FIRST_ROWS, MOST_ROWS = 24, 4096
 """The pages of a scan grow from the first of these sizes to the second."""
+PREFETCH_S = 0.02
+"""A prefetch that takes longer goes on in the background."""
+WATCH_S: Final = 1.0
+"""How often a store that has paused the delivery checks whether its disk hangs."""
 YIELD_S: Final = 0.0002
 """A view waits this long for a page, or a caller that polls would keep the interpreter lock."""
 
@@ -56,12 +64,12 @@ class RocksStore:
         """Take over the open `database`; this blocks.  Raises OSError."""
         self._database, self._host, self._waiter = database, host, waiter
         self._reader, self._writer = IOThread("store reads"), IOThread("store writes")
-        self._scanner = IOThread("store views")
+        self._scanner, self._prefetcher = IOThread("store views"), IOThread("store prefetches")
         self._space = SpaceKeeper(database)
         self._backlog: SortedDict[bytes, bytes | None] = SortedDict()
         self._backlog_bytes = 0
         self._last_job: IOJob[Any] | None = None  # of the writer, until the backlog is cleared
-        self._writing_since_s: float | None = None  # when the writer's present job began
+        self._began_s: dict[IOThread, float] = {}  # of each running call that nobody waits for
         self._last_view = PRESENT
         self._freed_views: deque[int] = deque()
         self._closed = False
@@ -84,14 +92,41 @@ class RocksStore:
             raise self._fail(self._waiter.timed_out(within_s))
         return job.result()
 
+    def try_get(self, keys: Sequence[bytes]) -> list[bytes | None] | None:
+        job = self._prefetch(partial(self._timed, self._prefetcher, self._database.get, keys))
+        if not job.wait(0):
+            return None
+        return [*map(self._backlog.get, keys, job.result())] if self._backlog else job.result()
+
+    def warm(self, keys: Sequence[bytes], ranges: Sequence[Range]) -> Callable[[], bool] | None:
+        job = self._prefetch(partial(self._warm, keys, ranges))
+        return None if job.wait(0) else partial(job.wait, 0)
+
+    def _prefetch(self, work: Callable[[], T]) -> IOJob[T]:
+        self._check()
+        is_idle, job = self._prefetcher.drain(0), self._prefetcher.submit(work)
+        if is_idle:
+            job.wait(PREFETCH_S)
+        return job
+
+    def _warm(self, keys: Sequence[bytes], ranges: Sequence[Range]) -> None:
+        thread, database = self._prefetcher, self._database
+        for first in range(0, len(keys), FIRST_ROWS):
+            self._timed(thread, database.get, keys[first : first + FIRST_ROWS])
+        for begin, end, count in ranges:
+            rows = self._stored(partial(self._timed, thread), begin, end)
+            deque(islice(rows, count), maxlen=0)
+
     def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         self._check()
-        return iter(_overlaid(self._stored(begin, end), self._backlog, begin, end))
+        return iter(_overlaid(self._stored(self._read, begin, end), self._backlog, begin, end))
 
-    def _stored(self, begin: bytes | None, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def _stored(
+        self, call: Callable[..., Page], begin: bytes | None, end: bytes
+    ) -> Iterator[tuple[bytes, bytes]]:
         count = FIRST_ROWS
         while begin is not None:
-            rows, begin = self._read(self._database.read, PRESENT, begin, end, count)
+            rows, begin = call(self._database.read, PRESENT, begin, end, count)
             yield from rows.items()
             count = min(2 * count, MOST_ROWS)
 
@@ -104,7 +139,7 @@ class RocksStore:
         return view
 
     def _request_page(self, view: int, begin: bytes, end: bytes) -> IOJob[Page]:
-        read = partial(self._guarded, self._database.read, view, begin, end, MOST_ROWS)
+        read = partial(self._timed, self._scanner, self._database.read, view, begin, end, MOST_ROWS)
         return self._scanner.submit(read)
 
     def _close_view(self, view: int) -> None:
@@ -125,6 +160,18 @@ class RocksStore:
         if self._backlog_bytes > BACKLOG_BYTES:
             self._host.pause_delivery(True)
             self._writer.submit(partial(self._host.pause_delivery, False))
+            self._watch()
+
+    def _watch(self) -> None:
+        """Check for a hang during a pause: a stalled service gets no `check_space`."""
+        self._notice_hang()
+        if (
+            self._failure is None
+            and self._backlog_bytes > BACKLOG_BYTES
+            and not self._writer.drain(0)
+        ):
+            with contextlib.suppress(RuntimeError):  # a writer without a loop calls `drain`
+                asyncio.get_running_loop().call_later(WATCH_S, self._watch)
 
     def drop(self, begin: bytes, end: bytes) -> None:
         self._queue(self._write_patiently, {}, (begin, end))
@@ -136,26 +183,16 @@ class RocksStore:
             self._space.reclaim(*dropped)
 
     def _queue(self, work: Callable[..., T], *arguments: object) -> IOJob[T]:
-        def timed() -> T:
-            self._writing_since_s = time.monotonic()
-            try:
-                return self._guarded(work, *arguments)
-            finally:
-                self._writing_since_s = None
-
-        job = self._last_job = self._writer.submit(timed)
+        job = self._last_job = self._writer.submit(
+            partial(self._timed, self._writer, work, *arguments)
+        )
         return job
-
-    def _check_writer(self) -> None:
-        since_s, within_s = self._writing_since_s, self._waiter.write_s
-        if since_s is not None and time.monotonic() - since_s > within_s:
-            raise self._fail(self._waiter.timed_out(within_s))
 
     def drain(self) -> None:
         while self._last_job is not None:
             self._waiter.wait(self._last_job, self._waiter.read_s)
+            self._notice_hang()
             self._check()
-            self._check_writer()
 
     def checkpoint(self, directory: str) -> Iterator[bytes]:
         self._check()
@@ -183,8 +220,8 @@ class RocksStore:
 
     def check_space(self, data_bytes: int, live_bytes: int) -> DiskSpace:
         try:
+            self._notice_hang()
             self._check()
-            self._check_writer()
             while self._freed_views:
                 self._queue(self._close_view, self._freed_views.popleft())
             return self._space.check(data_bytes, live_bytes, self._last_job)
@@ -241,6 +278,20 @@ class RocksStore:
             raise self._fail(error) from None
         except MemoryError as error:
             raise self._fail(StoreFailed(f"{self._database.directory}: out of memory")) from error
+
+    def _timed(self, thread: IOThread, work: Callable[..., T], *arguments: object) -> T:
+        """Call `work` in the present `thread`, so that `_notice_hang` knows since when it runs."""
+        self._began_s[thread] = time.monotonic()
+        try:
+            return self._guarded(work, *arguments)
+        finally:
+            del self._began_s[thread]
+
+    def _notice_hang(self) -> None:
+        now_s, within_s = time.monotonic(), self._waiter.background_s
+        began_s = min(self._began_s.copy().values(), default=now_s)
+        if self._failure is None and max(now_s - began_s, self._space.unanswered_s) > within_s:
+            self._fail(self._waiter.timed_out(within_s))
 
     def _fail(self, error: FileError) -> FileError:
         """Tell the member, even if the caller, such as a timer, loses the returned error."""

@@ -13,8 +13,8 @@ NOTIFY_S: Final = 0.03
 """The peers are notified whenever the event loop has waited this long for the disk, in total."""
 HUNG_S = 5.0
 """A read that takes this long ends the store, so that the member's other services go on."""
-WRITE_FACTOR: Final = 6
-"""Opening the store and flushing it may take this many times as long as a read."""
+BACKGROUND_FACTOR: Final = 6
+"""A call in the background may take this many times as long as a read."""
 MAX_DOUBLINGS, FORGET_S = 4, 600.0
 """Each timeout doubles the next ones for a while, so that a command that is only slow can end."""
 
@@ -35,9 +35,9 @@ class DiskWaiter:
         return HUNG_S * (1 << self._doublings)
 
     @property
-    def write_s(self) -> float:
-        """The timeout of an operation that syncs files."""
-        return WRITE_FACTOR * self.read_s
+    def background_s(self) -> float:
+        """The timeout of a call in the background, such as a flush."""
+        return BACKGROUND_FACTOR * self.read_s
 
     def wait(self, job: IOJob[Any], within_s: float) -> bool:
         """Wait up to `within_s` for `job`, and notify the peers; return whether it has ended."""
