@@ -41,6 +41,15 @@ class Promote(Action, frozen=True):
     """Stop replicating, admit exactly `replicas`, wait for acknowledgements, and take writes."""
 
     replicas: tuple[str, ...]
+    writable: bool = True
+    """If not, the server stays read-only until `Open`, so that its replicas can connect first."""
+
+    def __str__(self) -> str:
+        return f"make {self.server} " + ("writable" if self.writable else "ready for its replicas")
+
+
+class Open(Action, frozen=True):
+    """Take writes."""
 
     def __str__(self) -> str:
         return f"make {self.server} writable"
@@ -57,6 +66,13 @@ class Follow(Action, frozen=True):
     def __str__(self) -> str:
         verb = "acknowledge" if self.acknowledge else "copy"
         return f"let {self.server} {verb} the writes of {self.source}"
+
+
+class Apply(Action, frozen=True):
+    """Start the applier, and leave the receiver as it is."""
+
+    def __str__(self) -> str:
+        return f"let {self.server} apply what it has received"
 
 
 class Admit(Action, frozen=True):

@@ -13,6 +13,8 @@ from comitia.failover.planning.topology import Policy
 
 SemiSync = Literal["off", "lenient", "strict"]
 """Whether a server's commits wait for a replica: never, while one is connected, or always."""
+FAILURE_MS = 60_000
+"""How long a failed action counts against its server."""
 
 
 class Observation(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,6 +32,10 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     """What it has got from other servers, whether it has applied that or not."""
     written: Position
     """The part of `executed` that clients wrote on this very server."""
+    purged: Position = Position()
+    """The part of `executed` that its binary logs do not hold, so that no replica can fetch it."""
+    origin: str = ""
+    """What marks its own transactions in a GTID: MySQL's server UUID, or MariaDB's server ID."""
     version: tuple[int, ...] = ()
     crash: int = 0
     """Grows with each crash after which the server may have truncated its binary log."""
@@ -42,7 +48,11 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     damaged: bool = False
     """Whether such a copy has been interrupted, which leaves its data incomplete."""
     unfit: str = ""
-    """The setting that keeps it from being a primary or acknowledging writes."""
+    """The setting that keeps it from being a primary."""
+    blocked: str = ""
+    """What would make its promotion fail for now, such as the lock of a running backup."""
+    unlogged: bool = False
+    """Whether its binary log has failed, so that it commits without a GTID and without waiting."""
 
     source: str = ""
     """The server that it replicates from."""
@@ -76,7 +86,13 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     offline: bool = False
     """Whether it admits no applications, because the controllers are making it read-only."""
     admitted: frozenset[str] = frozenset()
-    """The replicas whose accounts are unlocked here, or still have a connection."""
+    """The replicas whose accounts are unlocked here, or still have a connection.  This includes
+    those that are no longer among the servers.
+    """
+    streams: tuple[str, ...] = ()
+    """The replica of each connection that reads its binary log; empty for a foreign account."""
+    acknowledgers: int = 0
+    """How many of these connections acknowledge."""
     strangers: bool = False
     """Whether a replica that the controllers do not manage acknowledges its writes."""
 
@@ -112,6 +128,10 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a majority of the controllers cannot reach the primary."""
     stuck: bool = False
     """Whether the primary has not committed the controller's write for `Policy.stuck_ms`."""
+    probes: Mapping[str, Position] = {}
+    """For each server, the controller's last write that returned before its observation began."""
+    failures: Mapping[str, str] = {}
+    """The error of each server whose last action has lately failed."""
 
 
 @dataclass
@@ -123,6 +143,10 @@ class _Contact:
     outdated: bool = False
     refused: bool = False
     deaf: bool = False
+    probe: Position | None = None
+    next_probe: Position | None = None
+    failure: str = ""
+    acted_ms: int = 0
 
 
 class Tracker:
@@ -131,6 +155,11 @@ class Tracker:
     def __init__(self, policy: Policy, now_ms: int) -> None:
         self._silence_ms = policy.silence_ms
         self._contacts = {name: _Contact(now_ms, now_ms, now_ms) for name in policy.servers}
+        self._probe: Position | None = None
+
+    def committed(self, write: Position) -> None:
+        """Record that the primary has acknowledged the controller's `write`."""
+        self._probe = write
 
     def observed(self, name: str, found: Observation, now_ms: int) -> None:
         """Record the result of a probe."""
@@ -146,10 +175,17 @@ class Tracker:
         contact.deaf = now_ms - contact.heard_ms >= self._silence_ms
         contact.observation, contact.answered_ms, contact.observed_ms = found, now_ms, now_ms
         contact.outdated = contact.refused = False
+        # This observation may have begun before the newest write returned, but the next cannot.
+        contact.probe, contact.next_probe = contact.next_probe, self._probe
 
     def acting(self, name: str) -> None:
         """Record that an action begins on `name`, which outdates its observation."""
         self._contacts[name].outdated = True
+
+    def acted(self, name: str, failure: str, now_ms: int) -> None:
+        """Record that an action on `name` has ended, with the error `failure` or with none."""
+        self.answered(name, now_ms)
+        self._contacts[name].failure, self._contacts[name].acted_ms = failure, now_ms
 
     def failed(self, name: str, refused: bool) -> None:
         """Record that the connection to `name` has failed."""
@@ -188,4 +224,10 @@ class Tracker:
             deaf=frozenset(deaf),
             confirmed=confirmed,
             stuck=stuck,
+            probes={name: each.probe for name, each in self._contacts.items() if each.probe},
+            failures={
+                name: each.failure
+                for name, each in self._contacts.items()
+                if each.failure and now_ms - each.acted_ms < FAILURE_MS
+            },
         )

@@ -224,6 +224,22 @@ class Planner(Changes, Upkeep):
         rebuildable = tuple(sorted({*self.topology.rebuildable, target}))
         return self.decide(f"an operator gives up the data of {target}", rebuildable=rebuildable)
 
+    def require_dispensable(self, name: str) -> None:
+        """Refuse to remove `name`, or to keep it from acknowledging, if that would stop writes."""
+        self._require_replica(name)
+        if self.topology.change is not None:
+            raise Refused("the primary is changing")
+        others = [
+            other
+            for other in self.replicas
+            if other != name
+            and self.follows(other)
+            and self.role(other) in ("candidate", "never-promote")
+            and self.same_site(other, self.topology.primary)
+        ]
+        if name in self.topology.members and not others and self.policy.alone == "wait":
+            raise Refused(f"no other replica could acknowledge writes in place of {name}")
+
     def _require_known(self, name: str) -> None:
         if name not in self.policy.servers:
             raise Refused(f"there is no server {name!r}, only {', '.join(self.policy.servers)}")

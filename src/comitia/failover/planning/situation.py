@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from comitia.failover.planning.actions import Decision, Plan
 from comitia.failover.planning.observation import Observation, Survey
-from comitia.failover.planning.topology import Member, Policy, Topology
+from comitia.failover.planning.topology import Member, Policy, Role, Topology
 
 ACK_SET_SIZE = 2
 """A failover needs every member, so each further one would make it less likely to be possible."""
@@ -26,6 +26,19 @@ class Situation:
     def decide(self, text: str, step: str = "", **changes: Any) -> Plan:
         """Return the plan to commit the topology with `changes`."""
         return Plan(Decision(replace(self.topology, **changes), text, step))
+
+    def role(self, name: str) -> Role:
+        """Return the role that the operator has given to `name`."""
+        return self.policy.roles.get(name, "candidate")
+
+    def verified(self) -> bool:
+        """Return whether a member is seen to hold the controller's last write on the primary."""
+        probes, seen = self.survey.probes, self.seen
+        return any(
+            (seen[name].executed | seen[name].received).covers(probes[name])
+            for name in self.topology.members
+            if name in seen and name in probes
+        )
 
     def unreachable(self, name: str) -> bool:
         """Return whether `name` is known not to answer, or is no longer among the servers."""

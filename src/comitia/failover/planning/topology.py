@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Literal
 
 import msgspec
@@ -10,6 +11,10 @@ from comitia.failover.planning.position import Position
 
 Stage = Literal["demote", "fence", "drain", "promote", "repoint"]
 Cause = Literal["down", "silent", "restarted", "stuck"]
+Role = Literal["candidate", "never-promote", "delayed", "maintenance"]
+"""What the controllers may do with a replica.  Only a candidate is promoted, a delayed replica does
+not acknowledge either, and one in maintenance gets no statements once it has left the ack set.
+"""
 
 CAUSES: dict[Cause, str] = {
     "down": "refuses connections",
@@ -89,6 +94,8 @@ class Policy(msgspec.Struct, frozen=True, kw_only=True):
     """The operator's choices.  They affect only what the leading controller proposes."""
 
     servers: tuple[str, ...]
+    roles: Mapping[str, Role] = {}
+    """The servers that are not candidates."""
     prefer: str = ""
     """The server that becomes the primary after a failover, if it can."""
     site: tuple[str, ...] = ()
