@@ -27,7 +27,10 @@ from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.tree import DataTree
 from comitia.node.flow_control import MAX_IN_FLIGHT_BYTES, FlowControl
 from comitia.node.storage import wal
+from comitia.node.storage.durable_state import Storage
+from comitia.node.transport import snapshot_transfer
 from comitia.service.lease_deadlines import LeaseDeadlines
+from comitia.service.proposals import ProposalQueue
 from comitia.service.replicated import ReplicatedService
 from comitia.sim.mutants import Mutant, edited
 from comitia.torture.workloads import HISTORIES
@@ -151,6 +154,37 @@ CASES = [
         SessionTable, {"digest": lambda self: id(self).to_bytes(32, "little")},
         ("equal-replicas",), "locks", "none",
     ),
+    Case(
+        "a turn without changes overtakes a sync",
+        Storage, changed(Storage.commit, "not self._queue and not items", "not items"),
+        ("durable-state",), "locks", "slow-disk",
+    ),
+    Case(
+        "a received snapshot is not synced",
+        snapshot_transfer, {"sync": lambda fd: None},
+        ("durable-files",), "locks", "lag",
+    ),
+    Case(
+        "one refusal counts for all copies of a batch",
+        ProposalQueue, changed(ProposalQueue._on_refused, "copies -= 1", "copies = 0"),
+        ("refusals",), "locks", "refusals",
+    ),
+    Case(
+        "a repeated batch is executed again",
+        SessionTable, changed(SessionTable.judge, "BatchStatus.REPEATED", "BatchStatus.NEXT"),
+        ("exactly-once",), "locks", "refusals",
+    ),
+    Case(
+        "leases end a little early",
+        LeaseDeadlines, {"_spare_ms": lambda self, ttl_ms: -ttl_ms // 10},
+        ("lease-term",), "locks", "none",
+    ),
+    Case(
+        "reads do not wait for their index",
+        ReplicatedService,
+        changed(ReplicatedService.after_turn, "slot <= self.host.applied", "True"),
+        ("fresh-reads",), "redis", "lag",
+    ),
 ]  # fmt: skip
 
 RECOVERY_CASES = [
@@ -217,7 +251,9 @@ def first_seed_that_kills(case: Case, settings: ClusterSettings) -> int:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES, ids=str)
-def test_a_mutant_is_killed_by_the_faults_that_concern_it(case: Case) -> None:
+def test_a_mutant_is_killed_by_the_faults_that_concern_it(case: Case, monkeypatch) -> None:
+    if {"replies", "linearizability"} & {*case.invariants}:  # the clients must notice it unaided
+        monkeypatch.setattr("comitia.cluster_sim.cluster.ServiceChecks", lambda *_: None)
     settings = ClusterSettings(parse_faults(case.faults), nodes=3, door=case.door)
     print(first_seed_that_kills(case, replace(settings, seconds=6)))
 

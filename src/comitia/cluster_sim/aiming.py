@@ -50,3 +50,14 @@ async def strike_at_event(
     await asyncio.wait([struck], timeout=WAIT_S)
     world.on_event.remove(on_event)
     return struck.result() if struck.done() else None
+
+
+def hurry_at_marks(cluster: SimulatedCluster) -> None:
+    """From now on, let requests arrive right after rare events, such as an installed snapshot."""
+    rng = Random(f"{cluster.world.seed} hurry")
+
+    def on_event(name: str, count: int) -> None:
+        if name in cluster.world.marks and rng.random() * count**2 < CHANCE:
+            cluster.hurry_clients(1)
+
+    cluster.world.on_event.append(on_event)

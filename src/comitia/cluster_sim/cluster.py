@@ -20,11 +20,13 @@ from comitia.clients.streams import open_stream
 from comitia.cluster_sim.application import Application
 from comitia.cluster_sim.defects import Defect
 from comitia.cluster_sim.disk import Disk
+from comitia.cluster_sim.durability_checks import DurabilityChecks
 from comitia.cluster_sim.embedded_program import EmbeddedProgram
 from comitia.cluster_sim.member_checks import ClusterHistory, MemberChecks
 from comitia.cluster_sim.member_settings import settings_of
 from comitia.cluster_sim.network_guard import guard_applications
 from comitia.cluster_sim.process import describe
+from comitia.cluster_sim.service_checks import ServiceChecks
 from comitia.cluster_sim.thresholds import Threshold, bind, bindings
 from comitia.cluster_sim.world import SUBNET, Machine, World
 from comitia.frontends.registry import frontends_of, keeps_log, server_factory
@@ -116,6 +118,8 @@ class SimulatedCluster:
         """Whether `MemberChecks` run; a scenario may break their invariants on purpose."""
         self.favourite: int | None = None
         """The member to which most new connections of clients go, while it is cut off."""
+        self.hurry_clients: Callable[[int], None] = lambda steps: None
+        """Lets the workload's clients take some steps now, all at once and without pauses."""
         self.rng = Random(f"{world.seed} scenario")
         """A seeded generator for the scenario's own choices."""
 
@@ -258,8 +262,9 @@ class SimulatedCluster:
                     return
                 self._limit_log(server.host)
                 if self.checks_members:
-                    MemberChecks(self.world, self.history, server.host)
                     self._check_stalls(id, server.host)
+                    for checks in (MemberChecks, DurabilityChecks, ServiceChecks):
+                        checks(self.world, self.history, server.host)
                 member.server = server
                 if isinstance(server, EmbeddedProgram):
                     await server.serve_until(stop)

@@ -121,6 +121,16 @@ class Disk:
                 inode.content[span] = old[span][:size].ljust(size, b"\0")
         return self.sync_s * self._rng.uniform(0.5, 1.5)
 
+    def unsynced(self, path: Path, with_name: bool) -> Path | None:
+        """Return a path at or below `path` that a power failure could change now, if any."""
+        inode = self._inode_at(path)
+        if with_name and self._inode_at(path.parent).entries.get(path.name) is not inode:
+            return path.parent
+        if not inode.is_directory:
+            return None if inode.content == _read(inode.fd) else path
+        found = (self.unsynced(each, with_name=True) for each in sorted(path.iterdir()))
+        return next(filter(None, found), None)
+
     def may_tear(self, fd: int) -> bool:
         """Return whether more than one sector of a file waits for a sync."""
         return len(self._inode(fd, os.fstat(fd)).dirty) > 1

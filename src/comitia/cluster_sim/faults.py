@@ -9,12 +9,12 @@ from typing import NamedTuple
 from comitia.clients.request_gate import RequestGate
 from comitia.cluster_sim.application_faults import PREFIX, inject_into_application
 from comitia.cluster_sim.cluster import SimulatedCluster
-from comitia.cluster_sim.data_faults import DataInjection
+from comitia.cluster_sim.forced_faults import ForcedInjection
 from comitia.cluster_sim.injection import Fault
 
 
 class FaultKind(NamedTuple):
-    """The description of a kind of fault.  `DataInjection` has a method with its name."""
+    """The description of a kind of fault.  `ForcedInjection` has a method with its name."""
 
     description: str
     lasts_s: tuple[float, float]
@@ -31,6 +31,11 @@ FAULTS = {
     "pause": FaultKind("one process, or all, stop for a while and then go on", (0.1, 7)),
     "partition": FaultKind("a member is cut off from some others, one way or both", (0.3, 7)),
     "isolation": FaultKind("a member keeps its clients, but falls far behind", (0.5, 4), 5),
+    "lag": FaultKind("a member of a healthy cluster comes to need a snapshot", (0.1, 1)),
+    "failovers": FaultKind("one leader after another is cut off under load", (0.02, 0.5), 3),
+    "refusals": FaultKind("proposals and reads are refused or lost", (0.6, 1.5), 3),
+    "stale-expiry": FaultKind("each renewal of a lease overtakes its expiry", (2, 4), 3),
+    "rush": FaultKind("all clients send at once, without pauses", (0, 0), 2),
     "delay": FaultKind("the links of a member are up to 300 times slower", (1, 5)),
     "reset": FaultKind("the connections of a member break again and again", (0.1, 3)),
     "lost-replies": FaultKind("connections to clients break instead of delivering", (1, 6), 2),
@@ -62,9 +67,9 @@ BEGIN_AT_EVENTS = (
     "backup",
 )  # fmt: skip
 """These may wait for an event in a member.  Crashes and I/O errors even strike within one."""
-LAST = ("changed-data", "restore")
+LAST = ("lag", "changed-data", "restore")
 """These come once, when the cluster has recovered from all others."""
-LOADS = ("flood", "slow-reader")
+LOADS = ("flood", "rush", "slow-reader")
 """The faults that only clients commit, which excuse no delay of other clients' renewals."""
 
 
@@ -85,9 +90,9 @@ class FaultInjector:
         """
         await asyncio.gather(*(self._inject(each) for each in faults if each.kind not in LAST))
         last = {each.kind: each._replace(at_s=0) for each in faults}
-        if change := last.get("changed-data"):
+        for fault in filter(None, map(last.get, LAST[:-1])):
             await self.cluster.wait_until_healthy()
-            await self._inject(change)
+            await self._inject(fault)
         if (restore := last.get("restore")) and gate is not None:
             await self.cluster.wait_until_healthy()
             with gate.closed():
@@ -107,7 +112,8 @@ class FaultInjector:
         if any(fault.kind in group and group & {*self.active} for group in ONE_AT_A_TIME):
             return
         self.begin(fault.kind)
-        injection = DataInjection(self.cluster, fault, self._in_use)
+        injection = ForcedInjection(self.cluster, fault, self._in_use)
+        await injection.load()
         if fault.kind in BEGIN_AT_EVENTS:
             await injection.aim()
         inject: Callable[[], Awaitable[None]] = getattr(injection, fault.kind.replace("-", "_"))

@@ -65,6 +65,12 @@ class Injection:
             id = await strike_at_event(self._cluster, self._cluster.ids, self._rng)
             self._victim = id if id and self._rng.random() < 0.7 else self._victim
 
+    async def load(self) -> None:
+        """Perhaps let the clients hurry, so that the fault meets commands in flight."""
+        if self._cluster.checks_members and self._rng.random() < 0.5:
+            self._cluster.hurry_clients(2)
+            await asyncio.sleep(self._rng.uniform(0, 0.005))
+
     async def _strike(self, strike: Callable[[int], None], only: str = "") -> None:
         """Call `strike` for the victim, or for another member in the middle of an event."""
         cluster, rng, id = self._cluster, self._rng, None
@@ -199,11 +205,16 @@ class Injection:
                 if self._rng.random() < 0.8:
                     self._compact(self._others)
                     await asyncio.sleep(COMPACTION_S)
-                    for id in self._others:  # TCP gives up, or it would deliver the old entries
-                        self._machine.disconnect(cluster.machine(id))
+                    self._drop_messages()
             if self._rng.random() < REPEATED / 2:
                 await self._interrupt_recovery()
             await asyncio.sleep(COMPACTION_S)
+
+    def _drop_messages(self) -> None:
+        """Let TCP give up on the victim's cut links; it would otherwise deliver everything late."""
+        for id in self._others:
+            self._machine.disconnect(self._cluster.machine(id))
+            self._cluster.machine(id).disconnect(self._machine)
 
     async def delay(self) -> None:
         self._note([self._victim], f"by a factor of {(factor := self._rng.choice((30, 300)))}")
@@ -284,7 +295,9 @@ class Injection:
             contextlib.closing(await RedisConnection.open(at, 10)) as connection,
         ):
             while True:
-                await connection.execute(*commands[:size])
+                replies = await connection.execute(*commands[:size])
+                if not isinstance(replies[-1], int):  # refusals would take no virtual time
+                    await asyncio.sleep(0.5)
                 size = min(2 * size, MAX_PIPELINE)
 
     # -- operators --

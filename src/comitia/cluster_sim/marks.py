@@ -15,6 +15,7 @@ RARE = {
     "batch.answered-from-snapshot",
     "etcd.long-range",
     "etcd.watch-across-snapshot",
+    "lease.expiry-overtaken",
     "lease.renewal-overtakes",
     "member.replaced-after-lost-disk",
     "pages.piece-staged",

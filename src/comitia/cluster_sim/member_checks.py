@@ -8,20 +8,26 @@ there with what any member has done before.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections import deque
-from collections.abc import Callable, Sequence
+from collections import Counter, defaultdict, deque
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any
 
+from comitia.cluster_sim.hooks import HostObserver
 from comitia.cluster_sim.world import World
 from comitia.engine.executor import Executor
 from comitia.engine.messages import EngineCommand, encode
 from comitia.kernel import Read, Request, Slot
 from comitia.kernel.coverage_marks import mark
-from comitia.kernel.stable_state import StableCodec, Values
+from comitia.kernel.stable_state import Values
+from comitia.machines.reply import Reply
+from comitia.machines.state_machine import Command
 from comitia.node.host import Host
+from comitia.service.batching.pending import PendingBatch
 
+BatchId = tuple[int, int, int]
+"""The origin, the incarnation and the sequence number of a batch."""
+REPEATED_READS = 30
 DIGEST_SLOTS = 50
 """The members' states are compared at every slot that is a multiple of this."""
 
@@ -37,6 +43,23 @@ class ClusterHistory:
     """The first digest of the memory or the files at a slot, and who had it on which occasion."""
     stable: dict[int, deque[Values]] = field(default_factory=dict)
     """Each member's last durable state, followed by those that are on their way to its disk."""
+    synced: dict[int, bytearray] = field(default_factory=lambda: defaultdict(bytearray))
+    """All changes that each member has made durable, encoded."""
+    replicated: Slot = 0
+    """The last slot whose value was looked for in `synced`."""
+    calls: dict[BatchId, PendingBatch] = field(default_factory=dict)
+    """The clients' commands for which each batch stands; they may get several numbers."""
+    copies: Counter[BatchId] = field(default_factory=Counter)
+    """How many copies of each batch were sent, and not refused."""
+    refused: set[PendingBatch] = field(default_factory=set)
+    executed: dict[PendingBatch, Slot] = field(default_factory=dict)
+    replies: dict[BatchId, bytes] = field(default_factory=dict)
+    reads: deque[Command] = field(default_factory=lambda: deque(maxlen=REPEATED_READS))
+    """The latest reads of clients."""
+    answers: dict[Slot, list[tuple[Command, Reply]]] = field(default_factory=dict)
+    """The replies to `reads` at the slot of each snapshot."""
+    lease_ends_s: dict[tuple[bytes, int], float] = field(default_factory=dict)
+    """The true time until which each renewal of a lease must last."""
     wiped: set[int] = field(default_factory=set)
     """The members that have lost their disks."""
     suspect: set[int] = field(default_factory=set)
@@ -49,12 +72,12 @@ class ClusterHistory:
         return self.applied[bisect_right(self.applied, (time_s, 0)) - 1][1]
 
 
-class MemberChecks:
+class MemberChecks(HostObserver):
     """Checks one `Host`, from before its start."""
 
     def __init__(self, world: World, history: ClusterHistory, host: Host) -> None:
-        self._world, self._history, self._host = world, history, host
-        self._process = world.running
+        super().__init__(world, host)
+        self._history = history
         self._reads: dict[int, Slot] = {}  # the least read index that each request may get
         application = host.application
         self._after(application, "apply", self._applied)
@@ -63,25 +86,8 @@ class MemberChecks:
         self._after(application, "snapshot", self._saved)
         self._after(application, "checkpoint", self._saved)
         self._after(host, "_restore", self._restored)
-        self._after(host.storage, "recover", self._recovered)
         self._after(host.repair, "update", self._reported)
         self._after(host.file_checks, "note_damage", self._found_damage)
-        vars(host.storage)["commit"] = partial(self._commit, host.storage.commit)
-
-    def _after(self, owner: object, name: str, check: Callable[..., None]) -> None:
-        """Call `check` with the result and the arguments of each call of a method of `owner`."""
-        method = getattr(owner, name)
-
-        def checked(*arguments: Any, **options: Any) -> Any:
-            result = method(*arguments, **options)
-            if self._process.alive:
-                check(result, *arguments)
-            return result
-
-        setattr(owner, name, checked)
-
-    def _fail(self, invariant: str, text: str) -> None:
-        self._world.fail(invariant, f"n{self._host.id} {text}")
 
     # -- the log --
 
@@ -147,33 +153,6 @@ class MemberChecks:
     def _found_damage(self, _: None, found: object) -> None:
         if self._host.id not in self._history.suspect:
             self._fail("no-alarms", f"reports damage that no fault has caused: {found}")
-
-    # -- the write-ahead log --
-
-    def _commit(
-        self, commit: Callable[..., None], values: Values, done: Callable[[], None]
-    ) -> None:
-        states = self._history.stable.setdefault(self._host.id, deque([()]))
-        states.append(values)
-
-        def durable() -> None:
-            if self._process.alive:
-                states.popleft()
-            done()
-
-        commit(values, durable)
-
-    def _recovered(self, values: Values | None) -> None:
-        codec, id = StableCodec(type(self._host.node)), self._host.id
-
-        def encoded(state: Values | None) -> bytes:
-            return codec.difference(None, state) if state else b""
-
-        if encoded(values) not in map(encoded, self._history.stable.get(id, [values])):
-            self._fail(
-                "durable-state", "has recovered neither its last synced state nor a later one"
-            )
-        self._history.stable[id] = deque([values or ()])
 
 
 def check_engine_results(world: World) -> None:

@@ -118,6 +118,9 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
         if kind in settings.faults and rng.random() < 0.5:
             at_s = round(settings.seconds * rng.uniform(0.6, 1), 3)
             faults.append(Fault(at_s, kind, FAULTS[kind].lasts_s[0], rng.getrandbits(32)))
+    if "lag" in settings.faults and rng.random() < 0.7:  # under other faults, too little is written
+        lasts_s = round(rng.uniform(*FAULTS["lag"].lasts_s), 3)
+        faults.append(Fault(settings.seconds, "lag", lasts_s, rng.getrandbits(32)))
     share = rng.choice(SHARES)
     flooded = any(fault.kind == "flood" for fault in faults)
     hardware = Hardware(

@@ -23,8 +23,10 @@ from typing import Any, NoReturn
 import structlog
 
 from comitia.cluster_sim import sqlite_vfs
+from comitia.cluster_sim.aiming import hurry_at_marks
 from comitia.cluster_sim.application_faults import PREFIX
 from comitia.cluster_sim.cluster import SimulatedCluster
+from comitia.cluster_sim.durability_checks import check_renames
 from comitia.cluster_sim.faults import FaultInjector
 from comitia.cluster_sim.invariants import Monitor, check_replicas, report_violations
 from comitia.cluster_sim.member_checks import check_engine_results
@@ -49,6 +51,8 @@ Scenario = Callable[[SimulatedCluster], Awaitable[None]]
 LARGE_BYTES = 4 << 10
 CLIENT_SHARE = 0.5
 """The probability that a client of the workload takes part in a run."""
+BUSY_STEPS = 250
+"""After this many steps of its clients, a run hurries them less, to save processor time."""
 RELAX_S = 2.0
 """The drawn limits of the log end this long after the time in which faults begin."""
 LIMIT_S = 3600.0
@@ -128,8 +132,9 @@ def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> Run
             stream.flush()  # otherwise both processes would write what is buffered
         with warnings.catch_warnings():  # the child uses no lock of this process's other threads
             warnings.simplefilter("ignore", DeprecationWarning)
-            child = os.fork()
+            parent, child = os.getpid(), os.fork()
         if child == 0:
+            _end_with(parent)
             tempfile.tempdir = str(directory)  # no finalizer will remove temporary files
             _in_child(partial(_run, protocol, plan, scenario, directory), answer.fileno(), plan)
         try:
@@ -175,6 +180,17 @@ def _in_child(work: Callable[[], RunResult], answer: int, plan: Plan) -> NoRetur
         for stream in (sys.stdout, sys.stderr):
             stream.flush()
         os._exit(code)
+
+
+def _end_with(parent: int) -> None:
+    """Exit soon after the process `parent`, because a campaign waits for the pipes of both."""
+
+    def check(number: int, frame: object) -> None:
+        if os.getppid() != parent:
+            os._exit(1)
+
+    signal.signal(signal.SIGVTALRM, check)
+    signal.setitimer(signal.ITIMER_VIRTUAL, 0.1, 0.1)
 
 
 def _stop_busy_run(number: int, frame: object) -> None:
@@ -262,6 +278,10 @@ async def _main(
     if scenario is None:
         cluster.checks_members = True
         check_engine_results(cluster.world)
+        check_renames(cluster.world)
+        if workload is not None:
+            cluster.hurry_clients = partial(_hurry, workload)
+            hurry_at_marks(cluster)
         asyncio.get_running_loop().call_later(plan.seconds + RELAX_S, cluster.relax)
     for id in cluster.ids:
         cluster.start(id)
@@ -297,6 +317,11 @@ async def _main(
         monitor.check()
         await monitor.check_drained()
     await check_replicas(cluster)
+
+
+def _hurry(workload: TortureWorkload, steps: int) -> None:
+    for client in workload.clients:
+        client.hurry(steps if workload.results.answered < BUSY_STEPS else 1)
 
 
 def _capture_logs(world: World) -> None:

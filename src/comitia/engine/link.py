@@ -32,6 +32,8 @@ from comitia.system.periodic import PeriodicTimer
 from comitia.system.watchdog import CHECK_S, Watchdog
 
 Receiver = Callable[[ToMember], None]
+LATENCY_S = 0.0
+"""The simulator lets an engine without a process answer up to this much later."""
 
 
 class Link(Protocol):
@@ -191,11 +193,14 @@ class InProcessLink:
         loop.call_soon(self.poll, 0)
 
     def send(self, messages: Sequence[ToEngine]) -> None:
+        is_due = bool(self._answers)
         for message in messages:
             self._engine.handle(decode_to_engine(encode(message)))
         self._engine.check_files()
-        if self._loop is not None:
+        if self._loop is not None and not LATENCY_S:
             self._loop.call_soon(self.poll, 0)
+        elif self._loop is not None and not is_due:
+            self._loop.call_later(LATENCY_S * random.random() ** 4, self.poll, 0)
 
     def poll(self, timeout_s: float) -> None:
         while self._answers:

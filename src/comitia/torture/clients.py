@@ -12,6 +12,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from comitia.clients.errors import (
     IndeterminateOutcome,
+    RequestError,
     RequestRefused,
     SessionExpiredError,
     UnexpectedReply,
@@ -80,6 +81,16 @@ async def with_retries(request: Callable[[], Awaitable[T]]) -> T:
     raise IndeterminateOutcome(f"no answer in {ATTEMPTS} attempts")
 
 
+async def all_of(requests: Iterable[Awaitable[T]]) -> list[T]:
+    """Await `requests` concurrently.  If any fail, raise the gravest error once all have ended."""
+    tasks = [*map(asyncio.ensure_future, requests)]
+    for outcome in await asyncio.gather(*tasks, return_exceptions=True):
+        expected = isinstance(outcome, RequestError) and not isinstance(outcome, UnexpectedReply)
+        if isinstance(outcome, BaseException) and not expected:
+            raise outcome
+    return [task.result() for task in tasks]
+
+
 class ConnectionAPI(Protocol):
     """A client's connection to the cluster.  A request that fails raises RequestError."""
 
@@ -121,6 +132,8 @@ class WorkloadClient(Generic[C]):
     def __init__(self, connection: C, results: WorkloadResults, number: int, rng: Random) -> None:
         self.connection, self.results, self.number, self.rng = connection, results, number, rng
         self.finished: Callable[[], bool] = lambda: False
+        self._hurried = 0  # the number of pauses to skip
+        self._pausing: asyncio.Future[None] | None = None
 
     async def run(self, finished: Callable[[], bool]) -> None:
         """Repeat `step`, with random pauses, until `finished` returns true."""
@@ -136,7 +149,24 @@ class WorkloadClient(Generic[C]):
                 self.results.report("replies", str(error))
             except IndeterminateOutcome:
                 self.results.unknown += 1
-            await asyncio.sleep(self.rng.random() * self.pause_s)
+            await self.pause(self.rng.random() * self.pause_s)
+
+    async def pause(self, seconds: float) -> None:
+        """Wait for `seconds`, or until `hurry` is called."""
+        loop = asyncio.get_running_loop()
+        self._pausing = loop.create_future()
+        timer = loop.call_later(0 if self._hurried else seconds, self.hurry, 0)
+        try:
+            await self._pausing
+        finally:
+            timer.cancel()
+        self._hurried = max(0, self._hurried - 1)
+
+    def hurry(self, steps: int) -> None:
+        """End the present pause, and take the next `steps` without one."""
+        self._hurried = max(self._hurried, steps)
+        if self._pausing is not None and not self._pausing.done():
+            self._pausing.set_result(None)
 
     async def step(self) -> None:
         """Perform one operation.  Raises RequestError."""

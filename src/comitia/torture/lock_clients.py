@@ -140,6 +140,24 @@ class LeaseHolder(WorkloadClient[LockSessionAPI]):
             await asyncio.sleep(0 if last else pause_s)
 
 
+class LateRenewer(WorkloadClient[LockSessionAPI]):
+    """Uses up the time that its session was promised, and renews it around the deadline."""
+
+    async def step(self) -> None:
+        session, name = self.connection, f"late{self.rng.getrandbits(40)}"
+        try:
+            await session.acquire(name, str(self.number))
+            while not self.finished():
+                await asyncio.sleep(self.rng.uniform(0, TTL_S / 8))
+                await session.renew()  # a member may answer one that follows so soon by itself
+                due_s = session.valid_until_s + self.rng.choice((-0.02, -0.02, TTL_S / 8))
+                while (left_s := due_s - time.monotonic()) > 0 and not self.finished():
+                    await asyncio.sleep(min(left_s, 0.25))
+                await session.renew()
+        finally:
+            session.abandon()
+
+
 class LockObserver(WorkloadClient[LockSessionAPI]):
     """Looks up the current lock holder or leader, and records it in the lock history."""
 
@@ -166,3 +184,4 @@ def add_lock_clients(pool: ClientPool, connect: Callable[[Random], LockSessionAP
         pool.add(3, LockContender, connect, name)
     pool.add(4, LeaseHolder, connect)
     pool.add(1, LockObserver, connect)
+    pool.add(2, LateRenewer, connect)

@@ -16,6 +16,7 @@ from comitia.system import time
 from comitia.torture.clients import ClientPool, LargeValueClient, with_retries
 from comitia.torture.couchdb.model import Json, Request
 from comitia.torture.couchdb.model_requests import CouchNamespace
+from comitia.torture.couchdb.revocations import RevocationClient
 from comitia.torture.couchdb_clients import Documents
 from comitia.torture.modelling.clients import NamespaceClient, add_model_clients, each_member
 from comitia.torture.modelling.namespace import Namespace
@@ -101,4 +102,5 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     namespaces = add_model_clients(pool, "couchdb", targets, CouchRequests, CouchNamespace)
     for member in each_member(pool, "couchdb"):
         pool.add(1, FeedFollower, partial(CouchClient, member), namespaces)
+    pool.add(1, RevocationClient, partial(CouchClient, targets), targets)
     pool.add(1, LargeValueClient, partial(Documents, targets), pool.large_bytes)

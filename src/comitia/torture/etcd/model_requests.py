@@ -37,8 +37,10 @@ class EtcdNamespace(EtcdModel):
         self._passwords: list[str] = []
 
     def audit(self) -> list[Request]:
+        logins = [(self._name, each) for each in self._passwords[-2:] if self._authenticates]
         return [
             Request("kv/range", self.everything),
+            *(Request("kv/range", half, login) for login in logins for half in self._halves),
             Request("auth/user/get", {"name": self._name}),
             Request("auth/role/get", {"role": self._name}),
             *(Request("lease/timetolive", {"ID": id, "keys": True}) for id in self.leases),
@@ -61,7 +63,7 @@ class EtcdNamespace(EtcdModel):
 
     def draw_write(self, rng: Random) -> Request:
         unprepared = self._authenticates and not (self.has_role and self.grants)
-        if rng.random() < (0.7 if unprepared else 0.1):
+        if rng.random() < (0.7 if unprepared else 0.25 if self._authenticates else 0.1):
             return Request(*self._change_of_rights(rng))
         free, login = rng.sample(self._keys, len(self._keys)), self._login(rng)
         match rng.randrange(16) if len(self.keys) > 3 else 0:

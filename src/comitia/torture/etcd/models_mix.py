@@ -114,7 +114,7 @@ class ExpiryClient(WorkloadClient[EtcdClient]):
 def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     """Add the clients of etcd's model to `pool`."""
     rng = Random(f"{pool.seed} etcd")
-    authenticates = rng.random() < 0.5
+    authenticates = rng.random() < 0.7
     tokens: Tokens = {}
     roots: list[EtcdClient] = []
     connect = partial(EtcdRequests, tokens)

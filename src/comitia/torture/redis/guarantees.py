@@ -7,18 +7,20 @@ A step uses new keys, so an unknown outcome only ends that step.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from random import Random
 from typing import Any
 
 from comitia.clients.errors import IndeterminateOutcome, RequestError
 from comitia.clients.streams import Targets
 from comitia.system import time
-from comitia.torture.clients import WorkloadClient, WorkloadResults
+from comitia.torture.clients import WorkloadClient, WorkloadResults, all_of
 from comitia.torture.redis.connection import Pipelines, plain, words
 from comitia.wire.redis.outcomes import outcome_of
 
 DELIVERY_S = 20.0
 """After the faults, a blocked client must get its element or lose its connection in this time."""
+BLOCK_S = 0.05
 CHANGES = {
     "SET $ 1": ("SET $ 1", "INCR $", "APPEND $ x", "SETBIT $ 20 1", "MSET $ 2 $2 2", "GETDEL $"),
     "RPUSH $ a b": ("LPOP $", "LSET $ 0 c", "LMOVE $ $2 LEFT LEFT", "BLPOP $ 1", "LTRIM $ 1 1"),
@@ -60,7 +62,10 @@ class GuaranteeClient(WorkloadClient[Pipelines]):
 
     async def step(self) -> None:
         self._key = f"guarantee:{self.rng.getrandbits(48):x}:"
-        checks = (self._watch, self._notification, self._expiry, self._wake_up, self._scan)
+        checks = (
+            self._watch, self._notification, self._expiry, self._wake_up, self._scan,
+            self._timeout, self._revocation, self._pipeline,
+        )  # fmt: skip
         try:
             await self.rng.choice(checks)()
         finally:
@@ -181,6 +186,63 @@ class GuaranteeClient(WorkloadClient[Pipelines]):
                 self.results.report("queue", f"{wait} got {reply} after {push}")
             return
         self.results.report("queue", f"{wait} still blocks after {push}")
+
+    async def _timeout(self) -> None:
+        """An element that arrives as a blocked client times out is either delivered or kept."""
+        waits, push = self.rng.choice([*WAKE_UPS.items()][:2])
+        wait = self.rng.choice(waits).replace(" 0", f" {BLOCK_S}")
+        await self._here("PING")
+        sent_s = time.monotonic()
+        await self._anywhere("DEL $")
+        round_s = time.monotonic() - sent_s
+
+        async def push_late() -> None:
+            await asyncio.sleep(BLOCK_S - round_s * self.rng.uniform(0, 2))
+            await self._anywhere(push)
+
+        for _ in range(4):
+            reply, _ = await all_of((self._here(wait), push_late()))
+            kept, _ = await self._anywhere("MULTI | DEL $ | DEL $3 | EXEC")
+            if kept == ("item" in str(reply)):
+                self.results.report("queue", f"{wait} got {reply}, and {kept} elements are left")
+
+    async def _revocation(self) -> None:
+        """A connection gets nothing that is written after its user has lost the right to it."""
+        wait, push, rule = self.rng.choice((
+            ("SUBSCRIBE $", "PUBLISH $ secret", "resetchannels"),
+            ("PSUBSCRIBE $*", "PUBLISH $ secret", "resetchannels"),
+            ("BLPOP $ 0", "RPUSH $ secret", None),  # as in Redis 7.0, it outlasts other changes
+        ))  # fmt: skip
+        revocation = f"ACL SETUSER $ {rule}" if rule and self.rng.randrange(2) else "ACL DELUSER $"
+        await self._anywhere("ACL SETUSER $ on >x ~$* &$* +@all")
+        await self._catch_up()
+        if await self._here("AUTH $ x") != b"OK":
+            return  # too many attempts
+        raw = await self.connection.connect()
+        raw.send(*words(wait.replace("$", self._key)))
+        await self._pause()
+        await self._anywhere(revocation)
+        await self._anywhere(push)
+        with contextlib.suppress(OSError):
+            while "secret" not in str(await raw.receive(1, 0.5)):
+                pass
+            self.results.report("rights", f"{wait} gets a secret after {revocation}")
+
+    async def _pipeline(self) -> None:
+        """Commands that do not wait for each other's replies take effect in order, and once."""
+        raw, count = await self.connection.connect(), 6
+        for number in range(count):
+            raw.send(*words(f"RPUSH {self._key} {number}"))
+            await asyncio.sleep(self.rng.uniform(0, 0.002))
+        try:
+            replies = plain(await raw.receive(count, 3))
+        except OSError as error:
+            raise IndeterminateOutcome(str(error)) from error
+        found = [*map(int, await self._anywhere("LRANGE $ 0 -1"))]
+        lengths = {number: each for number, each in enumerate(replies) if isinstance(each, int)}
+        placed = all(found[length - 1 : length] == [number] for number, length in lengths.items())
+        if found != sorted({*found}) or not placed:
+            self.results.report("queue", f"a pipeline got {replies}, and has pushed {found}")
 
     async def _scan(self) -> None:
         """A scan returns each element that exists throughout, while others come and go."""

@@ -48,5 +48,10 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     """Add the clients of Redis' model to `pool`."""
     add_model_clients(pool, "redis", targets, RedisRequests, partial(RedisNamespace, pool.seed))
     for member in each_member(pool, "redis"):
-        pool.add(3, GuaranteeClient, partial(Pipelines, member), partial(pool.members, "redis"))
+        pool.add(
+            9 // pool.nodes or 1,
+            GuaranteeClient,
+            partial(Pipelines, member),
+            partial(pool.members, "redis"),
+        )
     pool.add(1, LargeValueClient, partial(RedisClient, targets), pool.large_bytes)

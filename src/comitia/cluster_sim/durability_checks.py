@@ -1,0 +1,97 @@
+"""Checks that what a member relies on is durable, so that no power loss has to hit the gap."""
+
+from __future__ import annotations
+
+import os
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from comitia.cluster_sim.hooks import HostObserver, intercept
+from comitia.cluster_sim.member_checks import ClusterHistory
+from comitia.cluster_sim.world import World
+from comitia.kernel import Slot
+from comitia.kernel.stable_state import StableCodec, Values
+from comitia.node.host import Host
+from comitia.node.storage import datadir
+from comitia.node.storage.snapshots import files_path, snapshot_path
+
+
+class DurabilityChecks(HostObserver):
+    """Checks the storage of one `Host`, from before its start."""
+
+    def __init__(self, world: World, history: ClusterHistory, host: Host) -> None:
+        super().__init__(world, host)
+        self._history, self._codec = history, StableCodec(type(host.node))
+        self._begun = self._ended = 0  # the numbers of commits
+        intercept(host.storage, "commit", self._commit)
+        self._after(host.storage, "recover", self._recovered)
+        self._after(host.compaction, "done", self._compacted)
+        if host.protocol.name == "raft":  # others have flexible quorums, or recover from peers
+            self._after(host.application, "apply", self._applied)
+
+    def _commit(
+        self, commit: Callable[..., None], values: Values, done: Callable[[], None]
+    ) -> None:
+        states = self._history.stable.setdefault(self._host.id, deque([()]))
+        states.append(values)
+        number = self._begun = self._begun + 1
+
+        def durable() -> None:
+            if self._process.alive:
+                self._ended += 1
+                if number != self._ended:
+                    self._fail("durable-state", "releases a turn before an earlier one is synced")
+                self._note_synced(states.popleft(), values)
+            done()
+
+        commit(values, durable)
+
+    def _note_synced(self, old: Values | None, new: Values) -> None:
+        self._history.synced[self._host.id] += self._codec.difference(old or None, new) or b""
+
+    def _recovered(self, values: Values | None) -> None:
+        def encoded(state: Values | None) -> bytes:
+            return self._codec.difference(None, state) if state else b""
+
+        id = self._host.id
+        if encoded(values) not in map(encoded, self._history.stable.get(id, [values])):
+            self._fail(
+                "durable-state", "has recovered neither its last synced state nor a later one"
+            )
+        self._history.stable[id] = deque([values or ()])
+        self._history.synced[id] += encoded(values)
+
+    def _applied(self, _: None, slot: Slot, value: bytes) -> None:
+        history = self._history
+        if slot > history.replicated:
+            history.replicated = slot
+            holders = [id for id, synced in history.synced.items() if synced.rfind(value) >= 0]
+            # During a change of members, the value may have been decided by one voter less.
+            if len(holders) < (len(self._host.view.voters) + 1) // 2:
+                self._fail("durable-state", f"applies slot {slot}, synced only by {holders}")
+
+    def _compacted(self, _: None, slot: Slot) -> None:
+        disk = self._process.machine.disk
+        assert disk is not None
+        directory = disk.directory / datadir.SNAPSHOTS
+        for path in (snapshot_path(directory, slot), files_path(directory, slot)):
+            if path.exists() and (lost := disk.unsynced(path, with_name=True)):
+                self._fail("durable-files", f"has dropped its log, but {lost} is not synced")
+
+
+def check_renames(world: World) -> None:
+    """From now on, check that members sync a file before they give it its final name."""
+
+    def checked(rename: Callable[..., None], source: Path, target: Path, **options: Any) -> None:
+        process, disk = world.running, world.running.machine.disk
+        old, new = Path(source), Path(target)
+        # A move to another directory sets a damaged file aside, and a reboot voids the clock.
+        matters = process.alive and old.parent == new.parent and new.name != datadir.CLOCK
+        if matters and disk and (lost := disk.unsynced(old, with_name=False)):
+            text = f"renames {source} to {target}, but {lost} is not synced"
+            world.fail("durable-files", f"{process.machine.name} {text}")
+        rename(source, target, **options)
+
+    intercept(os, "rename", checked)

@@ -1,0 +1,159 @@
+"""Faults that force what is legal but rare between members, as FoundationDB's BUGGIFY does."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from comitia.cluster_sim.aiming import strike_at_event
+from comitia.cluster_sim.data_faults import DataInjection
+from comitia.cluster_sim.hooks import intercept
+from comitia.cluster_sim.injection import COMPACTION_S, REPEATED
+from comitia.kernel import Compact, Propose, Read, Request, replace
+from comitia.kernel.coverage_marks import mark
+from comitia.machines.state_machine import Command, LeaseOwner
+from comitia.node.host import Host
+from comitia.service.replicated import ReplicatedService
+
+WAIT_S, POLL_S = 3.0, 0.005
+"""How long a fault waits for an election or a snapshot, and how often it looks."""
+
+
+class ForcedInjection(DataInjection):
+    """Adds the faults that follow the cluster's progress, or reach into the members."""
+
+    _over = False
+
+    def _meanwhile(self, owner: object, name: str, wrapper: Callable[..., Any]) -> None:
+        """Intercept a method until `_over` is set."""
+
+        def call(method: Callable[..., Any], *arguments: Any) -> Any:
+            return method(*arguments) if self._over else wrapper(method, *arguments)
+
+        intercept(owner, name, call)
+
+    async def _until(self, condition: Callable[[], object], poll_s: float = POLL_S) -> None:
+        deadline_s = self._cluster.world.now + WAIT_S
+        while not condition() and self._cluster.world.now < deadline_s:
+            await asyncio.sleep(poll_s)
+
+    def _another_leads(self) -> bool:
+        return self._cluster.leader() in self._others
+
+    async def rush(self) -> None:
+        self._cluster.hurry_clients(6)
+
+    async def failovers(self) -> None:
+        cluster, rng = self._cluster, self._rng
+        for _ in range(rng.randint(2, 3)):
+            self._victim = cluster.leader() or self._victim
+            cluster.hurry_clients(1)
+            await asyncio.sleep(rng.choice((0, 0.003, 0.03)) * rng.random())
+            self._note([self._victim])
+            with cluster.isolate(self._victim):
+                await self._until(self._another_leads, POLL_S / 5)
+                if rng.random() < 0.5:  # meanwhile the old leader may believe that it still leads
+                    cluster.hurry_clients(1)
+                    await self._last()
+                if rng.random() < 0.5:
+                    self._drop_messages()
+
+    async def lag(self) -> None:
+        cluster, rng = self._cluster, self._rng
+        if not self._others:
+            return
+        self._note([self._victim])
+        cluster.hurry_clients(1)
+        await asyncio.sleep(rng.choice((0.003, 0.1)) * rng.random())
+        inbound = cluster.cut(*((id, self._victim) for id in self._others))
+        follows = self._another_leads()
+        with inbound if follows and rng.random() < 0.5 else cluster.isolate(self._victim):
+            await self._leave_behind()
+        if rng.random() < REPEATED:
+            await self._interrupt_transfer()
+        await cluster.wait_until_healthy()
+        self._over = True
+        if rng.random() < REPEATED:
+            cluster.lose_power(self._victim)
+            await self._down([self._victim], self._kill)
+
+    async def _leave_behind(self) -> None:
+        """Let the others execute commands and drop their logs, while the victim is cut off."""
+        cluster = self._cluster
+        await self._until(self._another_leads)
+        cluster.hurry_clients(3)
+        await self._last()
+        hosts = [host for id, host in cluster.hosts().items() if id != self._victim]
+        slot = max((host.applied for host in hosts), default=0)
+        for host in hosts:
+            self._meanwhile(host, "request", _without_trailing_log)
+            host.compaction.laggards.give_up()
+        self._compact(cluster.ids)
+        await asyncio.sleep(COMPACTION_S / 2)
+        await self._until(lambda: any(host.snapshot_slot >= slot for host in hosts))
+        self._drop_messages()
+
+    async def _interrupt_transfer(self) -> None:
+        cluster, victim = self._cluster, self._victim
+        if self._rng.random() < 0.5:
+            await self._interrupt_recovery()
+            return
+        with contextlib.ExitStack() as cuts:
+
+            def cut(id: int) -> None:
+                cuts.enter_context(cluster.isolate(id))
+
+            if await strike_at_event(cluster, [victim], self._rng, cut, "transfer.begun"):
+                await self._leave_behind()
+
+    async def refusals(self) -> None:
+        rng = self._rng
+
+        def request(host: Host, submit: Callable[[Request], None], request: Request) -> None:
+            of_clients = isinstance(request, Propose | Read) and getattr(request, "token", 0) >= 0
+            if not of_clients or rng.random() < 0.7:
+                submit(request)
+            elif rng.random() < 0.7:  # otherwise it is lost, as with a leader that is deposed
+                host.refused(request, "a fault")
+
+        def receive(handle: Callable[[int, bytes], None], source: int, payload: bytes) -> None:
+            if rng.random() < 0.85:
+                handle(source, payload)
+
+        self._note(hosts := self._cluster.hosts())
+        for host in hosts.values():
+            self._meanwhile(host, "request", partial(request, host))
+            self._meanwhile(host.application, "application_message", receive)
+        self._cluster.hurry_clients(2)
+        await self._last()
+        self._over = True
+
+    async def stale_expiry(self) -> None:
+        if (host := self._cluster.hosts().get(self._victim)) is None:
+            return
+        service = host.application
+        assert isinstance(service, ReplicatedService)
+        machine = service.machine
+        assert isinstance(machine, LeaseOwner)
+        expiries: dict[bytes, tuple[int, Command | None]] = {}
+
+        def renewed(method: Callable[[], Sequence[tuple[bytes, int, int]]]) -> object:
+            for name, renewal, _ in (leases := method()):
+                earlier, command = expiries.get(name, (0, None))
+                if command and earlier < renewal:
+                    mark("lease.expiry-overtaken")
+                    service.write([command], sum(map(len, command)), lambda replies: None)
+                expiries[name] = renewal, machine.expire(name, renewal)
+            return leases
+
+        self._note([self._victim])
+        self._meanwhile(machine, "renewed", renewed)
+        await self._last()
+        self._over = True
+
+
+def _without_trailing_log(submit: Callable[[Request], None], request: Request) -> None:
+    submit(replace(request, trailing=False) if isinstance(request, Compact) else request)

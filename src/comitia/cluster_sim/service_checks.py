@@ -1,0 +1,130 @@
+"""Checks what the service layer promises to every front end, for each batch, read and lease."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from comitia.cluster_sim.hooks import HostObserver
+from comitia.cluster_sim.member_checks import BatchId, ClusterHistory
+from comitia.cluster_sim.world import World
+from comitia.kernel import Slot
+from comitia.machines.exactly_once import Batch, decode_raw_batch
+from comitia.machines.reply import Reply, pack_replies
+from comitia.node.host import Host
+from comitia.service.batching.pending import InFlightBatch, PendingBatch
+from comitia.service.lease_expiry import LeaseExpiry
+from comitia.service.outcome import NotExecuted
+from comitia.service.replicated import ReplicatedService
+
+PURE_READERS = (b"etcd", b"zookeeper")
+"""The state machines whose reads depend on nothing but the replicated state."""
+
+
+class ServiceChecks(HostObserver):
+    """Checks the `ReplicatedService` of one `Host`, from before its start."""
+
+    def __init__(self, world: World, history: ClusterHistory, host: Host) -> None:
+        super().__init__(world, host)
+        service = host.application
+        assert isinstance(service, ReplicatedService)
+        self._history, self._service = history, service
+        self._least: dict[PendingBatch, Slot] = {}  # the slot that each group of reads must see
+        self._ids: dict[PendingBatch, BatchId] = {}
+        self._after(service, "read", self._read_queued)
+        self._after(service, "sync", self._read_queued)
+        self._after(service, "_execute", self._read_executed)
+        self._after(service, "snapshot", self._repeat_reads)
+        self._after(service, "checkpoint", self._repeat_reads)
+        self._after(host, "_restore", self._repeat_reads)
+        self._after(service, "_fail", self._failed)
+        self._after(service.sessions, "execute", self._executed)
+        self._after(service.sessions, "encode", self._copy_made)
+        self._after(service._proposals, "_send", self._sent)
+        self._after(service._proposals, "refused", self._copy_refused)
+        self._after(service._proposals, "_on_refused", self._check_withdrawable)
+        if isinstance(service.leases, LeaseExpiry):
+            self._after(service.machine, "renewed", self._renewed)
+            self._after(service.leases._deadlines, "over", self._ran_out)
+
+    # -- reads --
+
+    def _read_queued(self, *_: object) -> None:
+        self._least[self._service._reads] = self._history.applied_by(self._world.now)
+
+    def _read_executed(self, _: None, reads: PendingBatch) -> None:
+        if (slot := self._host.applied) < (least := self._least.pop(reads, 0)):
+            self._fail("fresh-reads", f"reads at slot {slot}, but {least} was applied before")
+        self._history.reads += (each for each in reads.commands if each[0] in PURE_READERS)
+
+    def _repeat_reads(self, *_: object) -> None:
+        """Compare replies across a snapshot: unlike a digest, they depend on indexes and caches."""
+        history, slot, machine = self._history, self._host.applied, self._service.machine
+        if self._host.repair.damaged or self._service.stalled:
+            return
+        if slot not in history.answers:
+            history.answers[slot] = [(each, machine.read([each])) for each in history.reads]
+            return
+        for command, first in history.answers[slot]:
+            if (own := machine.read([command])) != first:
+                text = f"answers {command!r:.300} at slot {slot} with {own!r:.300}"
+                self._fail("equal-results", f"{text}, not {first!r:.300}")
+
+    # -- batches --
+
+    def _id(self, outgoing: InFlightBatch) -> BatchId:
+        return self._host.id, self._service._proposals._incarnation, outgoing.sequence
+
+    def _sent(self, _: None, outgoing: InFlightBatch) -> None:
+        self._ids[outgoing.pending] = id = self._id(outgoing)
+        self._history.calls[id] = outgoing.pending
+
+    def _copy_made(self, _: bytes, batch: Batch) -> None:
+        self._history.copies[batch.origin, batch.incarnation, batch.sequence] += 1
+
+    def _copy_refused(self, _: None, value: bytes) -> None:
+        if batch := decode_raw_batch(value):
+            self._history.copies[batch.origin, batch.incarnation, batch.sequence] -= 1
+
+    def _check_withdrawable(self, *_: object) -> None:
+        """A timeout would now report each batch without copies as not executed."""
+
+        def check() -> None:
+            for outgoing in self._service._proposals.batches:
+                if not outgoing.copies and self._history.copies[id := self._id(outgoing)] > 0:
+                    self._fail("refusals", f"takes batch {id} for refused, but one copy is not")
+
+        self._process.call_soon(check)  # a refusal by this member itself is not counted yet
+
+    def _failed(self, _: None, pending: PendingBatch, outcome: object) -> None:
+        if isinstance(outcome, NotExecuted):
+            self._history.refused.add(pending)
+            if pending in self._history.executed:
+                self._fail("refusals", f"refuses batch {self._ids[pending]} after its execution")
+
+    def _executed(self, replies: Sequence[Reply], batch: Batch, *_: object) -> None:
+        history, host = self._history, self._host
+        id = batch.origin, batch.incarnation, batch.sequence
+        pending = history.calls[id]
+        if pending in history.refused:
+            self._fail("refusals", f"executes batch {id}, whose clients got a refusal")
+        if (slot := history.executed.setdefault(pending, host.applied)) != host.applied:
+            self._fail("exactly-once", f"executes batch {id} after slots {slot} and {host.applied}")
+        if host.id not in history.altered and not (host.repair.damaged or self._service.stalled):
+            own = pack_replies([replies])
+            if (first := history.replies.setdefault(id, own)) != own:
+                text = f"answers {[*batch.commands]!r:.300} with {own!r:.300}, not {first!r:.300}"
+                self._fail("equal-results", text)
+
+    # -- leases --
+
+    def _renewed(self, leases: Sequence[tuple[bytes, int, int]]) -> None:
+        ends = self._history.lease_ends_s
+        for name, renewal, ttl_ms in leases:
+            end_s = self._world.now + (ttl_ms - 1) / 1000  # members count whole milliseconds
+            ends[name, renewal] = min(end_s, ends.get((name, renewal), end_s))
+
+    def _ran_out(self, leases: Sequence[tuple[bytes, int]], *_: object) -> None:
+        """Followers are checked too, because any of them could lead now."""
+        for lease in leases:
+            if (early_s := self._history.lease_ends_s[lease] - self._process.now) > 0:
+                self._fail("lease-term", f"would end lease {lease[0]!r} {early_s:.3f} s early")
