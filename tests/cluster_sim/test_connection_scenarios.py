@@ -101,3 +101,21 @@ def test_a_member_that_is_still_starting_refuses_a_new_memory_limit(simulated) -
             await redis_at(cluster, 1).execute(b"CONFIG", b"SET", b"maxmemory", b"1gb")
 
     simulated(scenario, seeds=1)
+
+
+@pytest.mark.parametrize("wait", [b"SUBSCRIBE k", b"BLPOP k 0"])
+def test_a_revocation_reaches_a_command_that_waits_for_its_member_to_catch_up(simulated, wait):
+    async def scenario(cluster):
+        leader = cluster.leader()
+        admin, behind = redis_at(cluster, leader), leader % 3 + 1
+        await admin.execute(*b"ACL SETUSER bob on >x ~k &k +@all".split())
+        bob = await RedisConnection.open(cluster.address("redis", behind), 5)
+        await bob.execute([b"EXISTS", b"k"])
+        assert await bob.execute([b"AUTH", b"bob", b"x"]) == [b"OK"]
+        with cluster.isolate(behind):
+            bob.send(wait.split())
+            await admin.execute(*b"ACL SETUSER bob resetkeys resetchannels".split())
+            await admin.execute(b"RPUSH", b"k", b"secret")
+        assert "NOPERM" in str(await bob.receive(1, 5))
+
+    simulated(scenario, seeds=1)

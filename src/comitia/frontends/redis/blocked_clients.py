@@ -181,9 +181,13 @@ class BlockedClients:
 
         If its command is in flight, the removal happens when the reply arrives.
         """
-        waiter.end = []
+        self.cancel(waiter, [])
+
+    def cancel(self, waiter: BlockedClient, reply: Replies) -> None:
+        """Like `end`, but make no further attempt to get the client an element."""
+        waiter.end = reply
         if not waiter.executing:
-            self._finish(waiter, [])
+            self._finish(waiter, reply)
 
     def _finish(self, waiter: BlockedClient, replies: Replies) -> None:
         waiter.ended = True

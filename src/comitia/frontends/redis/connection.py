@@ -403,6 +403,7 @@ class RedisConnection(ClientState):
         """Take no more commands, and close once those in flight are answered."""
         if self.server.pause.leave(self):
             self.busy = False
+        self.server.subscriptions.leave(self)  # its user may have lost the right to them
         super().finish()
 
     def _hang_up(self) -> None:

@@ -226,7 +226,7 @@ class AccessControl:
         if waiter is None or not connection.restricted:
             return
         if (denial := self.forbids(connection, waiter.command, waiter.args)) is not None:
-            self._server.blocked.end(waiter, [denial])
+            self._server.blocked.cancel(waiter, [denial])
 
     def set_users(self, users: Users) -> None:
         """Replace the replicated users, and apply the new permissions to all clients."""

@@ -62,6 +62,11 @@ def _subscribe_command(kind: bytes) -> Callable[[ClientState, Args], Action]:
                 return reply
             if connection.id not in connection.server.connections:
                 return reply
+            if connection.restricted:  # the rights may have changed while the member caught up
+                command = connection.server.table.get(args[0].upper())
+                assert command is not None
+                if denial := connection.server.access.forbids(connection, command, args):
+                    return denial
             confirmations: list[Reply] = []
             for name in args[1:]:
                 subscriptions.add(connection, kind, name)
