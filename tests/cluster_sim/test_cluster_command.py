@@ -58,6 +58,7 @@ def test_a_campaign_resumes_where_it_has_ended(tmp_path) -> None:
 @pytest.mark.slow
 def test_a_failing_seed_is_shrunk_and_explained(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wal, "_sync", lambda fd: None)
+    monkeypatch.setattr("comitia.cluster_sim.disk.Disk.unsynced", lambda *_, **__: None)  # no hint
     words = "--door redis --faults blackout --nodes 3 --seconds 6"
     seed, result = next(
         (seed, result)

@@ -211,9 +211,9 @@ class GuaranteeClient(WorkloadClient[Pipelines]):
         wait, push, rule = self.rng.choice((
             ("SUBSCRIBE $", "PUBLISH $ secret", "resetchannels"),
             ("PSUBSCRIBE $*", "PUBLISH $ secret", "resetchannels"),
-            ("BLPOP $ 0", "RPUSH $ secret", None),  # as in Redis 7.0, it outlasts other changes
+            ("BLPOP $ 0", "RPUSH $ secret", "resetkeys"),
         ))  # fmt: skip
-        revocation = f"ACL SETUSER $ {rule}" if rule and self.rng.randrange(2) else "ACL DELUSER $"
+        revocation = f"ACL SETUSER $ {rule}" if self.rng.randrange(2) else "ACL DELUSER $"
         await self._anywhere("ACL SETUSER $ on >x ~$* &$* +@all")
         await self._catch_up()
         if await self._here("AUTH $ x") != b"OK":
