@@ -18,6 +18,7 @@ RARE = {
     "lease.expiry-overtaken",
     "lease.renewal-overtakes",
     "member.replaced-after-lost-disk",
+    "member.stopped-by-damage",
     "pages.piece-staged",
     "pages.torn-journal",
     "sql.entry-in-pieces",
@@ -30,7 +31,7 @@ RARE = {
     "wal.disk-full",
     "wal.disk-hangs",
 }
-"""Fewer than about one seed in ten reaches these, so 100 seeds may miss one after any change."""
+"""Fewer than about one seed in ten reaches these, so CI's seeds may miss one after any change."""
 _CALL = re.compile(rb' mark\("([\w-]+\.[\w.-]+)"\)')
 
 

@@ -41,10 +41,14 @@ UNIFORM: Table = {
 KEPT_LOG = _options("trailing_bytes", 0, 256, 1024, 4096)
 """Drawn whenever anything is: the log behind a snapshot must be smaller than the log's limit."""
 VISIBLE: Table = {
+    "couchdb_quota_bytes": (1 << 20,),
     "etcd_auto_compaction_retention": ("1s", "0"),
     "etcd_max_request_bytes": (2048,),
     "etcd_max_txn_ops": (4,),
     "etcd_quota_bytes": (32 << 10, 1 << 20),
+    "redis_quota_bytes": (1 << 20,),
+    "sql_memory_bytes": (1 << 30,),  # all members share one SQLite
+    "sql_quota_bytes": (1 << 20,),
     "zookeeper_max_request_bytes": (2048,),
     "zookeeper_max_session_timeout_ms": (4000,),
     "zookeeper_min_session_timeout_ms": (100, 3000),

@@ -253,7 +253,8 @@ class Endpoint(asyncio.Transport):
             self.reset()
         elif self.process.alive:
             world = self.process.world
-            repeatable = data.replace(world.directory, b"")  # an error may name a file
+            # An error may name a file of this run, and the checksum of its frame depends on that.
+            repeatable = b"" if world.directory in data else data
             world.fingerprint.update(b"%r%b" % (self.process.now, repeatable))
             self._send(data)
 
