@@ -439,6 +439,25 @@ def test_a_flush_to_a_full_disk_is_reported(bench) -> None:
     assert "File too large" in str(bench.host.failures[0])
 
 
+@pytest.mark.slow
+def test_too_few_descriptors_are_never_taken_for_damage(bench) -> None:
+    store, limits = bench.open(), resource.getrlimit(resource.RLIMIT_NOFILE)
+    for seed in range(3):
+        store.write(rows(50, seed=seed))
+        checkpoint = bench.save(store)
+    os.close(lowest := os.dup(1))
+    for spare in range(1000):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (lowest + spare, limits[1]))
+        try:
+            found = dict(bench.open(checkpoint).scan(*ALL))
+            break
+        except StoreFailed as error:
+            assert "Too many open files" in str(error)
+        finally:
+            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+    assert spare and found == rows(50, seed=2) and not bench.host.damage
+
+
 def test_the_disk_is_nearly_full_when_a_second_copy_would_not_fit(bench, monkeypatch) -> None:
     store, free = bench.open(), space.RESERVE_BYTES + 500_000
     monkeypatch.setattr(space.disk, "free_bytes", lambda directory: free)

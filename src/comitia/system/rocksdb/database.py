@@ -39,6 +39,8 @@ PAGE_BYTES: Final = 1 << 20
 _TOTALS: Final = re.compile(r"(raw key size|raw value size|# entries)=(\d+)")
 _SEQUENCE_BYTES: Final = 8  # which RocksDB appends to each key
 _STALL: Final = "Result incomplete"
+_SHORTAGE: Final = re.compile("Too many open files|No space left|Cannot allocate|Permission denied")
+"""RocksDB may call it corruption when it cannot open a table, whatever the reason."""
 _DAMAGE: Final = re.compile("Corruption|No such file or directory|While p?read.*Input/output error")
 
 
@@ -94,7 +96,7 @@ class Database:
             raise self._failure(error) from error
 
     def _failure(self, error: Exception) -> FileError:
-        damaged = _DAMAGE.search(str(error))
+        damaged = _DAMAGE.search(str(error)) and not _SHORTAGE.search(str(error))
         return (FileDamaged if damaged else StoreFailed)(f"{self.directory}: {error}")
 
     def get(self, keys: Sequence[bytes]) -> list[bytes | None]:

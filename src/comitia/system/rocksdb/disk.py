@@ -7,13 +7,14 @@ stays usable until the new one is complete.
 
 from __future__ import annotations
 
+import re
 import shutil
 import tempfile
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 
-from comitia.machines.file_owner import FileDamaged, FileError, FileHost
+from comitia.machines.file_owner import FileDamaged, FileHost
 from comitia.machines.store import Checkpoint, Store, StoreFailed
 from comitia.system import seams
 from comitia.system.io_thread import IOJob, IOThread
@@ -52,12 +53,13 @@ class RocksDisk:
             raise self._waiter.timed_out(within_s)
         try:
             return job.result()
-        except FileError:
+        except FileDamaged:
             raise
         except OSError as error:
-            raise StoreFailed(
-                f"{error.filename or self._host.directory}: {error.strerror}"
-            ) from error
+            text = f"{error.filename or self._host.directory}: {error.strerror}"
+            # Without the random name, the member logs the same failure only once.
+            text = re.sub(r"/work-\w{8}\b", "/work-*", text if error.errno else str(error))
+            raise StoreFailed(text) from error
 
     def _open(self, checkpoint: Checkpoint | None) -> Store:
         directory = Path(self._host.directory)
