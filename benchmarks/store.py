@@ -187,7 +187,7 @@ def change_long_values(cluster: LocalCluster, count: int) -> None:
         cluster,
         "SETBIT",
         lambda: [b"SETBIT", any_of(b"bits"), b"%d" % rng.randrange(BITS), b"1"],
-        max(count // 10, CLIENTS),
+        max(count // 50, CLIENTS),
     )
 
 

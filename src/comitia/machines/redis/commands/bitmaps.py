@@ -57,7 +57,8 @@ def setbit(db: Keyspace, args: Args) -> Reply:
     was = int(value[place] & mask > 0)
     if was != bit or value is not old:
         byte = bytes([value[place] ^ mask * (was != bit)])
-        db.update(args[1], b"".join((value[:place], byte, value[place + 1 :])))
+        view = memoryview(value)  # its slices copy nothing
+        db.update(args[1], b"".join((view[:place], byte, view[place + 1 :])))
     return was
 
 
