@@ -169,6 +169,29 @@ def test_a_killed_engine_is_replaced_and_loses_nothing(
     asyncio.run(scenario())
 
 
+def test_a_rescue_applies_the_backlog_of_an_engine_that_could_not_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    offer(monkeypatch, InProcessNotes)
+
+    async def stall() -> None:
+        async with cluster(tmp_path / "original", size=1) as members:
+            members.engine(1).machine.executor = "missing_library:Executor"
+            await members.engine(1).execute([b"main", b"a"])
+            await eventually(lambda: members.running[1].host.application.stalled)
+            await members.compact(1)
+
+    async def notes() -> list[bytes]:
+        async with cluster(rescued.data, 1, rescued.name) as members:
+            return await members.notes(1)
+
+    asyncio.run(stall())
+    rescued = new_cluster("test", protocols.load("raft"), 1, tmp_path / "rescued")
+    with read_surviving_data((tmp_path / "original",), tmp_path) as surviving:
+        surviving.rebuild(rescued)
+    assert asyncio.run(notes()) == [b"a", b"restored"]
+
+
 def test_a_slow_command_holds_writes_back_and_then_pauses_delivery(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
