@@ -154,7 +154,7 @@ class Executor(BaseExecutor):
         """Execute and commit `commands`, and return a result for each.
 
         Members group the same commands differently, so no effect may depend on the grouping.  Every
-        transaction must end with `Database.commit`.  Any exception stops the member: turn a
+        transaction must end with `Database.commit`.  Any exception stalls the service: turn a
         client's mistake into a result, but never an error for which `Database.is_fatal` is true.
         """
         self.database.writer.execute("BEGIN IMMEDIATE")

@@ -56,14 +56,23 @@ class _Interrupted(Exception):
 
 
 def describe(error: BaseException) -> str:
-    """Return `error` for an alarm; for a bug, with the place that has raised it."""
+    """Return `error` for an alarm, which anybody may read; for a bug, with its place."""
     text = str(error)
     if not isinstance(error, FileError | OSError):
         frames = traceback.extract_tb(error.__traceback__)[-1:]
         places = "".join(f" in {Path(each.filename).name}:{each.lineno}" for each in frames)
-        text = f"{type(error).__name__}{places}: {text}"
+        may_quote_data = isinstance(error, LookupError | ValueError | AssertionError)
+        text = f"{type(error).__name__}{places}: {'see the log' if may_quote_data else text}"
     half = REASON_LENGTH // 2
     return text if len(text) <= REASON_LENGTH else f"{text[:half]} ... {text[-half:]}"
+
+
+def log_failure(event: str, report: Stall, error: BaseException) -> None:
+    """Log why a service is stalled; for a bug, with the traceback."""
+    details = {"command": report.command} if report.command else {}
+    if not isinstance(error, FileError | OSError):
+        details["traceback"] = "".join(traceback.format_exception(error))
+    log.error(event, service=report.service, reason=report.reason, **details)
 
 
 class StalledService:
@@ -165,8 +174,8 @@ class StalledService:
             if not replay.suspects and self.report.attempts > 1:
                 self._suspects = replay.unsettled
         if (reason := describe(error), command) != (self.report.reason, self.report.command):
-            log.error("still stalled", service=self.report.service, reason=reason, command=command)
-        self._update(reason=reason, command=command)
+            self._update(reason=reason, command=command)
+            log_failure("still stalled", self.report, error)
 
     async def _attempt(self, replay: Replay, slot: Slot | None) -> None:
         supervisor = self._supervisor

@@ -23,7 +23,7 @@ from comitia.node.stall_report import Stall
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.service.contents.tasks import Tasks
 from comitia.service.stalls.backlog import MAGIC, Backlog
-from comitia.service.stalls.catch_up import StalledService, describe
+from comitia.service.stalls.catch_up import StalledService, describe, log_failure
 from comitia.service.stalls.journal import SKIP_TAG, Forget, History, Skip
 from comitia.service.stalls.replay import Replay
 from comitia.service.stalls.stand_in import StandIn
@@ -120,9 +120,9 @@ class Supervisor(Supervision):
         if (stalled := self.stalled.get(service)) is not None:
             stalled.fail(FileError(reason))
             return stalled
-        log.error("service stalled", service=service, reason=reason)
         mark("stall.begun")
         report = Stall(service, reason, wall_ms())
+        log_failure("service stalled", report, error)
         new = StalledService(self, self.host, name, report, self._detach_shared(name))
         resumed_s, pause_s = self._resumed.get(name, (-math.inf, 0.0))
         if time.monotonic() < resumed_s + RELAPSE_S:
