@@ -94,7 +94,7 @@ class Multiplexer(FileOwner):
         self.secondaries = {name: make() for name, make in others.items()}
         self.supervision = Supervision()
         self._routes = {b"": first, **self.secondaries}
-        self._initial_primary = [*first.snapshot()]
+        self._initial_primary: list[bytes] | None = None
         self.used: set[bytes] = set()
         """The names of the secondary machines that have executed a command."""
         self._names = frozenset(others)
@@ -133,8 +133,15 @@ class Multiplexer(FileOwner):
         return self._routes[name] is not self.machine(name)
 
     def initial(self, name: bytes) -> Iterator[bytes]:
-        """Return a snapshot of the machine `name` before its first command."""
-        return self._make[name]().snapshot() if name else iter(self._initial_primary)
+        """Return a snapshot of the machine `name` before its first command.
+
+        The primary one has no factory, so the first call for it must precede its first command.
+        """
+        if name:
+            return self._make[name]().snapshot()
+        if self._initial_primary is None:
+            self._initial_primary = [*self.primary.snapshot()]
+        return iter(self._initial_primary)
 
     def _used_machines(self) -> list[tuple[bytes, StateMachine]]:
         """Return (name, machine) of each secondary state machine that was ever used, by name."""

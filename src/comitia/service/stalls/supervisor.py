@@ -76,6 +76,7 @@ class Supervisor(Supervision):
     def attach(self, host: Host) -> None:
         """Isolate failures from now on; call this before `host` starts."""
         self._host, self._loop, self._tasks = host, asyncio.get_running_loop(), Tasks(host.fail)
+        self.multiplexer.initial(b"")
         self.files.on_failure = self.stall_soon
         self.files.on_pause = lambda service: self._call_soon(lambda: self._time_delay(service))
 
