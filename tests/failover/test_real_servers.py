@@ -398,9 +398,9 @@ def test_odd_names_and_passwords_are_quoted(db, kind):
         assert not dialect.findings
         session.run("SET sql_log_bin = 0")
         dialect.perform(Admit(primary, odd), dialect.observe(primary))
-        assert dialect.observe(primary).admitted == {odd}
+        assert odd in dialect.observe(primary).admitted
         dialect.perform(Evict(primary, odd), dialect.observe(primary))
-        assert not dialect.observe(primary).admitted
+        assert odd not in dialect.observe(primary).admitted
 
 
 def test_a_separate_proxy_follows_a_switch_and_outlives_the_controllers(db, kind):

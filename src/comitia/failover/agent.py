@@ -13,9 +13,13 @@ from comitia.failover.hook import HookFailed, run_hook
 from comitia.failover.link import Link
 from comitia.failover.planning.actions import Action, Rebuild, Restart
 from comitia.failover.planning.observation import Observation, Tracker
-from comitia.failover.servers.connection import ConnectionLost, ServerError
+from comitia.failover.planning.position import Position
+from comitia.failover.servers.connection import Connection, ConnectionLost, ServerError
 from comitia.failover.servers.dialect import Dialect
+from comitia.failover.servers.headroom import Headroom
 from comitia.failover.servers.inspection import dialect_of
+from comitia.failover.servers.mariadb import MariaDb
+from comitia.failover.servers.mysql import MySql
 from comitia.failover.servers.observer import Finding
 from comitia.failover.settings import Settings
 from comitia.system.logging import Logger
@@ -61,6 +65,7 @@ class Agent:
         """Who was connected when an action last had to be repeated although it had succeeded."""
         self._repeated = 0
         self.reserved_port = 0
+        self._headroom = Headroom()
         self.last_action: Action | None = None
         self._next_action: Action | None = None
         self._acted_s = self._hurry_until_s = 0.0
@@ -70,6 +75,11 @@ class Agent:
     def busy(self) -> bool:
         """Whether an action is running."""
         return self._next_action is not None
+
+    @property
+    def running(self) -> Action | None:
+        """The action in progress."""
+        return self._next_action
 
     @property
     def overruled(self) -> int:
@@ -102,7 +112,9 @@ class Agent:
             had_session = rejected = False
             try:
                 address = settings.servers[self.name]
-                async with Link(address, settings.login, self.reserved_port) as link:
+                async with Link(
+                    address, settings.login, self.reserved_port, essential=True
+                ) as link:
                     dialect = await link.call(dialect_of, link.connection, settings.servers)
                     self.reserved_port = dialect.reserved_port()
                     if not settings.dry_run:
@@ -137,7 +149,7 @@ class Agent:
             if time.monotonic() - checked_s > CHECK_S:
                 await link.call(dialect.check)
                 checked_s = time.monotonic()
-            found = await link.call(dialect.observe, self.name)
+            found = await link.call(self._observe, dialect)
             self.findings, self.trouble = dialect.findings, ""
             if self._next_action is None:  # else it was submitted meanwhile, and outdates this
                 self._tracker.observed(self.name, found, monotonic_ms())
@@ -145,8 +157,13 @@ class Agent:
                 await link.idle(self._pause_s(), self._wakeup)
             if (action := self._next_action) is not None:
                 await self._perform(link, dialect, action, found)
-                self._tracker.answered(self.name, monotonic_ms())
+                self._tracker.acted(self.name, self.failure, monotonic_ms())
                 self._next_action = None
+
+    def _observe(self, dialect: Dialect) -> Observation:
+        if not self._settings.dry_run:
+            self._headroom.maintain(dialect)
+        return dialect.observe(self.name)
 
     async def _perform(
         self, link: Link, dialect: Dialect, action: Action, found: Observation
@@ -175,18 +192,24 @@ class Agent:
 
 class WriteProbe:
     """Commits a row on the primary every second, to notice a server that answers but cannot write,
-    as with a full disk.
+    as with a full disk, and to see the row arrive on the replicas.
     """
 
     INTERVAL_S = 1.0
+    _WRITE = (
+        "REPLACE INTO comitia.heartbeat (id, written) "
+        "SELECT 1, NOW(6) FROM DUAL WHERE @@read_only = 0"
+    )
+    """The controllers' account may write on a read-only server, so the statement asks."""
     _NO_TABLE = (1049, 1146)
     _NOT_ALLOWED = (1044, 1142, 1143, 1226, 1227, 1820)
     """Errors about the controller's account.  Like a refused login, they say nothing about the
     disk.
     """
 
-    def __init__(self, settings: Settings) -> None:
-        self._settings = settings
+    def __init__(self, settings: Settings, tracker: Tracker) -> None:
+        self._settings, self._tracker = settings, tracker
+        self._logged = Position()
         self.succeeded_ms = monotonic_ms()
         self.failure = ""
 
@@ -198,31 +221,43 @@ class WriteProbe:
                 async with Link(self._settings.servers[name], self._settings.login) as link:
                     logged_in = True
                     while True:
-                        await link.call(self._write, link, timeout_s=None)
+                        if write := await link.call(self._write, link.connection, timeout_s=None):
+                            self._tracker.committed(write)
                         self.succeeded_ms, self.failure = monotonic_ms(), ""
                         await asyncio.sleep(self.INTERVAL_S)
             except (ConnectionLost, ServerError) as error:
                 self.failure = str(error)
                 code = error.code if isinstance(error, ServerError) else None
-                if code is not None and (not logged_in or code in self._NOT_ALLOWED):
+                refused = code is not None and (not logged_in or code in self._NOT_ALLOWED)
+                if refused and not self._others_wait(name):
                     self.succeeded_ms = monotonic_ms()
-            await asyncio.sleep(self.INTERVAL_S)
+            await asyncio.sleep(self.INTERVAL_S if logged_in else PROBE_S)
 
-    def _write(self, link: Link) -> None:
-        db = link.connection
+    def _others_wait(self, name: str) -> bool:
+        """Return whether commits on `name` wait, and none was added since the last call."""
+        found = self._tracker.survey(monotonic_ms(), confirmed=False, stuck=False).seen.get(name)
+        if found is None:
+            return False
+        before, self._logged = self._logged, found.logged
+        return bool(found.waiting) and found.logged == before
+
+    def _write(self, db: Connection) -> Position | None:
+        """Commit the row; return its GTID or a later one, or None if the server is read-only."""
         try:
-            # The controllers' account may write on a read-only server, so the statement asks.
-            db.run(
-                "REPLACE INTO comitia.heartbeat (id, written) "
-                "SELECT 1, NOW(6) FROM DUAL WHERE @@read_only = 0"
-            )
+            db.run(self._WRITE)
         except ServerError as error:
             if db.value("SELECT @@read_only"):
-                return
+                return None
             if error.code not in self._NO_TABLE:
                 raise
             db.run(
                 "CREATE DATABASE IF NOT EXISTS comitia",
                 "CREATE TABLE IF NOT EXISTS comitia.heartbeat "
                 "(id INT PRIMARY KEY, written DATETIME(6)) ENGINE = InnoDB",
+                self._WRITE,
             )
+        row = db.rows("SELECT ROW_COUNT() AS written, @@version AS version")[0]
+        if not row["written"]:
+            return None
+        write = (MariaDb if "MariaDB" in row["version"] else MySql).last_write(db)
+        return write if write.ranges else None

@@ -69,7 +69,7 @@ class Leader:
             name: Agent(name, settings, self._tracker, self._confirm, self._report)
             for name in settings.servers
         }
-        self.write_probe = WriteProbe(settings)
+        self.write_probe = WriteProbe(settings, self._tracker)
         self.plan = Plan()
         """The newest plan."""
         self.intentions: dict[str, None] = {}

@@ -15,6 +15,7 @@ from comitia.failover.servers.connection import (
     Login,
     ServerError,
 )
+from comitia.failover.servers.headroom import leave_reserved_connection
 from comitia.system.addresses import Address
 
 T = TypeVar("T")
@@ -29,8 +30,13 @@ class Link:
     Its methods raise ConnectionLost and ServerError.
     """
 
-    def __init__(self, address: Address, login: Login, reserved_port: int = 0) -> None:
-        """`reserved_port` is tried if the server has too many connections."""
+    def __init__(
+        self, address: Address, login: Login, reserved_port: int = 0, essential: bool = False
+    ) -> None:
+        """If the server has too many connections, `reserved_port` is tried, and only an `essential`
+        link keeps the one connection that the server reserves for administrators.
+        """
+        self._essential = essential
         self.connection = Connection(address, login)
         self._reserved_port = reserved_port
         self._thread = ThreadPoolExecutor(1, f"server {address}")
@@ -39,6 +45,8 @@ class Link:
         try:
             try:
                 await self.call(self.connection.open)
+                if not self._essential:
+                    await self.call(leave_reserved_connection, self.connection)
             except ServerError as error:
                 if error.code != TOO_MANY_CONNECTIONS or not self._reserved_port:
                     raise

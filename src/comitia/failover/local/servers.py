@@ -50,6 +50,7 @@ _SMALL = {
         "innodb_doublewrite=OFF",
         "innodb_log_writer_threads=OFF",
         "performance_schema_instrument=%=OFF",
+        "performance_schema_instrument=wait/lock/metadata/sql/mdl=ON",
         "performance_schema_digests_size=0",
         "performance_schema_error_size=0",
         "mysqlx=OFF",

@@ -18,6 +18,7 @@ from comitia.errors import Error
 from comitia.system.addresses import Address
 
 DEFAULT_PORT = 3306
+ACCOUNT_PREFIX = "comitia_"
 CONNECT_TIMEOUT_S = 2.0
 LONGEST_S = 7 * 86_400.0
 """Stands for no timeout: a socket without one fails once an event loop has watched it."""
@@ -70,7 +71,9 @@ class Login:
 def replication_user(replica: str) -> str:
     """Return the user name with which `replica` logs in to the primary."""
     plain = re.fullmatch(r"[A-Za-z0-9_.-]{1,24}", replica)
-    return f"comitia_{replica if plain else hashlib.sha256(replica.encode()).hexdigest()[:12]}"
+    return ACCOUNT_PREFIX + (
+        replica if plain else hashlib.sha256(replica.encode()).hexdigest()[:12]
+    )
 
 
 def parse_server(text: str) -> tuple[str, Address]:

@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
+import time
+
 from comitia.failover.planning import actions
 from comitia.failover.planning.observation import Observation
-from comitia.failover.servers.connection import ServerError, replication_user
-from comitia.failover.servers.observer import FOREVER_MS, Observer
+from comitia.failover.servers.connection import Row, ServerError, replication_user
+from comitia.failover.servers.observer import FOREVER_MS, Observer, is_stream
 from comitia.system.addresses import Address
 
 LOCK = "comitia.controller"
 """The named lock that the leading controller's session holds on every server."""
 HEARTBEAT_S = 0.25
 UNKNOWN_THREAD, LOCK_WAIT_TIMEOUT = 1094, 1205
-_SERVER_THREADS = ("system user", "event_scheduler")
+SETTLE_S = 0.1
+"""The time for the writes that a failed `SET read_only` has held back."""
+
+
+def awaits_replica(session: Row) -> bool:
+    """Return whether `session` waits for an acknowledgement."""
+    return "semi-sync" in (session["State"] or "").lower()
 
 
 class Dialect(Observer):
@@ -30,10 +38,16 @@ class Dialect(Observer):
 
     def perform(self, action: actions.Action, found: Observation) -> None:
         """Send the statements of `action`, given the server's last observation."""
+        self._readers_expiry_s = 0.0
         match action:
             case actions.Fence():
-                start = [f"START {self.REPLICA} SQL_THREAD"] if action.start_applier else []
-                self.db.run(*start, f"STOP {self.REPLICA} IO_THREAD")
+                if action.start_applier:
+                    self._start_applier()
+                self._stop_receiver()
+            case actions.Apply():
+                self._start_applier()
+            case actions.Open():
+                self._open()
             case actions.Demote():
                 self._demote(action)
             case actions.Promote():
@@ -51,26 +65,61 @@ class Dialect(Observer):
             case _:
                 raise AssertionError(action)
 
+    def _start_applier(self) -> None:
+        self.db.run(f"START {self.REPLICA} SQL_THREAD")
+
+    def _stop_receiver(self) -> None:
+        self.db.run(f"STOP {self.REPLICA} IO_THREAD")
+
+    def _start_receiver(self, acknowledge: bool) -> None:
+        self.db.run(
+            f"SET GLOBAL {self._replica}_enabled = {acknowledge:d}", f"START {self.REPLICA}"
+        )
+
     def _demote(self, action: actions.Demote) -> None:
         if action.force:
             self._end_waiting_commits()
+        # First the sessions that have held a lock or run a statement all the while, then any.
+        for min_age_s in (1, 0):
+            if self._try_read_only():
+                break
+            self._disconnect_blockers(min_age_s)
+        else:
+            self._set_read_only()
+        if action.disconnect:
+            self._disconnect_applications()
+        self._go_online()
+
+    def _try_read_only(self) -> bool:
+        """Return whether the server has become read-only; no application commits then."""
         try:
             self._set_read_only()
         except ServerError as error:
             if error.code != LOCK_WAIT_TIMEOUT:
                 raise
-            self._disconnect_clients(committing=False)  # one holds a lock, or writes for long
-            self._set_read_only()
-        if action.disconnect:
-            self._disconnect_clients(committing=True)
+            return False
+        return True
 
-    def _disconnect_clients(self, committing: bool) -> None:
-        for row in self._sessions():
-            state = (row["State"] or "").lower()
-            commits = "semi-sync" in state or state in ("commit", "waiting for handler commit")
-            internal = row["User"] in _SERVER_THREADS or row["Command"].startswith("Binlog Dump")
-            if not internal and row["Command"] != "Daemon" and (committing or not commits):
+    def _disconnect_blockers(self, min_age_s: int) -> None:
+        """End the sessions that may keep the server from becoming read-only, but no commit."""
+        acknowledged, before = f"{self._source}_yes_tx", self._semi_sync_status()
+        time.sleep(SETTLE_S)
+        after = self._semi_sync_status()
+        if self._waiting(after) and before[acknowledged] == after[acknowledged]:
+            raise ServerError(0, "its commits wait for a replica")
+        for row in self._applications():
+            commits = (row["State"] or "").lower() in ("commit", "waiting for handler commit")
+            if row["Time"] >= min_age_s and not (commits or awaits_replica(row)):
                 self._kill(row["Id"])
+
+    def _disconnect_applications(self) -> None:
+        # A commit that waits does so for its whole group, and MariaDB tells the group of success
+        # when that one is killed.  So the others' sockets must be closed by then.
+        for row in sorted(self._applications(), key=awaits_replica):
+            self._kill(row["Id"])
+
+    def _applications(self) -> list[Row]:
+        return [row for row in self.sessions() if not is_stream(row)]
 
     def _kill(self, session: int) -> None:
         try:
@@ -87,6 +136,7 @@ class Dialect(Observer):
             db.run(f"RESET {self.REPLICA} ALL")
         db.run(f"SET GLOBAL {self._replica}_enabled = 0")
         self._allow_administration()
+        self._go_online()
         # An account from an earlier epoch would let a server outside the ack set acknowledge.
         users = {row["user"] for row in db.rows(self.UNLOCKED_ACCOUNTS)}
         users.update(map(replication_user, found.admitted))
@@ -98,7 +148,12 @@ class Dialect(Observer):
         if found.read_only and found.semi_sync == "lenient":
             db.run(f"SET GLOBAL {self._source}_enabled = 0")  # it may have stopped waiting
         self._arm(strict=True)
-        db.run("SET GLOBAL read_only = 0")
+        if action.writable:
+            self._open()
+
+    def _open(self) -> None:
+        self._go_online()
+        self.db.run("SET GLOBAL read_only = 0")
 
     def _follow(self, action: actions.Follow, found: Observation) -> None:
         db, replica = self.db, self.REPLICA
@@ -107,15 +162,18 @@ class Dialect(Observer):
         # This would acknowledge waiting commits, but a read-only server has none.
         db.run(f"SET GLOBAL {self._source}_enabled = 0, GLOBAL {replica}_net_timeout = 5")
         self._prepare_replica()
+        self._go_online()
         if action.repoint:
             if found.source:
                 self._stop_replication(found)
             self._change_source(action.server, self.servers[action.source], found)
-        elif not found.applying:
-            db.run(f"START {replica} SQL_THREAD")  # first, or MariaDB would discard its relay log
-        if not action.repoint:
-            db.run(f"STOP {replica} IO_THREAD")
-        db.run(f"SET GLOBAL {self._replica}_enabled = {action.acknowledge:d}", f"START {replica}")
+        else:
+            # First, or MariaDB would discard its relay log.
+            db.run(f"START {replica} SQL_THREAD")
+            if found.receiving and found.acknowledges == action.acknowledge and not found.lapsed:
+                return
+            self._stop_receiver()
+        self._start_receiver(action.acknowledge)
 
     def _stop_replication(self, found: Observation) -> None:
         """Stop receiving and applying, before the relay log is discarded."""
@@ -139,7 +197,9 @@ class Dialect(Observer):
         account = replication_user(replica), "%"
         password = self.db.login.replication_password(replica)
         self._set_password(account, password)
-        self.db.rows("GRANT REPLICATION SLAVE ON *.* TO %s@%s", *account)
+        # The commits that wait for this replica may hold every ordinary connection.
+        privileges = ["REPLICATION SLAVE", *self._privileges & {self.RESERVED_CONNECTION}]
+        self.db.rows(f"GRANT {', '.join(privileges)} ON *.* TO %s@%s", *account)
         self.db.rows("ALTER USER %s@%s PASSWORD EXPIRE NEVER ACCOUNT UNLOCK", *account)
 
     def _evict(self, replica: str) -> None:
@@ -147,7 +207,7 @@ class Dialect(Observer):
 
     def _lock_account(self, user: str) -> None:
         self.db.rows("ALTER USER IF EXISTS %s@%s ACCOUNT LOCK", user, "%")
-        for row in self._sessions():
+        for row in self.sessions():
             if row["User"] == user:
                 self._kill(row["Id"])
 
@@ -171,8 +231,12 @@ class Dialect(Observer):
         """End the commits that wait for an acknowledgement, without answering their clients."""
         raise NotImplementedError
 
+    def _go_online(self) -> None:
+        """Admit applications again after `_end_waiting_commits`."""
+        raise NotImplementedError
+
     def _allow_administration(self) -> None:
-        """Prepare a read-only server for changes of its accounts, and for clients."""
+        """Prepare a read-only server for changes of its accounts."""
 
     def _prepare_replica(self) -> None:
         """Set what this dialect's replicas need."""

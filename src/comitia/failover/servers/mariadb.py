@@ -1,4 +1,4 @@
-"""The dialect of MariaDB 10.11."""
+"""The dialect of MariaDB."""
 
 from __future__ import annotations
 
@@ -6,16 +6,33 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from comitia.failover.planning import actions
 from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.position import Position
-from comitia.failover.servers.connection import Row, ServerError
+from comitia.failover.servers.connection import Connection, Row, ServerError
 from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect
 from comitia.failover.servers.observer import Finding, Positions
 from comitia.system.addresses import Address
 
 RECENT_LOGS = 8
-_NO_EVENT_THERE = 1220
+_NO_EVENT_THERE, _NO_BINARY_LOG = 1220, 1381
+_OFFLINE = "KILL /* Comitia is making this server read-only */ CONNECTION_ID();"
+"""At the start of `init_connect`, this refuses new applications as MySQL's `offline_mode` does."""
+_PARTS_OF_SUPER = (
+    "REPLICATION SLAVE ADMIN",
+    "REPLICATION MASTER ADMIN",
+    "BINLOG ADMIN",
+    "CONNECTION ADMIN",
+)
+"""The privileges that SUPER includes before MariaDB 11."""
+_EMPTY_RELAY_LOG_BYTES = 512
 _HEADER_BYTES, _CHECKSUM_BYTES, _ROTATE_BYTES = 19, 4, 8
+
+
+def _would_discard(channel: Row) -> bool:
+    """Return whether starting a thread of `channel` would discard its relay log."""
+    stopped = channel.get("replica_io_running") == channel.get("replica_sql_running") == "No"
+    return stopped and channel["using_gtid"] != "No"
 
 
 class MariaDb(Dialect):
@@ -23,11 +40,11 @@ class MariaDb(Dialect):
 
     SOURCE, REPLICA = "master", "slave"
     REPLICA_STATUS = "SHOW ALL SLAVES STATUS"
-    LOG_STATUS = "SHOW BINLOG STATUS"
     STATUS_TABLE = "information_schema.global_status"
     UNLOCKED_ACCOUNTS = (
         "SELECT user AS user FROM mysql.global_priv WHERE user LIKE 'comitia\\_%' AND host = '%' "
         "AND JSON_CONTAINS(priv, 'true', '$.account_locked') IS NOT TRUE "
+        "AND CAST(JSON_VALUE(priv, '$.access') AS UNSIGNED) & 1 << 19 "  # REPLICATION SLAVE
         "AND user != SUBSTRING_INDEX(CURRENT_USER(), '@', 1)"
     )
     PRIVILEGES = (
@@ -39,13 +56,25 @@ class MariaDb(Dialect):
         "BINLOG MONITOR",
         "SLAVE MONITOR",
         "READ_ONLY ADMIN",
+        *_PARTS_OF_SUPER,
     )
+    RESERVED_CONNECTION = "CONNECTION ADMIN"
     READABLE = ("mysql.global_priv",)
 
     _crash: int | None = None
 
+    def _required_privileges(self) -> tuple[str, ...]:
+        implied = _PARTS_OF_SUPER if self.version < (11,) else ()
+        return tuple(each for each in self.PRIVILEGES if each not in implied)
+
+    def _log_status_query(self) -> str:
+        return "SHOW BINLOG STATUS"
+
     def _check_settings(self) -> Iterator[Finding]:
         yield from super()._check_settings()
+        if self.RESERVED_CONNECTION not in self._privileges:
+            fix = f"GRANT {self.RESERVED_CONNECTION} ON *.* TO {self.db.login.user};"
+            yield Finding("no replica can connect while all connections are in use", fix, False)
         yield from self._require("log_slave_updates", "ON", "no replica could follow it")
         yield from self._require("gtid_strict_mode", "ON", "diverged replicas would go unnoticed")
         # The server does not show skip_slave_start, so one setting stands for all of the start.
@@ -77,17 +106,36 @@ class MariaDb(Dialect):
         )
 
     def _completed(self, found: Observation, channel: Row) -> Observation:
-        if self._crash is None and found.read_only and self.variables["log_bin"] == "ON":
+        purged = self._purged()
+        locked = "backup lock" in (channel.get("replica_sql_running_state") or "")
+        if self._crash is None and found.read_only and purged is not None:
             self._crash = self._last_crash()  # on a writable server it would wait for commits
         return replace(
             found,
             crash=self._crash or 0,
             truncates=True,
+            origin=self.variables["server_id"],
+            purged=purged or Position(),
+            unlogged=purged is None and self.variables["log_bin"] == "ON",
+            blocked="the lock of a backup holds up its applier" if locked else "",
             skipped_id=self.variables["server_id"],
-            discards=bool(channel) and not (found.receiving or found.applying or found.drained),
+            discards=_would_discard(channel) and not found.drained,
             heartbeats=channel.get("replica_received_heartbeats", 0),
             managed=found.managed and channel["using_gtid"] == "Slave_Pos",
         )
+
+    def _purged(self) -> Position | None:
+        """Return the position at which the oldest binary log begins; None if logging is off.
+
+        After an error the server turns logging off until its next start, which no variable shows.
+        Unlike SHOW BINARY LOGS, this query does not queue behind commits that wait.
+        """
+        try:
+            return Position.from_mariadb(self.db.value("SELECT BINLOG_GTID_POS('', 4)") or "")
+        except ServerError as error:
+            if error.code != _NO_BINARY_LOG:
+                raise
+            return None
 
     def _last_crash(self) -> int:
         """Return the number of the newest binary log that the server has not closed itself."""
@@ -108,6 +156,11 @@ class MariaDb(Dialect):
                 raise
             return ""
         return str(rows[0]["Event_type"]) if rows else ""
+
+    @staticmethod
+    def last_write(db: Connection) -> Position:
+        """Return the GTID of the last commit of the session `db`."""
+        return Position.from_mariadb(db.value("SELECT @@last_gtid"))
 
     def reserved_port(self) -> int:
         return int(self.variables["extra_port"])
@@ -130,8 +183,57 @@ class MariaDb(Dialect):
     def _set_read_only(self) -> None:
         self.db.run("SET GLOBAL read_only = 1")
 
+    def _demote(self, action: actions.Demote) -> None:
+        # The events of a privileged definer would write despite read_only.
+        if action.disconnect and self.db.value("SELECT @@event_scheduler") == "ON":
+            self.db.run("SET GLOBAL event_scheduler = OFF")
+        super()._demote(action)
+
     def _end_waiting_commits(self) -> None:
-        self._disconnect_clients(committing=True)
+        if self._try_read_only() and not self._waiting(self._semi_sync_status()):
+            return
+        # A killed commit that is still queued may come to lead a group, and then waits for nobody.
+        # No new client must join that group.
+        self.db.rows("SET GLOBAL init_connect = CONCAT_WS('', %s, @@init_connect)", _OFFLINE)
+        self._disconnect_applications()
+
+    def _go_online(self) -> None:
+        if _OFFLINE in (statements := self.db.value("SELECT @@init_connect") or ""):
+            self.db.rows("SET GLOBAL init_connect = %s", statements.replace(_OFFLINE, ""))
+
+    def _start_applier(self) -> None:
+        self._keep_relay_log()
+        super()._start_applier()
+
+    def _stop_receiver(self) -> None:
+        super()._stop_receiver()
+        if self._keep_relay_log():
+            super()._start_applier()  # so that its error shows again
+
+    def _start_receiver(self, acknowledge: bool) -> None:
+        if self._channel()["using_gtid"] == "No":
+            raise ServerError(0, "it must first apply its relay log")
+        super()._start_receiver(acknowledge)
+
+    def _keep_relay_log(self) -> bool:
+        """Keep the next start of a thread from discarding received writes; return if it would have.
+
+        The server does that only while it replicates by GTID, and records the GTIDs that it applies
+        either way.  Without them it does not tell what else it receives, so it must not acknowledge
+        until `_change_source` turns them on again.
+        """
+        channel = self._channel()
+        if not _would_discard(channel) or channel["relay_log_space"] < _EMPTY_RELAY_LOG_BYTES:
+            return False
+        positions = self._positions(channel)
+        if positions.executed.covers(positions.received):
+            return False
+        self.db.run(f"SET GLOBAL {self._replica}_enabled = 0")
+        self.db.rows(
+            "CHANGE MASTER TO master_use_gtid = no, relay_log_file = %s, relay_log_pos = %s",
+            *(channel["relay_log_file"], channel["relay_log_pos"]),
+        )
+        return True
 
     def _prepare_replica(self) -> None:
         # A stopping I/O thread tries this long to tell its source, which may hang.

@@ -1,4 +1,4 @@
-"""The dialect of MySQL 8.4."""
+"""The dialect of MySQL."""
 
 from __future__ import annotations
 
@@ -8,10 +8,9 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from comitia.failover.planning import actions
 from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.position import Position
-from comitia.failover.servers.connection import Row, ServerError
+from comitia.failover.servers.connection import Connection, Row, ServerError
 from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect
 from comitia.failover.servers.observer import Finding, Positions
 from comitia.system.addresses import Address
@@ -34,6 +33,12 @@ _WAITING_COORDINATOR = """
         AND NOT GTID_SUBSET(processing_transaction, received_transaction_set)
 """
 """The applier's coordinator, if it has begun a transaction whose end has not arrived."""
+_BACKUP_LOCKS = """
+    SELECT 1 FROM performance_schema.metadata_locks
+    WHERE object_type IN ('BACKUP LOCK', 'GLOBAL') AND object_schema IS NULL
+        AND lock_type = 'SHARED' AND lock_status = 'GRANTED'
+"""
+"""The locks of LOCK INSTANCE FOR BACKUP and of FLUSH TABLES WITH READ LOCK."""
 _APPLY_S, _POLL_S = 5, 0.01
 
 
@@ -42,11 +47,11 @@ class MySql(Dialect):
 
     SOURCE, REPLICA = "source", "replica"
     REPLICA_STATUS = "SHOW REPLICA STATUS"
-    LOG_STATUS = "SHOW BINARY LOG STATUS"
     STATUS_TABLE = "performance_schema.global_status"
     UNLOCKED_ACCOUNTS = (
         "SELECT user AS user FROM mysql.user WHERE user LIKE 'comitia\\_%' AND host = '%' "
-        "AND account_locked = 'N' AND user != SUBSTRING_INDEX(CURRENT_USER(), '@', 1)"
+        "AND account_locked = 'N' AND repl_slave_priv = 'Y' "
+        "AND user != SUBSTRING_INDEX(CURRENT_USER(), '@', 1)"
     )
     PRIVILEGES = (
         "RELOAD",
@@ -63,9 +68,13 @@ class MySql(Dialect):
         "SYSTEM_USER",
         "SYSTEM_VARIABLES_ADMIN",
     )
+    RESERVED_CONNECTION = "CONNECTION_ADMIN"
     READABLE = ("mysql.user", "performance_schema.*")
 
     _damaged = False
+
+    def _log_status_query(self) -> str:
+        return "SHOW MASTER STATUS" if self.version < (8, 2) else "SHOW BINARY LOG STATUS"
 
     def _check_settings(self) -> Iterator[Finding]:
         yield from super()._check_settings()
@@ -73,6 +82,11 @@ class MySql(Dialect):
         yield from self._require("gtid_mode", "ON", "replicas could not find their position")
         yield from self._require(
             "replica_preserve_commit_order", "ON", "its position could have gaps"
+        )
+        yield from self._require(
+            "binlog_error_action",
+            "ABORT_SERVER",
+            "after an error it would commit without a replica",
         )
         for old in ("rpl_semi_sync_master", "rpl_semi_sync_slave"):
             if f"{old}_enabled" in self.variables:
@@ -129,8 +143,12 @@ class MySql(Dialect):
                 "SELECT MAX(count_received_heartbeats) "
                 "FROM performance_schema.replication_connection_status"
             )
+        locked = channel and self.db.rows(_BACKUP_LOCKS)
         return replace(
             found,
+            origin=self.variables["server_uuid"],
+            purged=Position.from_mysql(self.db.value("SELECT @@GLOBAL.gtid_purged")),
+            blocked="a backup has locked it" if locked else "",
             clones="clone_valid_donor_list" in self.variables,
             damaged=self._damaged,
             offline=not found.read_only and bool(self.db.value("SELECT @@offline_mode")),
@@ -138,11 +156,17 @@ class MySql(Dialect):
             managed=found.managed and bool(channel["auto_position"]),
         )
 
+    @staticmethod
+    def last_write(db: Connection) -> Position:
+        """Return the GTID of the last commit of the session `db`, or of a later one."""
+        uuid, executed = db.rows("SELECT @@server_uuid, @@GLOBAL.gtid_executed")[0].values()
+        own = [each for each in Position.from_mysql(executed).ranges if each.origin == uuid]
+        return Position.of(each._replace(first=each.last) for each in own[-1:])
+
     def reserved_port(self) -> int:
         return int(self.variables["admin_port"]) if self.variables["admin_address"] else 0
 
-    def _demote(self, action: actions.Demote) -> None:
-        super()._demote(action)
+    def _go_online(self) -> None:
         self.db.run("SET GLOBAL offline_mode = 0")
 
     def _set_password(self, account: tuple[str, str], password: str) -> None:
@@ -157,15 +181,15 @@ class MySql(Dialect):
         # KILL closes the client's socket, but only turning the plugin off wakes its commit.  No
         # new client may commit from then until the server is read-only.
         self.db.run("SET GLOBAL offline_mode = 1")
-        self._disconnect_clients(committing=True)
+        self._disconnect_applications()
         if "rpl_semi_sync_source_enabled" in self.variables:
             self.db.run("SET GLOBAL rpl_semi_sync_source_enabled = 0")
 
     def _allow_administration(self) -> None:
-        self.db.run("SET GLOBAL super_read_only = 0, GLOBAL offline_mode = 0")
+        self.db.run("SET GLOBAL super_read_only = 0")
 
     def _prepare_replica(self) -> None:
-        self.db.run("SET GLOBAL super_read_only = 1, GLOBAL offline_mode = 0")
+        self.db.run("SET GLOBAL super_read_only = 1")
 
     def _arm(self, strict: bool) -> None:
         self.db.run("SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 1")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Mapping
 from typing import Any, ClassVar, NamedTuple
 
@@ -9,13 +10,15 @@ import msgspec
 
 from comitia.failover.planning.observation import Observation, SemiSync
 from comitia.failover.planning.position import Position
-from comitia.failover.planning.situation import ACK_SET_SIZE
-from comitia.failover.servers.connection import Connection, Row, replication_user
+from comitia.failover.servers.connection import ACCOUNT_PREFIX, Connection, Row, replication_user
 from comitia.system.addresses import Address
 
 FOREVER_MS = (1 << 32) - 1
 """The longest timeout of semi-synchronous replication: 49 days."""
 ACCESS_DENIED = 1045
+SESSIONS_S = 2.0
+"""How long a list of the sessions is reused while no counter suggests that it has changed."""
+_SERVER_THREADS = ("system user", "event_scheduler")
 
 
 class Finding(msgspec.Struct, frozen=True):
@@ -37,6 +40,14 @@ class Positions(NamedTuple):
     written: Position
 
 
+class Readers(NamedTuple):
+    """The fields of an `Observation` about those who read the server's binary log."""
+
+    admitted: frozenset[str] = frozenset()
+    streams: tuple[str, ...] = ()
+    acknowledgers: int = 0
+
+
 class Observer:
     """Reads the state of one server.  Its methods raise ServerError and ConnectionLost."""
 
@@ -44,11 +55,12 @@ class Observer:
     REPLICA: ClassVar[str]
     """The dialect's words for the two roles, as they occur in statements and variables."""
     REPLICA_STATUS: ClassVar[str]
-    LOG_STATUS: ClassVar[str]
     STATUS_TABLE: ClassVar[str]
     UNLOCKED_ACCOUNTS: ClassVar[str]
     PRIVILEGES: ClassVar[tuple[str, ...]]
     """What the controllers' account needs on `*.*`."""
+    RESERVED_CONNECTION: ClassVar[str]
+    """The privilege to use the one connection beyond `max_connections`."""
     READABLE: ClassVar[tuple[str, ...]]
     """The tables that it must be able to read."""
 
@@ -62,7 +74,8 @@ class Observer:
         self.findings: list[Finding] = []
         self._foreign_channel = ""
         self._log_status: Row = {}
-        self._admission: tuple[object, tuple[frozenset[str], bool]] | None = None
+        self._privileges: set[str] = set()
+        self._readers, self._readers_expiry_s = Readers(), 0.0
         self._id = connection.value("SELECT CONNECTION_ID()")
         # Both values come from the start of this statement, so the difference is exact.
         self.boot = int(
@@ -77,22 +90,28 @@ class Observer:
         """Read the server's settings, and renew `findings`."""
         rows = self.db.rows("SHOW GLOBAL VARIABLES")
         self.variables = {row["Variable_name"]: row["Value"] for row in rows}
-        self._admission = None
         self.findings = [*self._check_privileges(), *self._check_settings()]
 
     def _check_privileges(self) -> Iterator[Finding]:
         grants = [str(*row.values()) for row in self.db.rows("SHOW GRANTS")]
         everywhere = " ".join(each for each in grants if " ON *.* " in each)
         held = everywhere.replace("GRANT ", ",").replace(" ON *.* ", ",").replace(", ", ",")
-        missing = [each for each in self.PRIVILEGES if f",{each}," not in held]
-        if "ALL PRIVILEGES" in everywhere:
-            missing = []
+        self._privileges = set(self.PRIVILEGES if "ALL PRIVILEGES" in held else held.split(","))
+        missing = [each for each in self._required_privileges() if each not in self._privileges]
         if missing or "WITH GRANT OPTION" not in everywhere:
             yield Finding(
                 f"{self.db.login.user} lacks {', '.join(missing) or 'GRANT OPTION'}",
                 f"GRANT {', '.join(missing) or 'USAGE'} ON *.* TO {self.db.login.user} "
                 "WITH GRANT OPTION;",
             )
+
+    def _required_privileges(self) -> tuple[str, ...]:
+        return self.PRIVILEGES
+
+    @property
+    def version(self) -> tuple[int, ...]:
+        """The server's major and minor version."""
+        return tuple(int(part) for part in self.variables["version"].split(".")[:2])
 
     def _check_settings(self) -> Iterator[Finding]:
         if self.variables["log_bin"] != "ON":
@@ -110,7 +129,7 @@ class Observer:
         # No variable shows them, and the statement would queue behind commits that wait for a
         # replica.  They change only with a restart, so one answer suffices.
         if not self._log_status and not self._waiting(self._semi_sync_status()):
-            self._log_status = self.db.rows(self.LOG_STATUS)[0]
+            self._log_status = next(iter(self.db.rows(self._log_status_query())), {})
         return any(map(self._log_status.get, ("Binlog_Do_DB", "Binlog_Ignore_DB")))
 
     def _require(self, name: str, value: str, why: str, blocking: bool = True) -> Iterator[Finding]:
@@ -138,12 +157,11 @@ class Observer:
         settings = self._semi_sync_settings()
         status = self._semi_sync_status()
         channels = self.db.rows(self.REPLICA_STATUS)
-        admitted, strangers = self._admitted(status) if not channels else (frozenset(), False)
+        readers = Readers() if channels else self._read_readers(status)
         channel = self._renamed(channels[0]) if channels else {}
         if channel and channel["replica_io_running"] == "No":
             # One row is no snapshot: its position may predate the stop of the thread.
-            again = self.db.rows(self.REPLICA_STATUS)
-            channel = self._renamed(again[0]) if again else {}
+            channel = self._channel()
         self._foreign_channel = _foreign_channel(channel, len(channels))
         positions = self._positions(channel)
         acknowledging = status.get(f"{self._replica}_status") == "ON"
@@ -151,14 +169,13 @@ class Observer:
             boot=self.boot,
             read_only=bool(settings["read_only"]),
             **positions._asdict(),
-            version=tuple(int(part) for part in self.variables["version"].split(".")[:2]),
+            **readers._asdict(),
+            version=self.version,
             unfit=self._unfit(channel),
             acknowledges=bool(settings["acknowledges"]),
             semi_sync=self._semi_sync(settings, status),
             waiting=self._waiting(status),
             bypassed=int(status.get("rpl_semi_sync_master_no_tx", 0)),  # only MariaDB's
-            admitted=admitted,
-            strangers=strangers,
         )
         if channel:
             replication = self._replication(name, channel)
@@ -167,6 +184,10 @@ class Observer:
                 replication["acknowledges"] = found.acknowledges or acknowledging
             found = msgspec.structs.replace(found, **replication)
         return self._completed(found, channel)
+
+    def _channel(self) -> Row:
+        """Return the state of the server's replication; empty if it has no source."""
+        return self._renamed(next(iter(self.db.rows(self.REPLICA_STATUS)), {}))
 
     @staticmethod
     def _renamed(row: Row) -> Row:
@@ -186,28 +207,41 @@ class Observer:
         )
         return "strict" if strict else "lenient"
 
-    def _admitted(self, status: Mapping[str, str]) -> tuple[frozenset[str], bool]:
+    def _read_readers(self, status: Mapping[str, str]) -> Readers:
         # The locks first: an account that is locked and then has no session can open none.
-        users = {row["user"] for row in self.db.rows(self.UNLOCKED_ACCOUNTS)}
-        clients = int(status.get(f"{self._source}_clients", 0))
-        # The list of sessions may be long, and what it tells changes only with these two.
-        if self._admission is None or self._admission[0] != (users, clients):
-            sessions = self._sessions()
-            dumps = [row["User"] for row in sessions if row["Command"].startswith("Binlog Dump")]
-            ours = sum(user in self._replicas for user in dumps)
-            connected = {row["User"] for row in sessions if row["User"] in self._replicas}
-            names = frozenset(self._replicas[u] for u in users | connected if u in self._replicas)
-            # Of our replicas only the ack set acknowledges; one that copies must hide no stranger.
-            found = names, len(dumps) > ours and clients > min(ours, ACK_SET_SIZE)
-            # A killed session ends a moment later, so look again until it has.
-            settled = connected <= users and not found[1]
-            self._admission = ((users, clients), found) if settled else None
-            return found
-        return self._admission[1]
+        unlocked = {self._replica_of(row["user"]) for row in self.db.rows(self.UNLOCKED_ACCOUNTS)}
+        counter, last = f"{self._source}_clients", self._readers
+        count = int(status.get(counter, 0))
+        unchanged = unlocked == last.admitted and count == last.acknowledgers
+        if unchanged and time.monotonic() < self._readers_expiry_s:
+            return last  # the list of sessions may be long
+        while True:
+            sessions = self.sessions()
+            before, count = count, int(self._semi_sync_status().get(counter, 0))
+            if count == before:
+                break
+        streams = sorted(self._replica_of(row["User"]) for row in sessions if is_stream(row))
+        connected = {self._replicas.get(row["User"], "") for row in sessions}
+        admitted = frozenset({*unlocked, *connected, *streams} - {""})
+        self._readers = Readers(admitted, tuple(streams), count)
+        self._readers_expiry_s = time.monotonic() + SESSIONS_S
+        return self._readers
 
-    def _sessions(self) -> list[Row]:
-        """Return the other sessions.  information_schema would need space on the disk."""
-        return [row for row in self.db.rows("SHOW PROCESSLIST") if row["Id"] != self._id]
+    def _replica_of(self, user: str) -> str:
+        """Return the server, listed or removed, that has the account `user`; empty if none has."""
+        if user == self.db.login.user or not user.startswith(ACCOUNT_PREFIX):
+            return ""
+        return self._replicas.get(user, user.removeprefix(ACCOUNT_PREFIX))
+
+    def sessions(self) -> list[Row]:
+        """Return the sessions of the other clients, replicas included."""
+        return [
+            row
+            for row in self.db.rows("SHOW PROCESSLIST")  # information_schema needs disk space
+            if row["Id"] != self._id
+            and row["User"] not in _SERVER_THREADS
+            and row["Command"] != "Daemon"
+        ]
 
     def _replication(self, name: str, channel: Row) -> dict[str, Any]:
         address = Address(channel["source_host"], channel["source_port"])
@@ -247,6 +281,9 @@ class Observer:
                 return f"it has the replication filter {name}"
         return next((each.text for each in self.findings if each.blocking), "")
 
+    def _log_status_query(self) -> str:
+        raise NotImplementedError
+
     def _positions(self, channel: Row) -> Positions:
         raise NotImplementedError
 
@@ -256,7 +293,7 @@ class Observer:
 
     def accounts(self) -> list[str]:
         """Return the users and hosts of the other clients."""
-        clients = [row for row in self._sessions() if row["Command"] in ("Sleep", "Query")]
+        clients = [row for row in self.sessions() if row["Command"] in ("Sleep", "Query")]
         return sorted({f"{row['User']}@{row['Host'].rsplit(':', 1)[0]}" for row in clients})[:20]
 
     def reserved_port(self) -> int:
@@ -266,6 +303,11 @@ class Observer:
     def disks(self) -> list[Row]:
         """Return the file systems of the server's host, if it can tell them."""
         return []
+
+
+def is_stream(session: Row) -> bool:
+    """Return whether `session` sends the binary log to a replica."""
+    return bool(session["Command"].startswith("Binlog Dump"))
 
 
 def _foreign_channel(channel: Row, channels: int) -> str:

@@ -1,0 +1,62 @@
+"""Keeps a server that has too many clients open to its replicas and the controllers.
+
+Commits that wait for a replica can hold every connection, and so lock out the very replica that
+would release them.  A server reserves one connection beyond `max_connections` for privileged
+accounts, but two replicas and the controllers need several.  So whenever that one is taken, the
+leading controller raises the limit by one.  Applications gain nothing, since the server is still
+full, and the reserved connection is free again.
+"""
+
+from __future__ import annotations
+
+import time
+
+from comitia.failover.servers.connection import TOO_MANY_CONNECTIONS, Connection, ServerError
+from comitia.failover.servers.dialect import LOCK, Dialect
+
+MAX_ADDED = 32
+"""Applications take over the connections that others close, so the limit could rise for ever."""
+_POLLS, _POLL_S = 5, 0.1
+
+
+class Headroom:
+    """Raises one server's `max_connections`, and restores it when the server has room again."""
+
+    def __init__(self) -> None:
+        self._configured = self._limit = 0
+
+    def maintain(self, server: Dialect) -> None:
+        """Free the reserved connection if it is taken.  Raises ServerError and ConnectionLost."""
+        connected, limit = _usage(server.db)
+        if limit != self._limit:  # an administrator has set it, or the server has restarted
+            self._configured = self._limit = limit
+        if connected < self._configured:
+            limit = self._configured
+        elif limit < min(connected, self._configured + MAX_ADDED):
+            # The counter includes clients that the server is about to refuse.
+            others = sum(row["Command"] != "Connect" for row in server.sessions())
+            if others == limit:
+                limit += 1
+        if limit != self._limit:
+            server.db.rows("SET GLOBAL max_connections = %s", limit)
+            self._limit = limit
+
+
+def leave_reserved_connection(db: Connection) -> None:
+    """Raise ServerError if the new session `db` has taken the reserved connection for good.
+
+    It would lock out the session that makes room.
+    """
+    for _ in range(_POLLS):
+        connected, limit = _usage(db)
+        if connected <= limit:
+            return
+        if not db.value("SELECT IS_USED_LOCK(%s)", LOCK):
+            break
+        time.sleep(_POLL_S)
+    raise ServerError(TOO_MANY_CONNECTIONS, "Too many connections")
+
+
+def _usage(db: Connection) -> tuple[int, int]:
+    (row,) = db.rows("SHOW GLOBAL STATUS LIKE 'Threads_connected'")
+    return int(row["Value"]), db.value("SELECT @@max_connections")
