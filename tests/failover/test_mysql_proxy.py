@@ -6,7 +6,10 @@ import asyncio
 import contextlib
 import socket
 
+from msgspec.structs import replace
+
 from comitia.failover.proxy import Proxy, Route
+from comitia.system import event_loop
 from comitia.system.ports import free_ports
 
 
@@ -101,3 +104,20 @@ def test_a_client_that_does_not_read_stops_the_server_and_still_gets_everything(
             assert len(await reader.read()) == 3 + sent[0]
 
     asyncio.run(run())
+
+
+def test_a_route_that_changes_at_any_step_of_connecting_leaves_no_client_hanging():
+    async def run():
+        async with proxied(hold_s=60) as (proxy, connect):
+            route = await route_to("db1", 0)
+            for turns in range(12):
+                proxy.follow(Route(since_ms=3 * turns + 1))
+                reader, _ = await connect()
+                await asyncio.sleep(0.005)
+                proxy.follow(replace(route, since_ms=3 * turns + 2))
+                for _ in range(turns):
+                    await asyncio.sleep(0)
+                proxy.follow(replace(route, since_ms=3 * turns + 3))
+                assert await asyncio.wait_for(reader.read(3), 30) in (b"db1", b"")
+
+    event_loop.run(run())

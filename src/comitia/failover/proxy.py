@@ -158,6 +158,11 @@ class Proxy:
             await loop.create_connection(lambda: _End(client), address.host, address.port)
         except OSError:
             await asyncio.sleep(RETRY_S)  # the controllers will notice it too
+        except asyncio.CancelledError:
+            # The client may have been greeted, and uvloop closes the socket without a callback.
+            if client.other is not None:
+                client.transport.abort()
+            raise
 
     def close(self) -> None:
         """Stop listening, and close every connection."""
