@@ -24,7 +24,7 @@ from comitia.failover.local.servers import SETTINGS, grants
 from comitia.ops.errors import OperationError
 from comitia.ops.local_cluster import LocalCluster, Ports, spawn
 from comitia.system.ports import free_block, free_ports
-from comitia.torture.mysql.clients import Writers
+from comitia.torture.mysql.clients import Client, Writers
 
 UNPREPARED = {
     "mariadb": "read_only=OFF\nskip_slave_start=0\ninit_rpl_role=MASTER\n"
@@ -78,7 +78,7 @@ def test_the_page_takes_over_running_servers_without_failing_a_write(kind, templ
 
     with contextlib.closing(db):
         servers.start_all()
-        writers = Writers(servers, [servers.addresses["db1"].port], direct=False)
+        writers = Writers(servers, [Client(servers.addresses["db1"])])
         writers.start("db1")
         try:
             account = example("mysql.md", f"account {kind}").replace(" ha", " ha2")

@@ -56,7 +56,8 @@ def torture_servers(
         count = sum(map(len, report.outages_s.values()))
         click.echo(
             f"{'✘' if report.wrong else '✔'} {kind}, seed {report.seed}: {count} faults, "
-            f"{report.epochs} epochs, {report.acknowledged} acknowledged writes"
+            f"{report.epochs} epochs, {report.acknowledged} acknowledged writes, "
+            f"{report.refused} connections beyond the limit"
         )
         for fault, outages in sorted(report.outages_s.items()):
             click.echo(

@@ -51,8 +51,12 @@ class LocalControllers:
         ports: Mapping[int, ControllerPorts],
         flags: Sequence[str] = (),
         addresses: Mapping[str, Address] | None = None,
+        unattended: bool = True,
     ) -> None:
-        """`addresses` replace those of the servers, if relays stand in front of them."""
+        """`addresses` replace those of the servers, if relays stand in front of them.  If they are
+        `unattended`, the controllers have a hook and no cooldown; otherwise the manual's defaults.
+        """
+        self._unattended = unattended
         self.servers, self.ports, self.flags = servers, dict(ports), list(flags)
         self._addresses = addresses or servers.addresses
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
@@ -67,8 +71,7 @@ class LocalControllers:
         settings = {
             "user": servers.login.user,
             "password-file": servers.password_file,
-            "hook": servers.hook,
-            "cooldown": 0,
+            **({"hook": servers.hook, "cooldown": 0} if self._unattended else {}),
             "node": id,
             "data": directory,
             "members": ",".join(f"{i}=127.0.0.1:{at.peer}" for i, at in self.ports.items()),

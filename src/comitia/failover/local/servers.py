@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import secrets
 import shlex
 import shutil
 import subprocess
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from comitia.failover.servers.connection import Connection, ConnectionLost, Login, Row, ServerError
+from comitia.failover.servers.connection import (
+    TOO_MANY_CONNECTIONS,
+    Connection,
+    ConnectionLost,
+    Login,
+    Row,
+    ServerError,
+)
 from comitia.failover.servers.mariadb import MariaDb
 from comitia.failover.servers.mysql import MySql
 from comitia.ops.errors import OperationError
@@ -234,9 +242,20 @@ class LocalServers:
                 )
                 db.run("START REPLICA")
 
-    def connect(self, name: str) -> Connection:
-        """Return an administrator's connection to `name`, for a `with` statement."""
-        return Connection(self.addresses[name], self.admin, START_S)
+    @contextlib.contextmanager
+    def connect(self, name: str) -> Iterator[Connection]:
+        """Open an administrator's connection to `name`, as soon as the server has room for it."""
+        deadline_s = time.monotonic() + START_S
+        while True:
+            try:
+                db = Connection(self.addresses[name], self.admin, START_S).open()
+                break
+            except ServerError as error:
+                if error.code != TOO_MANY_CONNECTIONS or time.monotonic() > deadline_s:
+                    raise
+            time.sleep(0.1)
+        with contextlib.closing(db):
+            yield db
 
     def sql(self, name: str, *statements: str) -> list[Row]:
         """Execute `statements` on `name` as an administrator; return the rows of the last."""
@@ -248,6 +267,11 @@ class LocalServers:
         """Kill the server `name`."""
         self.processes[name].kill()
         self.processes[name].wait()
+
+    def wipe(self, name: str) -> None:
+        """Kill the server `name`, so that its next start restores it from a backup."""
+        (self.directory / name / "rebuild").touch()
+        self.kill(name)
 
     def ended(self) -> list[str]:
         """Return the servers whose processes have ended."""

@@ -5,34 +5,62 @@ from __future__ import annotations
 import itertools
 import threading
 import time
+from typing import NamedTuple
 
 from comitia.failover.local.servers import APPLICATION, DATABASE, LocalServers
-from comitia.failover.servers.connection import Connection, ConnectionLost, ServerError
+from comitia.failover.servers.connection import (
+    TOO_MANY_CONNECTIONS,
+    Connection,
+    ConnectionLost,
+    ServerError,
+)
 from comitia.system.addresses import Address
 
 TABLE = f"{DATABASE}.written"
-TIMEOUT_S, PAUSE_S = 20.0, 0.06
+CLIENTS, DIRECT_PER_SERVER = 200, 15
+"""With three servers, 170 of them want the primary, which accepts 151."""
+TIMEOUT_S, QUICK_S, SLOW_S = 60.0, 0.1, 4.0
 READ_ONLY = 1290
 
 
-class Writers:
-    """One client for each proxy.  Another one writes to each server directly, like an application
-    that has missed a failover: whatever any server acknowledges must survive.
-    """
+class Client(NamedTuple):
+    """Where a client writes, and when."""
 
-    def __init__(self, servers: LocalServers, proxies: list[int], direct: bool = True) -> None:
+    address: Address
+    period_s: float = QUICK_S
+    phase: float = 0.0
+    """The part of each period after which it writes."""
+    proxied: bool = True
+
+
+def crowd(servers: LocalServers, proxies: list[Address]) -> list[Client]:
+    """Return `CLIENTS` clients, most of which write rarely and keep their connections, as in pools.
+
+    Some write to each server directly, like an application that has missed a failover: whatever any
+    server acknowledges must survive.  Those write in bursts, which the server commits in groups.
+    """
+    clients = [Client(at, QUICK_S, i / len(proxies)) for i, at in enumerate(proxies)]
+    for at in servers.addresses.values():
+        clients += [Client(at, SLOW_S / 2, i % 3 / 3, False) for i in range(DIRECT_PER_SERVER)]
+    rest = CLIENTS - len(clients)
+    return clients + [Client(proxies[i % len(proxies)], SLOW_S, i / rest) for i in range(rest)]
+
+
+class Writers:
+    """Runs each client in a thread of its own."""
+
+    def __init__(self, servers: LocalServers, clients: list[Client]) -> None:
         self._servers = servers
         self.acknowledged: list[int] = []
         self.times_s: list[float] = []
         """When each write through a proxy was acknowledged."""
         self.failed = 0
+        self.refused = 0
+        """How often a server had too many connections."""
         self._numbers = itertools.count(time.time_ns() // 1000)
         self._stopped = threading.Event()
-        self._connections: dict[Address, Connection] = {}
-        places = [(Address("127.0.0.1", port), PAUSE_S, True) for port in proxies]
-        if direct:
-            places += [(address, 3 * PAUSE_S, False) for address in servers.addresses.values()]
-        self._threads = [threading.Thread(target=self._write, args=each) for each in places]
+        self._connections: dict[int, Connection] = {}
+        self._threads = [threading.Thread(target=self._write, args=(each,)) for each in clients]
 
     def start(self, primary: str) -> None:
         """Create the table on `primary`, and begin to write."""
@@ -64,16 +92,30 @@ class Writers:
         times = sorted([since_s, *(at for at in self.times_s if at > since_s), time.monotonic()])
         return max(later - earlier for earlier, later in itertools.pairwise(times))
 
-    def _write(self, address: Address, pause_s: float, proxied: bool) -> None:
-        while not self._stopped.wait(pause_s):
-            self._connections[address] = Connection(address, APPLICATION, TIMEOUT_S)
-            try:
-                with self._connections[address] as db:
-                    while not self._stopped.is_set():
-                        self._insert(db, proxied)
-                        self._stopped.wait(pause_s)
-            except (ConnectionLost, ServerError):
-                self.failed += proxied
+    def _await_turn(self, client: Client) -> bool:
+        """Wait until the next write of `client` is due; return False if the clients are to end."""
+        period_s = client.period_s
+        return not self._stopped.wait((client.phase * period_s - time.monotonic()) % period_s)
+
+    def _write(self, client: Client) -> None:
+        while self._await_turn(client):
+            # Like a pool, it replaces a connection that has broken at once.
+            while self._session(client) and not self._stopped.is_set():
+                pass
+
+    def _session(self, client: Client) -> bool:
+        """Write until the connection fails; return whether it has worked at all."""
+        db, worked = Connection(client.address, APPLICATION, TIMEOUT_S), False
+        self._connections[threading.get_ident()] = db
+        try:
+            with db:
+                while not worked or self._await_turn(client):
+                    self._insert(db, client.proxied)
+                    worked = True
+        except (ConnectionLost, ServerError) as error:
+            self.failed += client.proxied
+            self.refused += isinstance(error, ServerError) and error.code == TOO_MANY_CONNECTIONS
+        return worked
 
     def _insert(self, db: Connection, proxied: bool) -> None:
         number = next(self._numbers)

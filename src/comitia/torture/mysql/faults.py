@@ -13,13 +13,16 @@ from comitia.clients.admin import status_of
 from comitia.failover.local.controllers import LocalControllers
 from comitia.failover.local.servers import DATABASE
 from comitia.failover.planning.topology import Topology
-from comitia.ops.cluster_status import ClusterUnreachable
 from comitia.ops.errors import OperationError
+from comitia.torture.mysql.administrator import Administrator
 from comitia.torture.mysql.clients import TABLE, Writers
 from comitia.torture.mysql.relay import CONTROLLERS, Relays
 
-PARTITIONS = ("isolate", "half-cut", "cut-controllers")
-FAULTS = ("kill", "pause", *PARTITIONS, "lag", "full-disk", "kill-controller", "switch")
+PARTITIONS = ("isolate", "lose-acks", "half-cut", "cut-controllers")
+FAULTS = (
+    *("kill", "restart", "pause", *PARTITIONS, "lag", "full-disk"),
+    *("kill-replicas", "kill-controller", "backup", "switch"),
+)
 HOLD_S = 2.0
 """How long a fault lasts from which no failover may follow; silence is noticed sooner."""
 
@@ -35,10 +38,10 @@ class Faults:
         controllers: LocalControllers,
         relays: Relays | None,
         writers: Writers,
-        timeout_s: float,
+        administrator: Administrator,
     ) -> None:
         self._controllers, self._servers = controllers, controllers.servers
-        self._relays, self._writers, self._timeout_s = relays, writers, timeout_s
+        self._relays, self._writers, self._administrator = relays, writers, administrator
         self._before, self._victim = Topology(), ""
 
     def inflict(self, fault: str, victim: str, topology: Topology) -> None:
@@ -48,15 +51,8 @@ class Faults:
         getattr(self, f"_{fault.replace('-', '_')}")(self._victim)
 
     def wait(self, condition: Callable[[], object], what: str) -> None:
-        """Wait until `condition` holds."""
-        deadline_s = time.monotonic() + self._timeout_s
-        while not _holds(condition):
-            for name in set(self._servers.ended()) - {self._victim}:  # by the hook, or a clone
-                self._servers.start(name)
-            if time.monotonic() > deadline_s:
-                alarms = "; ".join(self._controllers.client.report().alarms.values())
-                raise OperationError(f"waited {self._timeout_s:g} s for {what}: {alarms}")
-            time.sleep(0.1)
+        """Wait until `condition` holds, while nobody can repair the victim."""
+        self._administrator.wait(condition, what, out_of_reach=self._victim)
 
     def await_writes(self) -> None:
         """Wait until a few more writes have passed a proxy."""
@@ -65,7 +61,7 @@ class Faults:
 
     def _await_exclusion(self, victim: str) -> None:
         def excluded() -> bool:
-            topology = self._controllers.client.report().topology
+            topology = self._administrator.report.topology
             return topology.change is None and victim not in (topology.primary, *topology.members)
 
         self.wait(excluded, f"the controllers to do without {victim}")
@@ -76,6 +72,30 @@ class Faults:
 
     def _kill(self, victim: str) -> None:
         self._servers.kill(victim)
+        self._await_exclusion(victim)
+
+    def _restart(self, victim: str) -> None:
+        """The server shuts down in order, and starts again at once, as in an upgrade."""
+        process = self._servers.processes[victim]
+        process.terminate()
+        self.wait(lambda: process.poll() is not None, f"{victim} to shut down")
+        self._servers.start(victim)
+
+    def _kill_replicas(self, victim: str) -> None:
+        """The replicas return to a primary on which waiting commits hold every connection."""
+        for name in self._others(self._before.primary):
+            self._servers.kill(name)
+        self._victim = ""
+        time.sleep(HOLD_S)
+
+    def _backup(self, victim: str) -> None:
+        """A backup locks a replica, and meanwhile the victim dies."""
+        mariadb = self._servers.kind == "mariadb"
+        with self._servers.connect(self._others(victim, self._before.primary)[0]) as backup:
+            backup.run("FLUSH TABLES WITH READ LOCK" if mariadb else "LOCK INSTANCE FOR BACKUP")
+            self.await_writes()
+            self._servers.kill(victim)
+            time.sleep(HOLD_S)
         self._await_exclusion(victim)
 
     def _pause(self, victim: str) -> None:
@@ -98,6 +118,13 @@ class Faults:
     def _isolate(self, victim: str) -> None:
         with self._cut([victim], [CONTROLLERS, *self._others(victim)]):
             self._await_exclusion(victim)
+
+    def _lose_acks(self, victim: str) -> None:
+        """The victim hears nobody, and soon nobody hears it: its last commits still arrive."""
+        assert self._relays is not None
+        self._relays.mute([CONTROLLERS, *self._others(victim)], [victim])
+        time.sleep(0.5)
+        self._isolate(victim)
 
     def _half_cut(self, victim: str) -> None:
         """The primary keeps one replica, and both keep acknowledging the direct clients' writes."""
@@ -163,10 +190,3 @@ class Faults:
 
         self.wait(begins, f"the switch to {target}")
         self.wait(lambda: not self._controllers.client.report().topology.change, "its last step")
-
-
-def _holds(condition: Callable[[], object]) -> bool:
-    try:
-        return bool(condition())
-    except (ClusterUnreachable, OSError):  # on a busy machine, an election or a start takes long
-        return False

@@ -11,6 +11,7 @@ import socket
 import threading
 from collections.abc import Iterable, Mapping
 from functools import partial
+from itertools import product
 
 from comitia.failover.servers.connection import replication_user
 from comitia.system.addresses import Address
@@ -29,15 +30,19 @@ class Relays:
         self._sockets = {
             name: socket.create_server((at.host, at.port)) for name, at in self.addresses.items()
         }
-        self._cuts: set[frozenset[str]] = set()
+        self._cuts: set[tuple[str, str]] = set()
         self._closed = False
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()), daemon=True)
         self._thread.start()
 
-    def cut(self, side: Iterable[str], other_side: Iterable[str]) -> None:
+    def cut(self, side: list[str], other_side: list[str]) -> None:
         """Cut every link between two groups of servers; `CONTROLLERS` may be among them."""
-        others = list(other_side)
-        self._cuts = self._cuts | {frozenset((one, other)) for one in side for other in others}
+        self.mute(side, other_side)
+        self.mute(other_side, side)
+
+    def mute(self, senders: Iterable[str], receivers: Iterable[str]) -> None:
+        """Cut the links between two groups in one direction."""
+        self._cuts = self._cuts.union(product(senders, receivers))
 
     def heal(self) -> None:
         """Restore every link."""
@@ -68,7 +73,8 @@ class Relays:
                 data = await source.read(1 << 16)
                 if source is reader and not origin:
                     origin.append(self._origin(data))
-                while origin and frozenset((origin[0], server)) in self._cuts:
+                link = (*origin, server) if source is reader else (server, *origin)
+                while link in self._cuts:
                     await asyncio.sleep(0.05)
                 if not data:
                     raise ConnectionResetError("one end has closed")

@@ -14,12 +14,13 @@ from comitia.failover.local.controllers import ControllerPorts, LocalControllers
 from comitia.failover.local.servers import LocalServers
 from comitia.failover.servers.connection import ConnectionLost, ServerError
 from comitia.ops.errors import OperationError
+from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
-from comitia.torture.mysql.clients import Writers
+from comitia.torture.mysql.administrator import TIMEOUT_S, Administrator
+from comitia.torture.mysql.clients import SLOW_S, Writers, crowd
 from comitia.torture.mysql.faults import PARTITIONS, Faults
 from comitia.torture.mysql.relay import Relays
 
-TIMEOUT_S = 60.0
 NAMES = ("db1", "db2", "db3")
 
 
@@ -42,6 +43,8 @@ class ServerTortureReport(msgspec.Struct, kw_only=True):
     seed: int
     data: str
     acknowledged: int = 0
+    refused: int = 0
+    """How often a server had too many connections for a client."""
     epochs: int = 0
     outages_s: dict[str, list[float]] = {}
     """For each fault, the longest time without a write each time that it was inflicted."""
@@ -60,50 +63,62 @@ def torture(plan: ServerTorturePlan, say: Callable[[str], None]) -> ServerTortur
             relays = Relays(servers.addresses)
             stack.callback(relays.close)
         ports = ControllerPorts.free(3)
-        controllers = LocalControllers(servers, ports, addresses=(relays or servers).addresses)
+        controllers = LocalControllers(
+            servers, ports, addresses=(relays or servers).addresses, unattended=False
+        )
         stack.callback(controllers.stop)
         controllers.start_all()
         primary = controllers.await_health(TIMEOUT_S * plan.slack).topology.primary
-        writers = Writers(servers, [each.proxy for each in ports.values()])
+        proxies = [Address("127.0.0.1", each.proxy) for each in ports.values()]
+        writers = Writers(servers, crowd(servers, proxies))
         stack.callback(writers.stop)
         writers.start(primary)
-        faults = Faults(controllers, relays, writers, TIMEOUT_S * plan.slack)
+        administrator = Administrator(controllers, writers, plan.slack, say)
+        faults = Faults(controllers, relays, writers, administrator)
         try:
-            _run(plan, controllers, writers, faults, report, say)
+            _run(plan, administrator, writers, faults, report, say)
         except (OperationError, ConnectionLost, ServerError) as error:
             report.wrong.append(str(error))
-        report.acknowledged = len(writers.acknowledged)
+        report.acknowledged, report.refused = len(writers.acknowledged), writers.refused
     return report
 
 
 def _run(
     plan: ServerTorturePlan,
-    controllers: LocalControllers,
+    administrator: Administrator,
     writers: Writers,
     faults: Faults,
     report: ServerTortureReport,
     say: Callable[[str], None],
 ) -> None:
-    rng, timeout_s = Random(plan.seed), TIMEOUT_S * plan.slack
+    rng, crowded_s = Random(plan.seed), time.monotonic() + SLOW_S
     end_s, coming = time.monotonic() + plan.seconds, list[str]()
     faults.await_writes()
     while time.monotonic() < end_s:
         coming = coming or rng.sample(plan.faults, len(plan.faults))
-        fault, topology = coming.pop(), controllers.await_health(timeout_s).topology
+        administrator.wait(lambda: time.monotonic() > crowded_s, "all clients to connect")  # noqa: B023
+        if rng.random() < 0.75:  # otherwise the cooldown of an earlier failover may still last
+            administrator.resume()
+        fault, topology = coming.pop(), administrator.await_health()
+        cooldowns = administrator.cooldowns
         replica = rng.choice([name for name in NAMES if name != topology.primary])
         at_primary = rng.random() < 0.7 or plan.at_primary or fault == "lag"
         victim, started_s = topology.primary if at_primary else replica, time.monotonic()
         faults.inflict(fault, victim, topology)
         faults.await_writes()
         outage_s = round(writers.longest_gap_s(started_s), 3)
+        crowded_s = time.monotonic() + SLOW_S
+        fault += " in a cooldown" if administrator.cooldowns > cooldowns else ""
         report.outages_s.setdefault(fault, []).append(outage_s)
-        topology = controllers.await_health(timeout_s).topology
+        topology = administrator.await_health()
         report.epochs = topology.epoch
         role = "the primary" if at_primary else "a replica"
         say(f"{fault} {victim}, {role}: {outage_s:.2f} s without writes; epoch {topology.epoch}")
         if lost := writers.missing(topology.primary):
             report.wrong.append(f"{topology.primary} lacks {len(lost)} acknowledged writes")
             return
-    writers.stop()
-    for name in NAMES:
-        faults.wait(lambda: not writers.missing(name), f"all writes on {name}")  # noqa: B023
+    written = set(writers.acknowledged)
+    administrator.wait(
+        lambda: all(written.isdisjoint(writers.missing(name)) for name in NAMES),
+        "all writes on every server",
+    )
