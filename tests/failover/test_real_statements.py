@@ -1,0 +1,318 @@
+"""What the model servers assume about each statement, checked on real ones without controllers."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from database_servers import PATIENCE_S, Deployment
+from timeouts import wait
+
+from comitia.failover.local.servers import APPLICATION
+from comitia.failover.planning.actions import (
+    Admit,
+    Apply,
+    Arm,
+    Demote,
+    Evict,
+    Fence,
+    Follow,
+    Open,
+    Promote,
+)
+from comitia.failover.servers.connection import Connection, ConnectionLost, ServerError
+from comitia.failover.servers.headroom import Headroom, leave_reserved_connection
+from comitia.failover.servers.inspection import dialect_of
+
+numbers = itertools.count(1)
+FOLLOW = Follow("db2", "db1", acknowledge=True, repoint=True)
+FENCE = Fence("db2", start_applier=False)
+
+
+class Pair:
+    """The primary db1 and its replica db2, on which the test acts in place of a controller."""
+
+    def __init__(self, servers):
+        self.servers, self.sql, self.mariadb = servers, servers.sql, servers.kind == "mariadb"
+        self.threads, self.sessions = ThreadPoolExecutor(64), {}
+        for name in servers.addresses:
+            self.log_in(name)
+
+    def log_in(self, name):
+        db = Connection(self.servers.addresses[name], self.servers.login, PATIENCE_S).open()
+        self.sessions[name] = dialect_of(db, self.servers.addresses)
+        self.sessions[name].take_control()
+
+    def crash(self, name):
+        self.servers.kill(name)
+        self.sessions[name].db.close()
+        self.servers.start(name)
+        self.servers.await_server(name)
+        self.log_in(name)
+
+    def see(self, name):
+        return self.sessions[name].observe(name)
+
+    def until(self, name, condition):
+        return wait(lambda: condition(found := self.see(name)) and found, name, PATIENCE_S)
+
+    def do(self, *actions):
+        for action in actions:
+            self.sessions[action.server].perform(action, self.see(action.server))
+
+    def write(self):
+        """Return whether an application's write is acknowledged."""
+        try:
+            with Connection(self.servers.addresses["db1"], APPLICATION, PATIENCE_S) as db:
+                db.rows("INSERT INTO shop.t VALUES (%s)", next(numbers))
+        except (ConnectionLost, ServerError):
+            return False
+        return True
+
+    def committing(self):
+        rows = self.sessions["db1"].sessions()
+        states = {row["Id"]: (row["State"] or "").lower() for row in rows if row["User"] == "app"}
+        return sorted(id for id, state in states.items() if "commit" in state or "semi" in state)
+
+    def waiting_writes(self, count=20):
+        """Fence the replica, and return the futures of writes that wait in several groups."""
+        self.do(FENCE)
+        writes = []
+        for total in (1, 2, 3, count):
+            writes += [self.threads.submit(self.write) for _ in range(total - len(writes))]
+            wait(lambda: len(self.committing()) == len(writes), "the commits")  # noqa: B023
+            self.until("db1", lambda found: found.waiting)
+        return writes
+
+    def catch_up(self):
+        logged = self.see("db1").logged
+        self.until("db2", lambda found: found.executed.covers(logged))
+
+    def unapplied_write(self):
+        """Stop the applier, and return the position of a write that is acknowledged afterwards."""
+        self.sql("db2", "STOP REPLICA SQL_THREAD")
+        assert self.write()
+        return self.see("db1").logged
+
+    def unlogged_sql(self, name, statement):
+        opening = [] if self.mariadb else ["SET GLOBAL super_read_only = 0"]
+        self.sql(name, *opening, "SET sql_log_bin = 0", statement)
+
+
+@pytest.fixture(scope="module")
+def running(kind, template, tmp_path_factory):
+    db = Deployment(kind, tmp_path_factory.mktemp("pair"), template, names=("db1", "db2"))
+    with contextlib.closing(db):
+        db.servers.start_all()
+        db.sql("db1", "CREATE TABLE shop.t (id INT PRIMARY KEY)")
+        yield (pair := Pair(db.servers))
+        for session in pair.sessions.values():
+            session.db.close()
+
+
+@pytest.fixture
+def pair(running):
+    running.do(Promote("db1", ("db2",)), FOLLOW)
+    assert running.write()
+    running.catch_up()
+    return running
+
+
+def acknowledged(writes):
+    return sum(each.result(PATIENCE_S) for each in writes)
+
+
+def test_commits_wait_for_a_fenced_replica_and_a_gentle_demotion_leaves_them_alone(pair):
+    writes = pair.waiting_writes()
+    with pytest.raises(ServerError, match="wait for a replica"):
+        pair.do(Demote("db1"))
+    found = pair.see("db1")
+    assert not found.read_only and not pair.see("db2").received.covers(found.logged)
+    assert not any(each.done() for each in writes)
+    pair.do(FOLLOW)
+    assert acknowledged(writes) == len(writes)
+
+
+def test_turning_the_wait_off_acknowledges_every_waiting_commit(pair):
+    writes = pair.waiting_writes()
+    pair.do(Evict("db1", "db2"))
+    pair.until("db1", lambda found: not found.acknowledgers)
+    pair.do(Arm("db1", strict=False))
+    assert acknowledged(writes) == len(writes) and pair.see("db1").semi_sync == "lenient"
+    pair.do(Demote("db1"))
+
+
+def test_killing_the_leader_of_a_group_commit_acknowledges_the_group_only_on_mariadb(pair):
+    writes, before = pair.waiting_writes(), pair.see("db1").bypassed
+    pair.sql("db1", *(f"KILL CONNECTION {id}" for id in pair.committing()[:3]))
+    if pair.mariadb:
+        assert acknowledged(writes) and pair.see("db1").bypassed > before
+    else:
+        pair.do(Demote("db1", force=True))
+        assert not acknowledged(writes)
+
+
+def test_a_forced_demotion_acknowledges_nothing_although_clients_keep_coming(pair):
+    pair.sql("db1", "SET GLOBAL init_connect = 'DO 1'")
+    writes, demoted = pair.waiting_writes(), []
+
+    def insist():
+        return any(pair.write() for _ in iter(lambda: bool(demoted), True))
+
+    writes += [pair.threads.submit(insist) for _ in range(10)]
+    try:
+        pair.do(Demote("db1", force=True))
+    finally:
+        demoted.append(True)
+    assert not acknowledged(writes)
+    assert (found := pair.see("db1")).read_only and not found.waiting
+    assert pair.sql("db1", "SELECT @@init_connect AS i") == [{"i": "DO 1"}]
+
+
+def test_replicas_connect_to_a_promoted_server_before_it_is_opened(pair):
+    pair.do(Demote("db1"), FENCE, Promote("db1", (), writable=False))
+    pair.until("db1", lambda found: not (found.admitted or found.acknowledgers))
+    pair.do(Promote("db1", ("db2",), writable=False), FOLLOW)
+    pair.until("db1", lambda found: (found.streams, found.acknowledgers) == (("db2",), 1))
+    assert not pair.write()
+    pair.do(Open("db1"))
+    assert pair.write()
+
+
+def test_neither_an_evicted_replica_nor_one_that_copies_acknowledges(pair):
+    pair.do(Evict("db1", "db2"))
+    pair.until("db2", lambda found: "locked" in found.connect_error)
+    write = pair.threads.submit(pair.write)
+    pair.until("db1", lambda found: found.waiting and not found.admitted)
+    pair.do(FENCE, Admit("db1", "db2"), Follow("db2", "db1", acknowledge=False, repoint=False))
+    pair.catch_up()
+    pair.until("db1", lambda found: (found.streams, found.acknowledgers) == (("db2",), 0))
+    assert not write.done()
+    pair.do(Follow("db2", "db1", acknowledge=True, repoint=False))
+    assert pair.write() and write.result()
+
+
+def test_a_removed_server_is_seen_until_it_is_evicted(pair):
+    session = dialect_of(pair.sessions["db1"].db, {"db1": pair.servers.addresses["db1"]})
+    pair.unlogged_sql("db1", "CREATE USER comitia_reports")  # it is no replica
+    found = session.observe("db1")
+    assert found.admitted == {"db2"}
+    session.perform(Evict("db1", "db2"), found)
+    wait(lambda: not session.observe("db1").admitted, "the eviction")
+
+
+def test_a_replica_gets_into_a_primary_whose_waiting_commits_hold_all_connections(pair):
+    pair.do(FENCE, Evict("db1", "db2"), Admit("db1", "db2"))
+    writes, session, headroom = pair.waiting_writes(), pair.sessions["db1"], Headroom()
+    wait(lambda: len(session.sessions()) == len(writes), "the other sessions to end")
+    session.db.run("SET GLOBAL max_connections = 21")
+    with pair.servers.connect("db1") as rival:
+        with pytest.raises(ServerError, match="Too many"):
+            leave_reserved_connection(rival)
+        pair.do(FOLLOW)
+        pair.until("db2", lambda found: "Too many" in found.connect_error)
+        assert not pair.write()
+        headroom.maintain(session)
+        assert acknowledged(writes) == len(writes)
+    limit = "SELECT @@max_connections"
+    wait(lambda: headroom.maintain(session) or session.db.value(limit) == 21, "the old limit")
+    session.db.run("SET GLOBAL max_connections = 151")
+
+
+def test_starting_a_thread_while_neither_runs_discards_the_relay_log_only_on_mariadb(pair):
+    written = pair.unapplied_write()
+    pair.sql("db2", "STOP REPLICA IO_THREAD")
+    assert (found := pair.see("db2")).received.covers(written) and found.discards == pair.mariadb
+    pair.sql("db2", "START REPLICA SQL_THREAD")
+    assert pair.until("db2", lambda found: found.drained).executed.covers(written) != pair.mariadb
+
+
+def test_the_controllers_start_an_applier_without_discarding_the_relay_log(pair):
+    pair.unapplied_write()
+    pair.sql("db2", "STOP REPLICA IO_THREAD")
+    pair.do(Apply("db2"))
+    pair.catch_up()
+    assert not pair.see("db2").receiving
+
+
+def test_a_replica_whose_applier_keeps_failing_acknowledges_and_keeps_the_writes(pair):
+    pair.unlogged_sql("db2", "RENAME TABLE shop.t TO shop.away")
+    assert pair.write()
+    for action in (Apply("db2"), Follow("db2", "db1", acknowledge=True, repoint=False), FENCE):
+        pair.until("db2", lambda found: found.error)
+        assert pair.write()
+        pair.do(action)
+    assert not pair.until("db2", lambda found: found.error).discards
+    pair.unlogged_sql("db2", "RENAME TABLE shop.away TO shop.t")
+    pair.sql("db2", "START REPLICA SQL_THREAD")
+    pair.catch_up()
+    assert pair.sql("db2", "CHECKSUM TABLE shop.t") == pair.sql("db1", "CHECKSUM TABLE shop.t")
+
+
+def test_a_new_source_discards_the_relay_log(pair):
+    written = pair.unapplied_write()
+    pair.do(Evict("db1", "db2"), FOLLOW)
+    pair.until("db2", lambda found: not found.received.covers(written))
+
+
+def test_a_restart_forgets_the_relay_log_and_starts_nothing(pair):
+    written = pair.unapplied_write()
+    pair.crash("db2")
+    assert (found := pair.see("db2")).read_only and not found.received.covers(written)
+    assert not (found.receiving or found.applying or found.acknowledges)
+
+
+def test_a_crash_drops_the_waiting_commits_only_on_mariadb(pair):
+    writes, before = pair.waiting_writes(), pair.see("db1")
+    pair.crash("db1")
+    assert not acknowledged(writes)
+    assert (found := pair.see("db1")).read_only and found.semi_sync == "off"
+    assert found.executed.covers(before.logged) != pair.mariadb
+    assert (found.crash > before.crash) == found.truncates == pair.mariadb
+
+
+def test_the_lock_of_a_backup_is_seen_and_does_not_stop_acknowledgements(pair):
+    with pair.servers.connect("db2") as backup:
+        backup.run("FLUSH TABLES WITH READ LOCK" if pair.mariadb else "LOCK INSTANCE FOR BACKUP")
+        assert pair.write()
+        pair.until("db2", lambda found: found.blocked)
+        if not pair.mariadb:
+            with pytest.raises(ServerError, match="3857"):
+                pair.do(Promote("db2", ()))
+        pair.do(FENCE)
+        assert not pair.see("db2").receiving
+    pair.until("db2", lambda found: not found.blocked)
+
+
+def test_a_failed_binary_log_is_seen_on_mariadb_and_ends_mysql(pair):
+    pair.do(FENCE)
+    (obstacle := pair.servers.directory / "db1" / "data" / "binlog.~rec~").mkdir()
+    with pytest.raises((ServerError, ConnectionLost)):
+        pair.sql("db1", "FLUSH BINARY LOGS")
+    if pair.mariadb:
+        before = pair.see("db1")
+        assert before.unlogged and pair.write() and pair.see("db1").logged == before.logged
+        pair.do(Demote("db1", force=True))
+        assert dialect_of(pair.sessions["db1"].db, {}).observe("db1").unlogged
+    assert not pair.write()
+    obstacle.rmdir()
+    pair.crash("db1")
+
+
+def test_no_replica_can_fetch_what_is_purged(pair):
+    """This leaves the replica behind for good, so it comes last."""
+    pair.do(FENCE, Evict("db1", "db2"))
+    pair.until("db1", lambda found: not found.acknowledgers)
+    pair.do(Arm("db1", strict=False))
+    assert pair.write() and pair.see("db2").executed.covers(pair.see("db1").purged)
+
+    def purged():
+        newest = pair.sql("db1", "FLUSH BINARY LOGS", "SHOW BINARY LOGS")[-1]["Log_name"]
+        pair.sql("db1", f"PURGE BINARY LOGS TO '{newest}'")
+        return not pair.see("db2").executed.covers(pair.see("db1").purged)
+
+    wait(purged, "the purge")
+    pair.do(Admit("db1", "db2"), FOLLOW)
+    assert "1236" in pair.until("db2", lambda found: found.error).error
