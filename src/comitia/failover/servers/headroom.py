@@ -9,14 +9,22 @@ full, and the reserved connection is free again.
 
 from __future__ import annotations
 
+import contextlib
 import time
 
-from comitia.failover.servers.connection import TOO_MANY_CONNECTIONS, Connection, ServerError
+from comitia.failover.servers.connection import (
+    TOO_MANY_CONNECTIONS,
+    Connection,
+    ConnectionLost,
+    Login,
+    ServerError,
+)
 from comitia.failover.servers.dialect import LOCK, Dialect
+from comitia.system.addresses import Address
 
 MAX_ADDED = 32
 """Applications take over the connections that others close, so the limit could rise for ever."""
-_POLLS, _POLL_S = 5, 0.1
+_POLLS, _POLL_S, _TIMEOUT_S = 5, 0.1, 10.0
 
 
 class Headroom:
@@ -55,6 +63,21 @@ def leave_reserved_connection(db: Connection) -> None:
             break
         time.sleep(_POLL_S)
     raise ServerError(TOO_MANY_CONNECTIONS, "Too many connections")
+
+
+def make_room(address: Address, login: Login, count: int) -> None:
+    """Free `count` connections for a client that opens them faster than the limit rises.
+
+    Applications may get them first.  Raises ServerError.
+    """
+    try:
+        with contextlib.ExitStack() as stack:
+            for _ in range(count):
+                leave_reserved_connection(
+                    stack.enter_context(Connection(address, login, _TIMEOUT_S))
+                )
+    except (ConnectionLost, ServerError) as error:
+        raise ServerError(0, f"{address}: {error}") from error
 
 
 def _usage(db: Connection) -> tuple[int, int]:

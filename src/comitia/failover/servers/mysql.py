@@ -12,6 +12,7 @@ from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.position import Position
 from comitia.failover.servers.connection import Connection, Row, ServerError
 from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect
+from comitia.failover.servers.headroom import make_room
 from comitia.failover.servers.observer import Finding, Positions
 from comitia.system.addresses import Address
 
@@ -39,6 +40,7 @@ _BACKUP_LOCKS = """
         AND lock_type = 'SHARED' AND lock_status = 'GRANTED'
 """
 """The locks of LOCK INSTANCE FOR BACKUP and of FLUSH TABLES WITH READ LOCK."""
+_CLONE_CONNECTIONS = 2
 _APPLY_S, _POLL_S = 5, 0.01
 
 
@@ -231,6 +233,7 @@ class MySql(Dialect):
         db, login = self.db, self.db.login
         db.run("STOP REPLICA", "SET GLOBAL super_read_only = 0")  # read_only still holds
         db.rows("SET GLOBAL clone_valid_donor_list = %s", f"{donor.host}:{donor.port}")
+        make_room(donor, login, _CLONE_CONNECTIONS)
         self._damaged = True  # until the next check: a clone begins by deleting all data
         try:
             db.rows(
