@@ -21,7 +21,7 @@ from comitia.extension import Packed
 from comitia.kernel import DecodeError
 from comitia.machines.cluster_state import ClusterState, ClusterStateStore
 from comitia.machines.exactly_once import DEFERRED
-from comitia.machines.file_owner import FileOwner, checkpoint_of, restore_from
+from comitia.machines.file_owner import FileError, FileOwner, checkpoint_of, restore_from
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import (
     Command,
@@ -398,7 +398,8 @@ class Multiplexer(FileOwner):
         except (OSError, MemoryError):
             raise
         except Exception as error:
-            self.supervision.failed_aside(name, error)
+            if not isinstance(error, FileError):  # it is reported, or the files were just closed
+                self.supervision.failed_aside(name, error)
             raise OSError(str(error)) from error
 
     def restore(self, chunks: Iterable[bytes]) -> None:
