@@ -425,7 +425,8 @@ class EngineMachine(FileOwner):
     @property
     def file_bytes(self) -> int:
         usage = self._client and self._client.usage
-        return usage.file_bytes if usage else self._unpacked_bytes
+        # The first report may come before any database is open.
+        return usage.file_bytes if usage and usage.file_bytes else self._unpacked_bytes
 
     @property
     def files_ahead(self) -> bool:
