@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 
+import apsw
 import pytest
 from node_cluster import eventually
 from sql_cluster import Client, SqlCluster, shared_cluster
@@ -216,3 +217,15 @@ async def test_a_transaction_ends_if_its_rollback_to_a_savepoint_is_interrupted(
         await db.fails("SELECT 1")
     await db.fails("COMMIT")
     assert await db.rows("SELECT * FROM kept") == [(1,)]
+
+
+async def test_ending_deferral_forgives_as_in_sqlite_even_if_it_never_began(db: Client) -> None:
+    script = """
+        CREATE TABLE p (id PRIMARY KEY);
+        CREATE TABLE c (p REFERENCES p DEFERRABLE INITIALLY DEFERRED); PRAGMA foreign_keys = ON;
+        BEGIN; INSERT INTO c VALUES (1); PRAGMA defer_foreign_keys = OFF
+    """
+    (plain := apsw.Connection(":memory:")).execute(script)
+    await db.script(script)
+    forgiven = not plain.status(apsw.SQLITE_DBSTATUS_DEFERRED_FKS)[0]  # it depends on the version
+    await (db.execute if forgiven else db.fails)("COMMIT")

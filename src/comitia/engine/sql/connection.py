@@ -107,7 +107,8 @@ class Connection:
         for sql in preamble:
             if sql.startswith("PRAGMA defer_foreign_keys"):
                 bit = messages.DEFER_FOREIGN_KEYS
-                self._use_settings(self._settings & ~bit | bit * sql.endswith("1"))
+                self.db.execute(sql, can_cache=False)  # OFF forgives, even if it was off before
+                self._settings = self._settings & ~bit | bit * sql.endswith("1")
             else:
                 self.db.execute(sql)
 
