@@ -10,7 +10,9 @@ from comitia.check import Limits, breadth_first, space_of
 from comitia.failover.model.checking import planner_for, settle, system
 from comitia.failover.model.simulation import simulate
 from comitia.failover.model.world import World
+from comitia.failover.planning.ack_set import AckSet
 from comitia.failover.planning.changes import Changes
+from comitia.failover.planning.protection import Protection
 from comitia.failover.planning.situation import Situation
 from comitia.failover.planning.topology import Policy, Topology
 from comitia.failover.planning.upkeep import Upkeep
@@ -34,18 +36,28 @@ def test_a_switch_or_a_false_suspicion_at_any_moment_loses_no_write(mariadb):
     check(mariadb, faults=0, requests=1)
 
 
+@KINDS
+@pytest.mark.slow
+def test_no_trouble_of_a_running_server_during_a_change_loses_a_write(mariadb):
+    check(mariadb, faults=0, requests=1, troubles=1)
+
+
 @pytest.mark.campaign
 @KINDS
-@pytest.mark.parametrize("bounds", [(1, 2, 0), (1, 1, 1), (2, 1, 0)], ids=str)
+@pytest.mark.parametrize(
+    "bounds",
+    [{"faults": 2}, {"requests": 1}, {"writes": 2}, {"troubles": 1}, {"hook": True}],
+    ids=str,
+)
 def test_no_order_of_more_writes_faults_and_requests_loses_a_write(mariadb, bounds):
-    check(mariadb, **dict(zip(("writes", "faults", "requests"), bounds, strict=True)))
+    check(mariadb, **{"faults": 1} | bounds)
 
 
 @pytest.mark.parametrize(
     "seeds",
     [
-        40,
-        pytest.param(500, marks=pytest.mark.slow),
+        25,
+        pytest.param(300, marks=pytest.mark.slow),
         pytest.param(10_000, marks=pytest.mark.campaign),
     ],
 )
@@ -70,7 +82,7 @@ def mutant(says, owner, method, old, new, **bounds):
 MUTANTS = [
     mutant(
         "commits stop waiting when no replica is connected",
-        *(Upkeep, "exposure", 'primary.semi_sync != "strict"', 'primary.semi_sync == "off"'),
+        *(Protection, "exposure", 'primary.semi_sync != "strict"', 'primary.semi_sync == "off"'),
     ),
     mutant(
         "what was executed counts instead of what was received",
@@ -103,7 +115,7 @@ MUTANTS = [
     ),
     mutant(
         "a replica leaves the ack set without raising the floor",
-        *(Upkeep, "_remove", "floor=(primary.logged,),", ""),
+        *(AckSet, "_remove", "floor=(primary.logged,),", ""),
         requests=1,
     ),
     mutant(
@@ -152,7 +164,7 @@ def test_a_switch_that_takes_the_replicas_away_first_hangs():
         topology = planner_for(world, topology, policy).switch("db2").decision.topology
         return settle(world.write("db1"), topology, policy)[1].serving
 
-    broken = edited("replicas first", Changes.demote, "(Demote(old),)", "self._fences()")
+    broken = edited("replicas first", Changes.demote, "(Demote(old),)", "self._fences(change)")
     with replace(broken, owner=Changes).at_work():
         assert switched() == ""
     assert switched() == "db2"

@@ -6,10 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from comitia.failover.model.checking import CONTROLLER, perform, planner_for, settle
-from comitia.failover.model.world import World
+from comitia.failover.model.world import World, position
 from comitia.failover.planning.actions import Demote, Evict, Fence, Follow, Rebuild, Restart
 from comitia.failover.planning.observation import Tracker
 from comitia.failover.planning.planner import Planner, Refused
+from comitia.failover.planning.rehearsal import rehearse
 from comitia.failover.planning.topology import Policy, Topology
 from comitia.failover.report import alarms, describe
 
@@ -20,7 +21,7 @@ class Group:
     def __init__(self, count=3, mariadb=True, **policy):
         self.world = World.replicating(count, mariadb)
         names = tuple(each.name for each in self.world.servers)
-        self.policy = Policy(servers=names, **{"silence_ms": 0, "hook": True} | policy)
+        self.policy = Policy(servers=names, **{"silence_ms": 0} | policy)
         self.topology = Topology()
         self.settle()
 
@@ -127,12 +128,13 @@ def test_the_applier_starts_before_the_receiver_stops(group):
     assert group.world.server("db2").relay
 
 
-def test_a_relay_log_that_a_start_would_discard_blocks_the_failover(group):
+def test_a_relay_log_that_a_start_would_discard_is_applied_once_the_floor_includes_it(group):
     group.write("db2")
     group.change("db2", applying=False, receiving=False)
     group.kill("db1")
-    assert group.settle().serving == "" and group.world.server("db2").relay
-    assert "has every acknowledged write" in group.planner(now_ms=5000).plan().obstacle
+    while not (group.topology.change and group.topology.change.stage == "drain"):
+        assert all(action.server != "db2" for action in group.step().actions)
+    assert group.settle().serving == "db2"
 
 
 @pytest.mark.parametrize(
@@ -164,7 +166,8 @@ def test_the_newest_version_is_promoted_last(group):
     assert group.topology.primary == "db3"
 
 
-def test_a_replica_with_errant_transactions_is_neither_promoted_nor_erased(group):
+def test_a_replica_with_errant_transactions_is_neither_promoted_nor_erased():
+    group = Group(hook=True)
     group.change("db2", log=(("db2", 1),), written=1)
     assert group.settle().members == ("db3",)
     assert "comitia mysql rebuild db2" in group.alarms()["SERVER"]
@@ -177,10 +180,10 @@ def test_a_replica_with_errant_transactions_is_neither_promoted_nor_erased(group
 def test_repointing_is_repeated_until_it_works():
     group = Group(count=7)
     group.kill("db1")
-    while group.topology.serving in ("", "db1"):
+    while group.topology.primary == "db1":
         group.step()
     for _ in range(20):  # every attempt to repoint fails
-        plan = group.planner().plan()
+        plan = group.planner(now_ms=5000).plan()
         done = tuple(each for each in plan.actions if not isinstance(each, Follow))
         group.step(replace(plan, actions=done))
     assert sum(isinstance(each, Follow) for each in group.planner().plan().actions) == 5
@@ -307,7 +310,8 @@ def test_one_controller_alone_does_not_declare_the_primary_dead(group):
     assert "most controllers can" in group.planner(confirmed=False).plan().obstacle
 
 
-def test_an_isolated_primary_acknowledges_nothing_and_delays_no_step(group):
+def test_an_isolated_primary_acknowledges_nothing_and_delays_no_step():
+    group = Group(hook=True)
     group.cut(["db1"], [CONTROLLER, "db2", "db3"])
     assert group.settle().serving == "db2"
     group.world = group.world.write("db1")
@@ -439,7 +443,7 @@ def test_the_other_data_centre_is_promoted_only_by_hand():
 
 def test_a_stranger_that_acknowledges_ends_the_protection(group):
     assert (
-        "not among the servers" in group.planner({"db1": {"strangers": True}}).plan().decision.text
+        "not among the servers" in group.planner({"db1": {"acknowledgers": 3}}).plan().decision.text
     )
 
 
@@ -466,7 +470,8 @@ def test_an_old_primary_acknowledges_until_it_has_the_writes_that_its_crash_drop
     assert group.world.server("db1").log == (("db1", 1),) and not group.world.server("db1").skipped
 
 
-def test_a_replica_whose_replication_has_failed_is_rebuilt_only_on_request(group):
+def test_a_replica_whose_replication_has_failed_is_rebuilt_only_on_request():
+    group = Group(hook=True)
     broken = {"db2": {"error": "a duplicate key", "applying": False}}
     with pytest.raises(Refused, match="neither diverged nor"):
         group.planner().rebuild("db2")
@@ -535,3 +540,131 @@ def test_a_replica_is_no_longer_errant_once_the_primary_has_its_transactions(gro
     assert group.settle().members == ("db3",)
     group.change("db1", log=(("db2", 1),))
     assert "db2" in group.settle().members and group.alarms() == {}
+
+
+def test_a_write_of_the_controller_that_no_member_has_ends_the_protection(group):
+    group.write()
+    probes = dict.fromkeys(("db2", "db3"), position(group.world.server("db1").log))
+    assert group.planner(probes={"db2": probes["db2"]}).plan().decision is None
+    assert "reached no replica" in group.step(group.planner(probes=probes).plan()).decision.text
+    assert group.planner(probes=probes).plan().decision is None
+    group.world = group.world.receive("db3")
+    assert group.planner(probes=probes).plan().decision.topology.protected
+
+
+def test_a_write_is_compared_only_with_observations_that_began_after_it(group):
+    tracker, write = Tracker(Policy(servers=("db2",)), 0), position((("db1", 1),))
+    tracker.committed(write)
+    for expected in ({}, {"db2": write}):
+        tracker.observed("db2", group.world.observe("db2"), 0)
+        assert tracker.survey(0, True, False).probes == expected
+
+
+def test_the_error_of_an_applier_lasts_until_it_advances(group):
+    group.write("db2")
+    tracker, retrying = Tracker(Policy(servers=("db2",)), 0), group.world.observe("db2")
+    failed, past = replace(retrying, error="x", applying=False), group.world.apply("db2")
+    for found, error in (
+        (failed, "x"),
+        (retrying, "x"),
+        (retrying, "x"),
+        (past.observe("db2"), ""),
+    ):
+        tracker.observed("db2", found, 0)
+        assert tracker.survey(0, True, False).seen["db2"].error == error
+
+
+@pytest.mark.parametrize("remembered", [{}, {"db1": (9, 6)}], ids=["new leader", "same leader"])
+def test_an_older_version_is_not_promoted_after_the_primary_has_died(group, remembered):
+    versions = {"db1": {"version": (9, 6)}, "db2": {"version": (8, 4)}, "db3": {"version": (9, 6)}}
+    for _ in range(5):
+        group.step(group.planner(versions).plan())
+    group.kill("db1")
+    for _ in range(5):
+        group.step(group.planner(versions, versions=remembered).plan())
+    assert group.topology.primary == "db3"
+
+
+def test_a_replica_that_is_never_promoted_acknowledges_only_while_no_candidate_does():
+    group = Group(roles={"db2": "never-promote"})
+    with pytest.raises(Refused, match="never-promote"):
+        group.planner().switch("db2")
+    group.write("db2", "db3")
+    group.kill("db1")
+    assert (group.settle().primary, group.topology.members) == ("db3", ("db2",))
+    group.start("db1")
+    assert group.settle().members == ("db1",)
+    group.kill("db1")
+    assert group.settle().members == ("db2",)
+
+
+def test_a_member_whose_statements_fail_gives_its_place_to_a_copying_replica():
+    group = Group(count=4)
+    group.change("db2", receiving=False)
+    for _ in range(3):
+        group.step(group.planner(failures={"db2": "error 3857"}).plan())
+    assert group.topology.members == ("db3", "db4")
+
+
+@pytest.mark.parametrize("role", ["delayed", "maintenance"])
+def test_a_replica_with_a_role_copies_and_stays_stopped_even_through_a_failover(role):
+    group = Group(count=4)
+    group.policy = replace(group.policy, roles={"db2": role})
+    assert group.settle().members == ("db3", "db4") and group.planner().follows("db2")
+    group.change("db2", applying=False)
+    stopped = group.world.server("db2")
+    group.kill("db1")
+    assert group.settle().serving == "db3" and group.world.server("db2") == stopped
+
+
+def test_the_last_replica_is_not_dispensable(group):
+    group.planner().require_dispensable("db2")
+    group.kill("db3")
+    with pytest.raises(Refused, match="no other replica"):
+        group.planner().require_dispensable("db2")
+
+
+@pytest.mark.parametrize("stage", ["demote", "fence", "drain", "promote", "repoint"])
+def test_a_stage_that_misses_its_deadline_ends_or_raises_an_alarm(group, stage):
+    group.write("db2")
+    group.step(group.planner().begin(stage, "", "db2"))
+    for unseen in ((), ("db1",), ("db2",), group.policy.servers):
+        survey = group.planner(now_ms=group.policy.switch_ms).survey
+        seen = {name: found for name, found in survey.seen.items() if name not in unseen}
+        plan = Planner(group.topology, replace(survey, seen=seen), group.policy).plan()
+        assert plan.decision or plan.obstacle
+
+
+@pytest.mark.parametrize("failing", [Fence, ()], ids=["fence", "drain"])
+def test_the_old_primary_is_the_other_choice_of_a_failover_that_does_not_advance(group, failing):
+    group.write("db2", "db3")
+    group.step(group.planner().begin("fence", "a false suspicion"))
+    for second in range(25):  # the replicas never apply that write
+        plan = group.planner(now_ms=1000 * second).plan()
+        group.step(replace(plan, actions=[a for a in plan.actions if not isinstance(a, failing)]))
+    assert group.world.acknowledging_primaries() == [group.topology.serving] == ["db1"]
+
+
+@pytest.mark.parametrize("policy", [{}, {"prefer": "db4"}, {"roles": {"db2": "never-promote"}}])
+def test_the_rehearsal_foretells_the_failover(policy):
+    group = Group(count=4, **policy)
+    rehearsal = rehearse(group.planner())
+    group.kill("db1")
+    assert group.settle().primary == rehearsal.candidate and not rehearsal.obstacles
+    assert rehearsal.followers == tuple(filter(group.planner().follows, group.policy.servers))
+    assert "comitia mysql resume" in str(rehearse(group.planner()).remarks)
+
+
+def test_the_rehearsal_names_a_purged_transaction_of_a_third_server(group):
+    third = position((("db9", 1),))
+    planner = group.planner({"db3": dict.fromkeys(("executed", "received", "purged"), third)})
+    assert rehearse(planner).candidate == "db3"
+    assert rehearse(planner).obstacles == (
+        "db3 has transactions that the primary lacks (db9:1-1)",
+        "db2 could not follow db3: it needs transactions that db3 has purged",
+    )
+
+
+def test_the_rehearsal_raises_no_alarm_for_limits_that_the_operator_has_chosen():
+    rehearsal = rehearse(Group(count=2).planner())
+    assert not rehearsal.obstacles and "until db1 is back" in rehearsal.remarks[0]

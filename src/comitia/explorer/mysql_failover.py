@@ -54,6 +54,7 @@ class Settings(Record):
     receiving: bool = False
     acknowledges: bool = False
     admitted: tuple[str, ...] = ()
+    semi_sync: bool = False
 
 
 class Write(Request):
@@ -141,7 +142,7 @@ class Server(Node):
 
     def send_binlog(self, out: Out) -> None:
         """Send the log to the admitted replicas, now and at every heartbeat."""
-        if not self.settings.read_only:
+        if self.settings.semi_sync:
             replicas = (int(name[1:]) for name in self.settings.admitted)
             out.broadcast(replicas, Binlog(tuple(self.log), bool(self.waiting)))
             out.set_timer("heartbeat", (HEARTBEAT_MS, HEARTBEAT_MS))
@@ -201,7 +202,7 @@ class Server(Node):
             connected=settings.receiving and self.heard,
             applying=bool(settings.source),
             acknowledges=settings.acknowledges,
-            semi_sync="off" if settings.read_only else "strict",
+            semi_sync="strict" if settings.semi_sync else "off",
             waiting=len(self.waiting),
             admitted=frozenset(settings.admitted),
         )
@@ -215,7 +216,9 @@ def _after(action: actions.Action, settings: Settings) -> Settings:
         case actions.Demote() | actions.Rebuild():
             return Settings()
         case actions.Promote():
-            return Settings(read_only=False, admitted=action.replicas)
+            return Settings(read_only=not action.writable, admitted=action.replicas, semi_sync=True)
+        case actions.Open():
+            return replace(settings, read_only=False)
         case actions.Follow():
             return Settings(source=action.source, receiving=True, acknowledges=action.acknowledge)
         case actions.Admit():
@@ -235,7 +238,7 @@ class Controller(Node):
 
     def __init__(self, id: NodeId, servers: tuple[str, ...]) -> None:
         super().__init__(id)
-        self.policy = Policy(servers=servers, cooldown_ms=0, silence_ms=PROBE_MS)
+        self.servers = servers
         ack_set = tuple(Member(name, 1) for name in servers[1 : 1 + ACK_SET_SIZE])
         self.topology = Topology(
             epoch=1,
@@ -261,7 +264,7 @@ class Controller(Node):
         survey = Survey(
             now_ms=out.now // 1000,
             seen=seen,
-            silent=frozenset(self.policy.servers).difference(seen),
+            silent=frozenset(self.servers).difference(seen),
             deaf=frozenset(name for name in seen if not seen[name].connected),
         )
         while (plan := self.planner(survey).plan()).decision is not None:
@@ -271,12 +274,13 @@ class Controller(Node):
 
     def planner(self, survey: Survey) -> Planner:
         """Return the planner, which fails over only if the whole ack set has answered."""
-        return Planner(self.topology, survey, self.policy)
+        policy = Policy(servers=self.servers, cooldown_ms=0, silence_ms=PROBE_MS)
+        return Planner(self.topology, survey, policy)
 
     def probe(self, planned: tuple[actions.Action, ...], out: Out) -> None:
         """Send each server its action, if it has one, and ask for its state."""
         reports, self.reports, self.round = dict(self.reports), (), out.now + 1
-        probes = dict.fromkeys(self.policy.servers, Probe(self.round))
+        probes = dict.fromkeys(self.servers, Probe(self.round))
         for action in planned:
             report, rebuild = reports[action.server], isinstance(action, actions.Rebuild)
             settings = _after(action, report.settings)
@@ -314,7 +318,7 @@ def make(id: NodeId, voters: tuple[NodeId, ...]) -> Node:
     if id == voters[-1]:
         return Controller(id, servers)
     if id == voters[0]:
-        return Server(id, Settings(read_only=False, admitted=servers[1:]))
+        return Server(id, Settings(read_only=False, admitted=servers[1:], semi_sync=True))
     acknowledges = voters.index(id) <= ACK_SET_SIZE
     return Server(id, Settings(source=servers[0], receiving=True, acknowledges=acknowledges))
 

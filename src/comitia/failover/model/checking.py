@@ -5,7 +5,7 @@
 The checker tries every order of writes, replication, faults and the planner's steps.  It has no
 clock: a server that is cut off counts as silent at once, and a failover or a switch may begin at
 any moment, which covers every false suspicion.  Stale observations and actions that end halfway are
-left to the simulator.
+left to the simulator.  The policy is the manual's: no hook, and an hour of cooldown.
 """
 
 from __future__ import annotations
@@ -33,11 +33,12 @@ class State(NamedTuple):
     writes: int
     faults: int
     requests: int
+    troubles: int
 
 
 def planner_for(world: World, topology: Topology, policy: Policy) -> Planner:
     """Return the planner of a controller that sees all servers in its reach as they are."""
-    reached = [each for each in world.servers if world.reaches(CONTROLLER, each.name)]
+    reached = [world.server(name) for name in policy.servers if world.reaches(CONTROLLER, name)]
     seen = {each.name: world.observe(each.name) for each in reached if each.up}
     survey = Survey(
         now_ms=0,
@@ -71,7 +72,8 @@ def settle(world: World, topology: Topology, policy: Policy) -> tuple[World, Top
             topology = plan.decision.topology
         for action in plan.actions:
             world = perform(world, action)
-        for name in policy.servers:
+        for name in (each.name for each in world.servers):
+            world = world.connect(name)
             if world.connected(world.server(name)):
                 world = world.receive(name)
             if world.server(name).applying:
@@ -81,17 +83,25 @@ def settle(world: World, topology: Topology, policy: Policy) -> tuple[World, Top
     raise AssertionError(f"the planner does not come to rest: {plan}")
 
 
-def system(mariadb: bool, writes: int = 1, faults: int = 2, requests: int = 0) -> System:
-    """Return three protected servers, with at most so many writes, faults and requests."""
+def system(
+    mariadb: bool,
+    writes: int = 1,
+    faults: int = 2,
+    requests: int = 0,
+    troubles: int = 0,
+    hook: bool = False,
+) -> System:
+    """Return three protected servers, with at most so many writes, crashes and partitions
+    (`faults`), requests, and `troubles` of servers that keep running.
+    """
     world = World.replicating(3, mariadb)
-    policy = Policy(
-        servers=tuple(s.name for s in world.servers), cooldown_ms=0, silence_ms=0, hook=True
-    )
-    first = State(*settle(world, Topology(), policy), writes, faults, requests)
+    policy = Policy(servers=tuple(s.name for s in world.servers), silence_ms=0, hook=hook)
+    first = State(*settle(world, Topology(), policy), writes, faults, requests, troubles)
 
     def steps(state: State) -> Iterator[tuple[str, State]]:
         yield from _replication(state)
         yield from _faults(state)
+        yield from _troubles(state)
         yield from _controller(state, policy)
 
     return System(
@@ -114,11 +124,13 @@ def _replication(state: State) -> Iterator[tuple[str, State]]:
     world = state.world
     for server in world.servers:
         name = server.name
-        if state.writes and not server.read_only:
+        if state.writes and server.writable:
             after = state._replace(world=world.write(name), writes=state.writes - 1)
             yield f"a client writes on {name}", after
         if world.connected(server) and (received := world.receive(name)) != world:
             yield f"{name} receives", state._replace(world=received)
+        if (failed := world.connect(name)) is not world:
+            yield f"{name} asks for a purged log", state._replace(world=failed)
         if server.applying and server.relay:
             yield f"{name} applies", state._replace(world=world.apply(name))
 
@@ -146,9 +158,36 @@ def _faults(state: State) -> Iterator[tuple[str, State]]:
         yield f"{' and '.join(side)} cut off", state._replace(world=world._replace(cuts=cuts))
 
 
+def _troubles(state: State) -> Iterator[tuple[str, State]]:
+    if not state.troubles:
+        return
+    world, state = state.world, state._replace(troubles=state.troubles - 1)
+    for server in world.servers:
+        name, worlds = server.name, {}
+        if server.writable:
+            worlds["loses its binary log"] = world.changed(name, log_failed=True)
+            if not state.writes:
+                worlds["gets more clients than connections"] = world.crowd(name)
+        elif server.applying:
+            worlds["relaxes its syncing"] = world.changed(name, relaxed=True)
+            worlds["begins a backup"] = world.changed(name, backup=True)
+            if server.relay:
+                worlds["cannot apply a write"] = world.changed(name, broken=True).apply(name)
+        if server.up and server.log:
+            worlds["purges its logs"] = world.purge(name)
+        for text, after in worlds.items():
+            yield f"{name} {text}", state._replace(world=after)
+
+
 def _controller(state: State, policy: Policy) -> Iterator[tuple[str, State]]:
     planner = planner_for(state.world, state.topology, policy)
     plan = planner.plan()
+    if planner.primary and planner.primary.unlogged:
+        noticed = state._replace(world=state.world.noticed(state.topology.primary))
+        yield (
+            "the controller probes",
+            noticed._replace(topology=plan.decision.topology if plan.decision else state.topology),
+        )
     if plan.decision is not None:
         yield plan.decision.text, state._replace(topology=plan.decision.topology)
     for action in plan.actions:

@@ -2,7 +2,8 @@
 
 Probes take time, so the planner works with stale observations.  Actions run statement by statement,
 and end wherever a connection breaks or the controller dies.  After the faults have ended, the
-servers must recover: one primary that takes writes, and all others replicating.
+servers must recover: one primary that takes writes, and all others replicating.  No long outage
+may pass without an alarm.  Most seeds use the manual's defaults: no hook, and an hour of cooldown.
 """
 
 from __future__ import annotations
@@ -11,21 +12,30 @@ import contextlib
 from collections import Counter
 from dataclasses import dataclass, field
 
+from msgspec.structs import replace
+
 from comitia.failover.model.checking import CONTROLLER
-from comitia.failover.model.world import Statement, World, statements
+from comitia.failover.model.world import Statement, World, position, statements
 from comitia.failover.planning.actions import Plan
 from comitia.failover.planning.observation import Observation, Tracker
 from comitia.failover.planning.planner import Planner, Refused
-from comitia.failover.planning.topology import Policy, Topology
+from comitia.failover.planning.rehearsal import rehearse
+from comitia.failover.planning.topology import Policy, Role, Topology
 from comitia.sim.rng import Rng
 
 TICK_MS = 250
-FAULT_TICKS, RECOVERY_TICKS = 80, 200
-MAX_WRITES = 25
+FAULT_TICKS, RECOVERY_TICKS = 100, 240
+MAX_WRITES = 40
 FAULTS = (
     *("kill", "start", "heal") * 2,
     *("partition", "cut", "lag", "stop threads", "controller", "suspicion", "switch", "promote"),
+    *("restart", "applier fails", "relax", "backup", "purge", "log fails", "remove", "role"),
 )
+ROLES: tuple[Role, ...] = ("never-promote", "delayed", "maintenance")
+ALARM_MS = 20_000
+"""The longest outage that may pass without an alarm."""
+ROOM_TICKS = 8
+"""How often the controller makes room for a replica on a primary without free connections."""
 
 
 @dataclass
@@ -39,26 +49,34 @@ class Outcome:
     """How often each fault and each step of a change has occurred."""
 
 
-class _Violation(Exception):
-    pass
+class Violation(Exception):
+    """An invariant does not hold; the text begins with its name."""
 
 
-class _Simulation:
-    def __init__(self, seed: int) -> None:
+class Simulation:
+    """One run.  With a `world`, it has the default policy, and a test can script the faults."""
+
+    def __init__(self, seed: int, world: World | None = None) -> None:
         self.rng = rng = Rng(seed, "failover")
-        self.world = World.replicating(rng.choose((2, 3, 3, 3, 4)), mariadb=rng.below(2) == 0)
+        self.world = world or World.replicating(
+            rng.choose((2, 3, 3, 3, 4)), mariadb=rng.below(2) == 0
+        )
         self.names = names = tuple(each.name for each in self.world.servers)
         self.policy = Policy(
             servers=names,
             prefer=rng.choose(("", "", *names)),
-            cooldown_ms=0,
             stuck_ms=4000,
             switch_ms=3000,
-            hook=True,
         )
+        if world is not None:
+            self.policy = Policy(servers=names)
+        elif rng.below(4) == 0:
+            self.policy = replace(self.policy, hook=True, cooldown_ms=0)
+        # Each seed leaves some kinds out, so that the others meet more often.
+        self.faults = ("heal", *(each for each in FAULTS if rng.below(3)))
         self.fault_odds = rng.choose((4, 8, 16))
         self.topology, self.outcome = Topology(), Outcome()
-        self.now_ms = self.committed_ms = self.writes = 0
+        self.now_ms = self.committed_ms = self.explained_ms = self.writes = 0
         self.lagging: set[str] = set()
         self.tracker = Tracker(self.policy, 0)
         self.running: dict[str, list[Statement]] = {}
@@ -75,45 +93,64 @@ class _Simulation:
         while not self.recovered():
             self.tick()
             if self.now_ms > RECOVERY_TICKS * TICK_MS:
-                raise _Violation("TakesOver: the servers never become protected")
+                raise Violation("TakesOver: the servers never become protected")
         for _ in range(FAULT_TICKS):
             if self.rng.below(self.fault_odds) == 0:
                 self.inject()
             self.tick()
         self.heal()
         for _ in range(RECOVERY_TICKS):
-            self.tick()
+            self.advance()
             if self.recovered() or self.needs_operator():
                 return
-        raise _Violation(f"Recovers: {self.planner().plan()}")
+            self.control()
+        raise Violation(f"Recovers: {self.planner().plan()}")
 
     def tick(self) -> None:
+        self.advance()
+        self.control()
+
+    def advance(self) -> None:
         self.now_ms += TICK_MS
         before = self.world
         for name in self.names:
             self.replicate(name)
-            self.converse(name)
-        self.follow(self.planner().plan())
+            if name in self.policy.servers:
+                self.converse(name)
         if self.world is not before:
             self.check()
 
+    def control(self) -> None:
+        planner = self.planner()
+        if planner.primary and planner.primary.unlogged:
+            self.world = self.world.noticed(self.topology.primary)
+        self.follow(plan := planner.plan())
+        if plan.obstacle or self.topology.serving in self.world.acknowledging_primaries():
+            self.explained_ms = self.now_ms
+        elif self.now_ms - self.explained_ms > ALARM_MS:
+            raise Violation(f"AnOutageRaisesAnAlarm: {plan}")
+
     def check(self) -> None:
         if missing := self.world.missing(self.topology):
-            raise _Violation(f"NoAcknowledgedWriteIsMissing: {sorted(missing)}")
+            raise Violation(f"NoAcknowledgedWriteIsMissing: {sorted(missing)}")
         if len(primaries := self.world.acknowledging_primaries()) > 1:
-            raise _Violation(f"OnePrimaryAcknowledges: {primaries}")
+            raise Violation(f"OnePrimaryAcknowledges: {primaries}")
 
     # -- the servers --
 
     def replicate(self, name: str) -> None:
-        world, bits = self.world, self.rng.bits()
+        world, bits = self.world.connect(name), self.rng.bits()
         server = world.server(name)
-        if not server.read_only and bits & 3 == 0 and self.writes < MAX_WRITES:
+        if server.writable and bits & 3 == 0 and self.writes < MAX_WRITES:
             self.writes += 1
-            world = world.write(name)
-            self.note(f"a client writes {world.server(name).log[-1]}")
+            world = world.crowd(name) if bits & 32 else world.write(name)
+            self.note(f"clients write on {name}")
+        if server.full and self.now_ms // TICK_MS % ROOM_TICKS == 0:
+            world = world.changed(name, full=not world.reaches(CONTROLLER, name))
         if bits & 12 and world.connected(server):
-            world = world.receive(name)
+            before, world = world.acknowledged, world.receive(name)
+            if world.acknowledged != before and server.source == self.topology.serving:
+                self.tracker.committed(position((max(world.acknowledged - before),)))
         if bits & 16 and server.applying and server.relay and name not in self.lagging:
             world = world.apply(name)
         self.world = world
@@ -122,8 +159,9 @@ class _Simulation:
         rng, world = self.rng, self.world
         name = self.topology.primary if rng.below(3) == 0 else rng.choose(self.names)
         server = world.server(name)
-        fault = rng.choose(FAULTS)
+        fault = rng.choose(self.faults)
         self.note(f"{fault} {name}", fault)
+        self.explained_ms += self.policy.silence_ms  # each fault takes its time to be noticed
         if fault == "kill" and server.up:
             self.world = world.kill(name, unflushed=0 if server.read_only else rng.below(2))
             self.disconnect(name)
@@ -145,9 +183,7 @@ class _Simulation:
             self.world = world.changed(name, applying=False)
             self.disconnect(name)
         elif fault == "controller":
-            self.tracker = Tracker(self.policy, self.now_ms)
-            self.running.clear()
-            self.answers.clear()
+            self.lead(self.policy)
         elif fault == "suspicion":
             self.follow(self.planner().begin("fence", "failover, on a false suspicion"))
         elif fault in ("switch", "promote"):
@@ -155,20 +191,58 @@ class _Simulation:
             with contextlib.suppress(Refused):
                 plan = planner.switch(name) if fault == "switch" else planner.promote(name, False)
                 self.follow(plan)
+        elif server.up:
+            self.trouble(fault, name)
+
+    def trouble(self, fault: str, name: str) -> None:
+        """Inject what happens to a running server, mostly through its administrator."""
+        world, policy, replica = self.world, self.policy, name != self.topology.primary
+        if fault == "restart":
+            self.world = world.shut_down(name).start(name)
+            self.disconnect(name)
+        elif fault == "purge":
+            self.world = world.purge(name)
+        elif fault == "log fails" and name == self.topology.serving and not self.rng.below(3):
+            self.world = world.changed(name, log_failed=True)
+        elif fault == "backup":
+            self.world = world.changed(name, backup=True)
+        elif fault in ("relax", "applier fails"):
+            field = "relaxed" if fault == "relax" else "broken"
+            for each in [name] if replica else [n for n in self.names if n != name]:
+                self.world = self.world.changed(each, **{field: True})
+        elif fault in ("remove", "role"):
+            with contextlib.suppress(Refused):
+                self.planner().require_dispensable(name)
+                if fault == "remove":
+                    self.lead(
+                        replace(policy, servers=tuple(n for n in policy.servers if n != name))
+                    )
+                else:
+                    self.policy = replace(policy, roles={name: self.rng.choose(ROLES)})
 
     def heal(self) -> None:
         self.lagging.clear()
         self.world = self.world._replace(cuts=frozenset())
+        if self.policy.roles or self.policy.servers != self.names:
+            self.lead(replace(self.policy, servers=self.names, roles={}))
         for server in self.world.servers:
+            self.world = self.world.changed(server.name, broken=False, relaxed=False, backup=False)
             if not server.up:
                 self.world = self.world.start(server.name)
 
     # -- the controller --
 
+    def lead(self, policy: Policy) -> None:
+        """Let another controller take over."""
+        self.policy, self.tracker = policy, Tracker(policy, self.now_ms)
+        self.running.clear()
+        self.answers.clear()
+
     def disconnect(self, name: str) -> None:
         self.running.pop(name, None)
         self.answers.pop(name, None)
-        self.tracker.failed(name, refused=False)
+        if name in self.policy.servers:
+            self.tracker.failed(name, refused=False)
 
     def converse(self, name: str) -> None:
         """Advance the controller's connection to `name`, which does one thing at a time."""
@@ -178,14 +252,15 @@ class _Simulation:
         if not world.server(name).up:
             self.tracker.failed(name, refused=True)
         elif name in self.running:
-            left = self.running[name]
+            left, failure = self.running[name], ""
             for _ in range(min(len(left), 1 + self.rng.below(8))):
                 if (after := self.world.execute(name, left.pop(0))) is None:
-                    left.clear()
+                    left, failure = [], f"a statement fails on {name}"
                     break
                 self.world = after
             if not left:
                 del self.running[name]
+                self.tracker.acted(name, failure, self.now_ms)
         elif name in self.answers:
             self.tracker.observed(name, self.answers.pop(name), self.now_ms)
         elif self.rng.below(4):
@@ -198,14 +273,14 @@ class _Simulation:
 
     def planner(self) -> Planner:
         primary = self.topology.serving
-        if not primary or primary in self.world.acknowledging_primaries():
+        if self.topology.change or not primary or primary in self.world.acknowledging_primaries():
             self.committed_ms = self.now_ms
         stuck = self.now_ms - self.committed_ms >= self.policy.stuck_ms
         return Planner(self.topology, self.tracker.survey(self.now_ms, True, stuck), self.policy)
 
     def follow(self, plan: Plan) -> None:
         if plan.decision is not None:
-            self.topology = plan.decision.topology
+            self.topology, self.committed_ms = plan.decision.topology, self.now_ms
             self.note(plan.decision.text, plan.decision.step and f"step {plan.decision.step}")
             self.check()
         for action in plan.actions:
@@ -223,22 +298,26 @@ class _Simulation:
             and topology.change is None
             and world.acknowledging_primaries() == [topology.primary]
             and all(world.connected(s) for s in world.servers if s.name != topology.primary)
+            and not rehearse(self.planner()).obstacles
         )
 
     def needs_operator(self) -> bool:
         """Do what the manual tells an operator to do; return whether only `--lose-writes` helps.
 
         That is legitimate only after MariaDB's primary has crashed, which may truncate its log,
-        and a replica has lost its relay log too.
+        and a replica has lost its relay log too; or after a primary's binary log has failed.
         """
         planner = self.planner()
+        if planner.unlogged_writes():
+            self.note(planner.plan().obstacle)
+            return self.world.server(self.topology.primary).read_only
+        if "mysql resume" in planner.plan().obstacle:
+            self.follow(planner.resume())
+        if self.topology.change is None and planner.primary and planner.cause() != "restarted":
+            for name in planner.replicas:
+                self.repair(name)
         if len(planner.seen) < len(self.names):
             return False
-        for name in set(planner.replicas).difference(self.topology.rebuildable):
-            with contextlib.suppress(Refused):
-                if self.topology.change is None and planner.cause() is None:
-                    self.follow(planner.rebuild(name))
-                    return False
         hopeless = (
             self.world.mariadb
             and not planner.primary_can_testify()
@@ -250,12 +329,31 @@ class _Simulation:
             self.note(planner.plan().obstacle, "needs --lose-writes")
         return hopeless
 
+    def repair(self, name: str) -> None:
+        """Do for the replica `name` what the status asks for, and a hook would do."""
+        planner = self.planner()
+        found = planner.seen[name]
+        statement: Statement
+        if found.unlogged or (found.waiting and found.truncates and not self.policy.hook):
+            statement = ("restart",)
+        elif not (planner.diverged(name) or "1236" in found.error):
+            return
+        elif found.clones or self.policy.hook:
+            if name not in self.topology.rebuildable:
+                self.follow(planner.rebuild(name))
+            return
+        else:
+            statement = ("clone", self.topology.primary)
+        self.note(f"an operator repairs {name}: {statement[0]}", f"needs {statement[0]}")
+        self.world = self.world.execute(name, statement) or self.world
+        self.disconnect(name)
+
 
 def simulate(seed: int) -> Outcome:
     """Run the simulation of `seed`."""
-    simulation = _Simulation(seed)
+    simulation = Simulation(seed)
     try:
         simulation.run()
-    except _Violation as violation:
+    except Violation as violation:
         simulation.outcome.failure = str(violation)
     return simulation.outcome

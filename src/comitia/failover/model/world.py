@@ -2,7 +2,9 @@
 
 They have the habits of the real ones that lose data: a restart forgets the relay log, MariaDB
 discards it when a thread starts while neither runs and skips its own writes unless it acknowledges,
-and turning semi-synchronous replication off acknowledges every waiting commit.
+turning semi-synchronous replication off acknowledges every waiting commit, and killing the leader
+of a MariaDB group commit acknowledges the others.  They also have those that stop writes: appliers
+and statements that keep failing, purged logs, and clients that use up all connections.
 """
 
 from __future__ import annotations
@@ -42,6 +44,31 @@ class Server(NamedTuple):
     acknowledges: bool = False
     semi_sync: SemiSync = "off"
     admitted: frozenset[str] = frozenset()
+    offline: bool = False
+    queued: int = 0
+    """How many commits queue behind the waiting ones, in MariaDB's next group; no log has them."""
+    bypassed: int = 0
+    full: bool = False
+    """Whether the waiting commits hold all connections, so that no replica can log in."""
+    purged: int = 0
+    """How many transactions at the start of the log no replica can fetch."""
+    broken: bool = False
+    """Whether its applier fails at the next transaction, until an operator repairs the cause."""
+    error: str = ""
+    detached: bool = False
+    """Whether MariaDB has given up GTIDs to keep its relay log; it must be pointed anew."""
+    relaxed: bool = False
+    """Whether it has a setting that forbids its promotion."""
+    backup: bool = False
+    """Whether the lock of a backup keeps its applier from being stopped."""
+    log_failed: bool = False
+    unlogged: Log = ()
+    """What it has committed after its binary log failed."""
+
+    @property
+    def writable(self) -> bool:
+        """Whether applications can commit."""
+        return not (self.read_only or self.offline)
 
 
 @lru_cache(4096)
@@ -90,6 +117,8 @@ class World(NamedTuple):
             source.up
             and replica.name in source.admitted
             and self.reaches(replica.name, source.name)
+            and not (source.full and source.waiting)
+            and len(held) >= source.purged
             and source.log[: len(held)] == held
         )
 
@@ -104,14 +133,41 @@ class World(NamedTuple):
     def write(self, name: str) -> World:
         """Let a client commit a transaction on `name`."""
         server = self.server(name)
+        if server.log_failed:
+            return self.changed(name, unlogged=((f"{name}, unlogged", 1),))
         after = self.changed(
             name,
+            full=server.full and server.waiting > 0,
             log=(*server.log, (name, server.written + 1)),
             written=server.written + 1,
             waiting=server.waiting + 1,
         )
         # Only the writes that Comitia promises to keep count as acknowledged.
         return after if server.semi_sync == "strict" else after.changed(name, waiting=0)
+
+    def crowd(self, name: str) -> World:
+        """Let more clients commit on `name` than it has connections."""
+        world = self.write(name)
+        if not world.server(name).waiting:
+            return world
+        return world.changed(name, queued=2 * self.mariadb, full=not world.acknowledgers(name))
+
+    def connect(self, name: str) -> World:
+        """Let the receiver of `name` fail if its source has purged what it asks for."""
+        replica = self.server(name)
+        if replica.receiving and self.reaches(name, replica.source):
+            source = self.server(replica.source)
+            if source.up and len(replica.log + replica.relay) < source.purged:
+                return self.changed(name, receiving=False, error="error 1236")
+        return self
+
+    def purge(self, name: str) -> World:
+        """Purge the binary logs of `name`, as far as no connected replica still reads them."""
+        server = self.server(name)
+        read = [
+            len(s.log + s.relay) for s in self.servers if s.source == name and self.connected(s)
+        ]
+        return self.changed(name, purged=min([len(server.log) - server.waiting, *read]))
 
     def receive(self, name: str) -> World:
         """Let the connected replica `name` receive, and perhaps acknowledge, one transaction."""
@@ -131,11 +187,27 @@ class World(NamedTuple):
         """Answer the clients of all but the last `left` waiting commits."""
         log, waiting = self.server(name).log, self.server(name).waiting
         answered = self.acknowledged.union(log[len(log) - waiting : len(log) - left])
-        return self.changed(name, waiting=left)._replace(acknowledged=answered)
+        queued = self.server(name).queued if left else 0  # later writes stand for those
+        return self.changed(name, waiting=left, queued=queued)._replace(acknowledged=answered)
+
+    def kill_connections(self, name: str) -> World:
+        """Kill the clients of `name` from the oldest on, as pt-kill does.  On MariaDB, the first
+        commit of a group waits on behalf of the others, which then return with success.
+        """
+        if not (self.mariadb and self.server(name).waiting):
+            return self
+        world = self
+        for _ in range(self.server(name).queued):
+            world = world.write(name)
+        server = world.server(name)
+        world = world.changed(name, waiting=server.waiting - 1, bypassed=server.bypassed + 1)
+        return world._release(name, 0)
 
     def apply(self, name: str) -> World:
         """Let the replica `name` apply its relay log."""
         server = self.server(name)
+        if server.broken and server.relay:
+            return self.changed(name, applying=False, error="error 1146")
         return self.changed(name, log=server.log + server.relay, relay=())
 
     def kill(self, name: str, unflushed: int = 0) -> World:
@@ -144,11 +216,21 @@ class World(NamedTuple):
         """
         server = self.server(name)
         dropped = server.waiting + unflushed if self.mariadb else 0
+        log = server.log[: max(server.purged, len(server.log) - dropped)]
+        return self.shut_down(name).changed(name, crash=server.crash + self.mariadb, log=log)
+
+    def shut_down(self, name: str) -> World:
+        """Stop `name` in an orderly way, which keeps its whole binary log."""
         return self.changed(
             name,
             up=False,
-            crash=server.crash + self.mariadb,
-            log=server.log[: max(0, len(server.log) - dropped)],
+            offline=False,
+            queued=0,
+            bypassed=0,
+            full=False,
+            error="",
+            backup=False,
+            log_failed=False,
             read_only=True,
             waiting=0,
             relay=(),
@@ -167,15 +249,29 @@ class World(NamedTuple):
     def observe(self, name: str, heartbeats: int = 0) -> Observation:
         """Return what a probe of `name` finds."""
         server = self.server(name)
-        return _observation(server, self.connected(server), self.mariadb, heartbeats)
+        readers = [each for each in self.servers if each.source == name and self.connected(each)]
+        streams = tuple((each.name, each.acknowledges) for each in readers)
+        return _observation(server, self.connected(server), streams, self.mariadb, heartbeats)
+
+    def noticed(self, name: str) -> World:
+        """Extend the promise to the unlogged writes of `name`, once a controller sees them."""
+        return self._replace(acknowledged=self.acknowledged.union(self.server(name).unlogged))
 
     def execute(self, name: str, statement: Statement) -> World | None:
         """Execute one statement on `name`; return None if it fails."""
         server = self.server(name)
         match statement:
+            case ("keep relay log",):
+                if not _discards(server, self.mariadb):
+                    return self
+                return self.changed(name, detached=True, acknowledges=False)
+            case ("start", "receiving") if server.detached:
+                return None
             case ("start", thread):
-                idle = self.mariadb and not (server.receiving or server.applying)
-                return self.changed(name, relay=() if idle else server.relay, **{thread: True})
+                relay = () if _discards(server, self.mariadb) else server.relay
+                return self.changed(name, relay=relay, error="", **{thread: True})
+            case ("set", "applying", False) if server.backup and server.source:
+                return None
             case ("set", "read_only", True) if server.waiting:
                 return None
             case ("set", "semi_sync", "off" | "lenient" as mode):
@@ -183,13 +279,16 @@ class World(NamedTuple):
             case ("set", field, value):
                 return self.changed(name, **{field: value})
             case ("source", source):
-                return self.changed(name, source=source, relay=())
+                return self.changed(name, source=source, relay=(), error="", detached=False)
             case ("admit", replica):
                 return self.changed(name, admitted=server.admitted | {replica})
             case ("evict", replica):
                 return self.changed(name, admitted=server.admitted - {replica})
-            case ("end commits",):
-                return self.changed(name, waiting=0)
+            case ("kill connections",):
+                return self.kill_connections(name)
+            case ("end commits",):  # the leader of a group goes last, so no client gets an answer
+                killed = self.kill_connections(name).changed(name, waiting=0)
+                return killed._replace(acknowledged=self.acknowledged)
             case ("restart",):
                 return self.kill(name).start(name)
             case ("clone", donor):
@@ -197,7 +296,10 @@ class World(NamedTuple):
                 if not (source.up and self.reaches(name, donor)):
                     return None
                 log = source.log[: len(source.log) - source.waiting]
-                return self.kill(name).start(name).changed(name, log=log, source="", skipped=())
+                restarted = self.kill(name).start(name)
+                return restarted.changed(
+                    name, log=log, purged=len(log), source="", skipped=(), broken=False
+                )
         raise AssertionError(statement)
 
     # -- the invariants --
@@ -207,7 +309,9 @@ class World(NamedTuple):
         if not topology.serving or self.server(topology.serving).read_only:
             return frozenset()
         primary = self.server(topology.serving)
-        return self.acknowledged.difference(primary.log) | frozenset(primary.skipped)
+        return self.acknowledged.difference(primary.log, primary.unlogged) | frozenset(
+            primary.skipped
+        )
 
     def acknowledging_primaries(self) -> list[str]:
         """Return the servers that can acknowledge a write now."""
@@ -220,8 +324,19 @@ class World(NamedTuple):
         ]
 
 
+def _discards(server: Server, mariadb: bool) -> bool:
+    kept = server.receiving or server.applying or server.detached
+    return mariadb and bool(server.relay) and not kept
+
+
 @lru_cache(4096)
-def _observation(server: Server, connected: bool, mariadb: bool, heartbeats: int) -> Observation:
+def _observation(
+    server: Server,
+    connected: bool,
+    streams: tuple[tuple[str, bool], ...],
+    mariadb: bool,
+    heartbeats: int,
+) -> Observation:
     executed = server.log[: len(server.log) - server.waiting]
     return Observation(
         boot=server.boot,
@@ -230,16 +345,25 @@ def _observation(server: Server, connected: bool, mariadb: bool, heartbeats: int
         logged=position(server.log),
         received=position(tuple(t for t in server.log + server.relay if t[0] != server.name)),
         written=position(tuple(t for t in executed if t[0] == server.name)),
+        purged=position(server.log[: server.purged]),
+        origin=server.name,
+        unfit="sync_binlog is 0" if server.relaxed else "",
+        unlogged=server.log_failed,
+        error=server.error,
+        offline=server.offline,
+        bypassed=server.bypassed,
+        streams=tuple(name for name, _ in streams),
+        acknowledgers=sum(acknowledges for _, acknowledges in streams),
         crash=server.crash,
         truncates=mariadb,
         skipped_id=server.name if mariadb else "",
         clones=not mariadb,
         source=server.source,
-        managed=True,
+        managed=not server.detached,
         receiving=server.receiving,
         connected=connected,
         applying=server.applying,
-        discards=mariadb and bool(server.relay) and not (server.receiving or server.applying),
+        discards=_discards(server, mariadb),
         heartbeats=heartbeats if connected else 0,
         acknowledges=server.acknowledges,
         semi_sync=server.semi_sync,
@@ -251,12 +375,18 @@ def _observation(server: Server, connected: bool, mariadb: bool, heartbeats: int
 def statements(action: actions.Action) -> list[Statement]:
     """Return the statements of `action`, in the order in which the dialects send theirs."""
     stop_receiver, stop_applier = ("set", "receiving", False), ("set", "applying", False)
+    keep, start = ("keep relay log",), ("start", "applying")
     match action:
         case actions.Fence(_, start_applier):
-            return [("start", "applying"), stop_receiver] if start_applier else [stop_receiver]
+            return [*([keep, start] if start_applier else []), stop_receiver, keep]
         case actions.Demote(_, _, force):
-            return [*([("end commits",)] if force else []), ("set", "read_only", True)]
-        case actions.Promote(_, replicas):
+            ending: list[Statement] = [("set", "offline", True), ("end commits",)] if force else []
+            return [*ending, ("set", "read_only", True), ("set", "offline", False)]
+        case actions.Open():
+            return [("set", "offline", False), ("set", "read_only", False)]
+        case actions.Apply():
+            return [keep, start]
+        case actions.Promote(name, replicas, writable):
             return [
                 stop_receiver,
                 stop_applier,
@@ -264,14 +394,15 @@ def statements(action: actions.Action) -> list[Statement]:
                 ("set", "acknowledges", False),
                 ("set", "admitted", frozenset(replicas)),
                 ("set", "semi_sync", "strict"),
-                ("set", "read_only", False),
+                *(statements(actions.Open(name)) if writable else []),
             ]
         case actions.Follow(_, source, acknowledge, repoint):
             return [
                 ("set", "semi_sync", "off"),
                 *([stop_receiver, stop_applier, ("source", source)] if repoint else []),
-                ("start", "applying"),
+                start,
                 stop_receiver,
+                keep,
                 ("set", "acknowledges", acknowledge),
                 ("start", "receiving"),
             ]

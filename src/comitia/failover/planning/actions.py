@@ -69,7 +69,7 @@ class Follow(Action, frozen=True):
 
 
 class Apply(Action, frozen=True):
-    """Start the applier, and leave the receiver as it is."""
+    """Start the applier, and keep the relay log even if it `discards`."""
 
     def __str__(self) -> str:
         return f"let {self.server} apply what it has received"

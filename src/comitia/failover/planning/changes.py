@@ -8,11 +8,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from comitia.failover.planning.actions import Action, Demote, Fence, Plan
+from comitia.failover.planning.actions import Action, Apply, Demote, Fence, Plan
 from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.position import Position
 from comitia.failover.planning.situation import Situation
-from comitia.failover.planning.topology import Change, Stage
+from comitia.failover.planning.topology import UNLOGGED, Change, Stage
 
 PATIENCE_MS = 1000
 """A shorter wait for the replicas is normal, and raises no alarm."""
@@ -60,26 +60,26 @@ class Changes(Situation):
 
     def fence(self, change: Change) -> Plan:
         """Stop all acknowledgements, and only then record what the next primary must have."""
-        topology, actions = self.topology, self._fences()
+        topology, actions = self.topology, self._fences(change)
         if change.lose_writes:
             target = self.seen.get(change.target)
-            if target is None or actions:
+            if target is None or target.receiving or (actions and not self.overdue(change)):
                 return Plan(actions=actions, obstacle=f"waiting for {change.target}")
             return self._fenced(change, [target.received], "the replicas in reach")
         missing = self.missing_witness()
-        if not missing:
-            reports = [self.seen[name] for name in topology.members]
-            # A member that reports before it has stopped may acknowledge one more write.
-            if any(each.receiving for each in reports):
-                return Plan(actions=actions)
+        reports = [] if missing else [self.seen[name] for name in topology.members]
+        # A member that reports before it has stopped may acknowledge one more write.
+        if not missing and not any(each.receiving for each in reports):
             received = [each.received for each in reports]
             old = self.primary
-            if old and old.boot != topology.boot and self.intact(old):
-                # While MySQL shuts down, it answers the commits that wait for an acknowledgement.
+            # MySQL answers waiting commits when it shuts down, and MariaDB when one is killed.
+            unchanged = old and (old.boot, old.bypassed) == (topology.boot, topology.bypassed)
+            if old and not unchanged and self.intact(old):
                 return self._fenced(change, [*received, old.logged], "it and the ack set")
             return self._fenced(change, received, "the ack set")
-        if not any(map(self._lost, topology.members)) and topology.protected:
-            return Plan(actions=actions)  # the missing member is only busy with its own fence
+        hopeful = topology.protected and not any(map(self._lost, topology.members))
+        if hopeful and not self.overdue(change):
+            return Plan(actions=actions)  # the members are only busy with their fences
         if self.primary is None or not self.primary_can_testify():
             return Plan(actions=actions, obstacle=missing)
         if self.primary.read_only and not self.primary.waiting:
@@ -91,13 +91,51 @@ class Changes(Situation):
         boots = {member.name: member.boot for member in self.topology.ack_set}
         return self.unobservable(name) or (found is not None and found.boot != boots[name])
 
-    def _fences(self) -> tuple[Action, ...]:
+    def _fences(self, change: Change) -> tuple[Action, ...]:
         actions: list[Action] = []
         for name, found in self.replicas.items():
-            start = bool(found.source) and not (found.applying or found.discards or found.error)
+            needed = name in self.topology.members or name == change.target
+            if not needed and self.role(name) in ("delayed", "maintenance"):
+                continue
+            stopped = bool(found.source) and not found.applying
+            start = stopped and not (found.discards or found.error)
             if found.receiving or start:
                 actions.append(Fence(name, start))
+            elif (
+                stopped
+                and not change.lose_writes
+                and change.stage == "drain"
+                and self._has_only_copy(name)
+            ):
+                # Only now: if this lost the relay log, the floor would block the failover.
+                actions.append(Apply(name))
         return tuple(actions)
+
+    def _has_only_copy(self, name: str) -> bool:
+        """Return whether the relay log of `name` has writes that no candidate holds."""
+        found = self.seen[name]
+        copies = (self.seen[other].held for other in self.candidates())
+        return not (found.drained or any(each.covers(found.received) for each in copies))
+
+    def _repair_advice(self) -> str:
+        for name, found in self.replicas.items():
+            if found.error and self._has_only_copy(name):
+                return (
+                    f"{name} holds writes that it cannot apply ({found.error}); repair the cause, "
+                    "and run START REPLICA SQL_THREAD there, but never STOP REPLICA"
+                )
+        return ""
+
+    def unlogged_writes(self) -> str:
+        """Return the advice for a primary that has committed without a binary log, if it has."""
+        if UNLOGGED not in self.topology.floor:
+            return ""
+        name = self.topology.primary
+        return (
+            f"the binary log of {name} has failed, and no replica can fetch its last writes; to "
+            f"keep them, repair and restart {name}, restore every replica from a new backup of it, "
+            f"and then: comitia mysql promote {name} --lose-writes"
+        )
 
     def _fenced(self, change: Change, reports: list[Position], who: str) -> Plan:
         floor = tuple(dict.fromkeys((*self.topology.floor, *reports)))
@@ -115,22 +153,26 @@ class Changes(Situation):
         return [
             name
             for name, found in self.seen.items()
-            if not self.flaw(name)
+            if not self.objection(name)
             and (name == target or self.same_site(name, old))
-            and (name != old or (found.read_only and not found.waiting))
+            and not found.waiting
+            and (found.read_only or (name != old and found.source))
         ]
 
     def drain(self, change: Change) -> Plan:
         """Wait until a candidate has applied everything that may have been acknowledged."""
-        topology, actions = self.topology, self._fences()
+        topology, actions = self.topology, self._fences(change)
         if change.lose_writes:
             holders = [change.target] if change.target in self.seen else []
         else:
             holders = [n for n in self.candidates(change.target) if self._holds(self.seen[n])]
         wanted = change.target or self.policy.prefer
         ready = [name for name in holders if self._ready(self.seen[name], change)]
+        unhindered = self.busy(wanted) or not all(map(self.hindrance, holders))
+        if unhindered and not self.overdue(change):
+            ready = [name for name in ready if not self.hindrance(name)]
         if ready:
-            best = max(ready, key=lambda name: self._rank(name, wanted))
+            best = max(ready, key=lambda name: self.rank(name, self._followers(name), wanted))
             successor = wanted if wanted not in (best, topology.primary) else ""
             return self.choose(change, best, "drain", successor)
         if holders:
@@ -138,14 +180,21 @@ class Changes(Situation):
             obstacle = f"{' and '.join(holders)} must apply what has arrived: {lag_s} s of writes"
         else:
             obstacle = "no server in reach that may be promoted has every acknowledged write"
-            if self.primary is not None and (self.primary.waiting or not self.primary.read_only):
+            obstacle = self._repair_advice() or obstacle
+        hopeful = any(n != topology.primary for n in holders) or any(
+            map(self.busy, topology.members)
+        )
+        if (old := self.primary) and (self.overdue(change) or not hopeful):
+            # The other choice is the old primary itself.
+            if old.waiting or not old.read_only:
                 actions = (*actions, Demote(topology.primary, force=True))
-        brief = self.survey.now_ms - change.since_ms < PATIENCE_MS
+            elif old.receiving:
+                actions = (*actions, Fence(topology.primary, start_applier=False))
+        brief = self.elapsed_ms(change) < PATIENCE_MS
         return Plan(actions=actions, obstacle="" if brief else obstacle)
 
     def _holds(self, found: Observation) -> bool:
-        usable = found.executed if found.discards else found.executed | found.received
-        return all(map(usable.covers, self.topology.floor))
+        return all(map(found.held.covers, self.topology.floor))
 
     def _ready(self, found: Observation, change: Change) -> bool:
         if found.receiving:
@@ -154,13 +203,18 @@ class Changes(Situation):
             return found.drained or not found.applying
         return found.drained
 
-    def _rank(self, name: str, wanted: str) -> tuple[object, ...]:
-        found = self.seen[name]
-        # Replicas that have more than the new primary would have to be rebuilt, and those with an
-        # older version could not follow it.
-        followers = sum(found.executed.covers(each.received) for each in self.replicas.values())
-        oldest = tuple(-part for part in found.version)
-        return followers, name == wanted, oldest, name != self.topology.primary
+    def _followers(self, name: str) -> int:
+        # Replicas that have more than the new primary, or need what it has purged, must be rebuilt.
+        return sum(
+            self.seen[name].executed.covers(each.received) and self.can_fetch(other, name)
+            for other, each in self.replicas.items()
+        )
+
+    def rank(self, name: str, followers: int, wanted: str) -> tuple[object, ...]:
+        """Return a key by which the best of several candidates is the greatest."""
+        oldest = tuple(-part for part in self.seen[name].version)  # all others can follow that one
+        moves = name != self.topology.primary
+        return not self.hindrance(name), followers, name == wanted, oldest, moves
 
     def choose(self, change: Change, name: str, step: str, successor: str = "") -> Plan:
         """Return the decision that makes `name` the primary of this epoch."""
@@ -193,7 +247,7 @@ class Changes(Situation):
             return f"the primary {topology.primary} does not answer, or has restarted"
         if target not in self.seen:
             return f"{target} does not answer"
-        if flaw := self.flaw(target):
+        if flaw := self.objection(target) or self.seen[target].blocked:
             return f"{target} cannot be the primary: {flaw}"
         if not self.follows(target):
             return f"{target} does not replicate from {topology.primary}"
@@ -201,10 +255,10 @@ class Changes(Situation):
         if new.lag_s * 2000 > self.policy.switch_ms:
             return f"{target} is {new.lag_s} s behind"
         if self.policy.alone == "wait" and not any(
-            name != target
+            self.may_acknowledge(name, target)
             and not self.flaw(name)
             and found.version >= new.version
-            and self.same_site(name, target)
+            and self.can_fetch(name, target)
             for name, found in self.seen.items()
         ):
             return f"no server could acknowledge the writes of {target}"
@@ -225,7 +279,7 @@ class Changes(Situation):
             obstacle = f"{change.target} has not applied the last writes of {old}"
         else:
             return self.choose(change, change.target, "demote")
-        if self.survey.now_ms - change.since_ms < self.policy.switch_ms:
+        if not self.overdue(change):
             return Plan(actions=actions)
         return self.decide(
             f"the switch is undone: {obstacle}", "undo", change=self.advanced(change, "promote")

@@ -93,13 +93,16 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     """The replica of each connection that reads its binary log; empty for a foreign account."""
     acknowledgers: int = 0
     """How many of these connections acknowledge."""
-    strangers: bool = False
-    """Whether a replica that the controllers do not manage acknowledges its writes."""
 
     @property
     def drained(self) -> bool:
         """Whether it has applied everything that it has received."""
         return self.executed.covers(self.received)
+
+    @property
+    def held(self) -> Position:
+        """What it has applied, or can still apply without its source."""
+        return self.executed if self.discards else self.executed | self.received
 
     @property
     def progress(self) -> tuple[object, ...]:
@@ -132,6 +135,8 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     """For each server, the controller's last write that returned before its observation began."""
     failures: Mapping[str, str] = {}
     """The error of each server whose last action has lately failed."""
+    versions: Mapping[str, tuple[int, ...]] = {}
+    """The version that each server had when it last answered."""
 
 
 @dataclass
@@ -147,6 +152,20 @@ class _Contact:
     next_probe: Position | None = None
     failure: str = ""
     acted_ms: int = 0
+    applier_failed: bool = False
+
+    def with_lasting_error(self, found: Observation) -> Observation:
+        """Keep the error of a thread until it advances: each attempt clears it for a moment."""
+        last = self.observation
+        if last and last.error and not found.error and last.source == found.source:
+            if self.applier_failed:
+                lasts = last.executed == found.executed and not found.drained
+            else:
+                lasts = last.received == found.received and not found.connected
+            if lasts and last.boot == found.boot:
+                return msgspec.structs.replace(found, error=last.error)
+        self.applier_failed = bool(found.error) and not found.applying
+        return found
 
 
 class Tracker:
@@ -164,7 +183,7 @@ class Tracker:
     def observed(self, name: str, found: Observation, now_ms: int) -> None:
         """Record the result of a probe."""
         contact = self._contacts[name]
-        last = contact.observation
+        last, found = contact.observation, contact.with_lasting_error(found)
         if (
             last is None
             or (last.source, last.receiving) != (found.source, found.receiving)
@@ -225,6 +244,7 @@ class Tracker:
             confirmed=confirmed,
             stuck=stuck,
             probes={name: each.probe for name, each in self._contacts.items() if each.probe},
+            versions={n: c.observation.version for n, c in self._contacts.items() if c.observation},
             failures={
                 name: each.failure
                 for name, each in self._contacts.items()

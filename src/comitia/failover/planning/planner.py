@@ -4,29 +4,39 @@ from __future__ import annotations
 
 from comitia.errors import Error
 from comitia.failover.planning.actions import Demote, Plan
-from comitia.failover.planning.changes import Changes
-from comitia.failover.planning.observation import Observation
-from comitia.failover.planning.topology import CAUSES, Cause, Change
-from comitia.failover.planning.upkeep import Upkeep
-
-REPOINT_MS = 10_000
-"""After this time a change ends even if a replica does not follow; the upkeep keeps trying."""
+from comitia.failover.planning.promotion import Promotion
+from comitia.failover.planning.topology import CAUSES, UNLOGGED, Cause, Change
 
 
 class Refused(Error):
     """An operator's request cannot be granted; the text says why."""
 
 
-class Planner(Changes, Upkeep):
+class Planner(Promotion):
     """A pure function of the topology, a survey and the policy.  It remembers nothing, so a new
     leader of the controllers continues wherever the old one stopped.
     """
 
     def plan(self) -> Plan:
         """Return what the leading controller does next."""
+        plan, change = self._next(), self.topology.change
+        if plan.decision is not None:
+            return plan
+        obstacle = self.unlogged_writes() or plan.obstacle
+        if not obstacle and change is not None and self.overdue(change):
+            obstacle = self._delay(change)
+        return Plan(actions=plan.actions, obstacle=obstacle)
+
+    def _delay(self, change: Change) -> str:
+        text = f"the stage {change.stage} has lasted {self.elapsed_ms(change) // 1000} s"
+        return "; ".join((text, *self.survey.failures.values()))
+
+    def _next(self) -> Plan:
         topology, change, primary = self.topology, self.topology.change, self.primary
         if not topology.primary:
             return self._adopt()
+        if plan := self._close_unlogged():
+            return plan
         restarted = primary is not None and primary.boot != topology.boot
         if restarted and primary is not None and not primary.read_only:
             return self._came_back_writable()
@@ -34,6 +44,8 @@ class Planner(Changes, Upkeep):
             return self.fence(change)
         if change is not None and change.stage == "drain":
             return self.drain(change)
+        if change is not None and change.stage == "promote" and (plan := self.choose_again(change)):
+            return plan
         if cause := self.cause():
             plan = self._fail_over(cause)
             if plan.decision or cause != "stuck":
@@ -42,11 +54,11 @@ class Planner(Changes, Upkeep):
             return self.demote(change)
         if primary is None:
             return self._fail_over(cause) if cause else Plan(obstacle=self._doubt())
-        if change is None and topology.paused:
+        if change is not None:
+            return self.complete(change, primary)
+        if topology.paused:
             return Plan()
         plan = self.maintain(primary)
-        if plan.decision is None and change is not None:
-            return self._finish(change, primary) or plan
         if plan == Plan() and topology.successor and not self.switch_obstacle(topology.successor):
             return self.switch(topology.successor)
         if cause and plan.decision is None:
@@ -76,6 +88,19 @@ class Planner(Changes, Upkeep):
             floor=(found.logged,),
         )
 
+    def _close_unlogged(self) -> Plan | None:
+        """Close a primary whose binary log has failed, by a failover that no server can end."""
+        topology, change = self.topology, self.topology.change
+        if UNLOGGED in topology.floor:
+            closed = change.stage in ("fence", "drain") if change else topology.paused
+            return (
+                None if closed else self.begin("fence", f"{topology.primary} takes no more writes")
+            )
+        if self.primary is None or not self.primary.unlogged:
+            return None
+        text = f"{topology.primary} is unprotected: its binary log has failed"
+        return self.decide(text, protected=False, floor=(*topology.floor, UNLOGGED))
+
     def _came_back_writable(self) -> Plan:
         name = self.topology.primary
         if self.topology.protected:
@@ -103,10 +128,7 @@ class Planner(Changes, Upkeep):
         return "silent"
 
     def _listeners(self) -> list[str]:
-        primary = self.topology.primary
-        return [
-            n for n, found in self.replicas.items() if found.source == primary and self.hears(n)
-        ]
+        return list(filter(self.receives, self.replicas))
 
     def _doubt(self) -> str:
         name = self.topology.primary
@@ -122,44 +144,48 @@ class Planner(Changes, Upkeep):
         """Return why a failover would lose writes or find no new primary; empty if it would not."""
         if (missing := self.missing_witness()) and not self.primary_can_testify():
             return missing
-        return "" if self.candidates() else "no server in reach may be promoted"
+        if self.candidates():
+            return ""
+        return self._repair_advice() or "no server in reach may be promoted"
+
+    def cooldown_left_ms(self, cause: Cause) -> int:
+        """Return how much longer the last failover with `cause` forbids another."""
+        last_ms = dict(self.topology.failovers).get(cause)
+        if last_ms is None or not self.policy.cooldown_ms:
+            return 0
+        return max(0, last_ms + self.policy.cooldown_ms - self.survey.now_ms)
 
     def _fail_over(self, cause: Cause) -> Plan:
-        topology, now_ms = self.topology, self.survey.now_ms
+        topology = self.topology
         what = f"{topology.primary} {CAUSES[cause]}"
-        failovers = dict(topology.failovers)
-        left_ms = failovers[cause] + self.policy.cooldown_ms - now_ms if cause in failovers else 0
+        left_ms = 0 if topology.change else self.cooldown_left_ms(cause)
         if topology.paused:
             obstacle = "failover is paused: comitia mysql resume"
-        elif left_ms > 0 and self.policy.cooldown_ms and topology.change is None:
+        elif left_ms and cause != "restarted":
             obstacle = (
                 f"the last failover had the same cause; wait {left_ms // 1000 + 1} s, "
                 "or allow another now: comitia mysql resume"
             )
         elif cause == "stuck":  # without its replicas, another primary would be stuck too
             obstacle = self.missing_witness() or self.failover_obstacle()
-            if not topology.ack_set:
+            if not topology.ack_set or self._waits_for_replicas():
                 obstacle = "no replica can acknowledge them"
         else:
             obstacle = self.failover_obstacle()
         if obstacle:
             return Plan(obstacle=f"{what}; no failover: {obstacle}")
-        failovers[cause] = now_ms
+        if left_ms:  # the cooldown limits moves, and this is none unless the server has lost writes
+            return self.begin(
+                "fence", f"{what}, and reopens if it has all writes", topology.primary
+            )
+        failovers = dict(topology.failovers) | {cause: self.survey.now_ms}
         return self.begin("fence", f"failover, because {what}", failovers=tuple(failovers.items()))
 
-    def _finish(self, change: Change, primary: Observation) -> Plan | None:
-        topology = self.topology
-        if change.stage == "promote":
-            if primary.read_only or primary.source:
-                return None
-            text = f"{topology.primary} takes writes"
-            return self.decide(text, "promote", change=self.advanced(change, "repoint"))
-        late = [name for name in topology.members if not self.acknowledging(name)]
-        if late and self.survey.now_ms - change.since_ms < REPOINT_MS:
-            return None
-        following = [name for name in topology.members if name not in late]
-        text = f"the writes of {topology.primary} are acknowledged by "
-        return self.decide(text + (" and ".join(following) or "no replica"), "repoint", change=None)
+    def _waits_for_replicas(self) -> bool:
+        """Return whether commits wait only because no member even tries to receive them."""
+        members = [self.seen[name] for name in self.topology.members if name in self.seen]
+        trying = any(each.receiving and each.source == self.topology.primary for each in members)
+        return self.primary is not None and self.primary.waiting > 0 and not trying
 
     # -- operators' requests; each raises Refused --
 
@@ -180,12 +206,14 @@ class Planner(Changes, Upkeep):
             raise Refused(f"{target} does not answer")
         if self.primary is not None and self.topology.change is None and not self.cause():
             raise Refused(f"the primary {old} works; comitia mysql switch changes it without loss")
+        if self.seen[target].unlogged:
+            raise Refused(f"the binary log of {target} has failed; repair and restart it first")
         if lose_writes:
             text = f"an operator promotes {target}, and accepts that writes are lost"
             if risk := self.risk(target):
                 text += f" ({risk})"
             return self.begin("fence", text, target, lose_writes=True)
-        if flaw := self.flaw(target):
+        if flaw := self.objection(target):
             raise Refused(f"{target} cannot be the primary: {flaw}")
         if risk := self.risk(target):
             raise Refused(f"{risk}.  To accept that, add --lose-writes")
@@ -194,6 +222,11 @@ class Planner(Changes, Upkeep):
     def risk(self, target: str) -> str:
         """Return which acknowledged writes may be lost if `target` is promoted now."""
         found = self.seen[target]
+        if UNLOGGED in self.topology.floor:
+            return (
+                f"only {self.topology.primary} and its newer backups have the writes that it "
+                "committed after its binary log failed"
+            )
         if self.primary_can_testify():
             return ""
         reason = self.missing_witness()
@@ -234,8 +267,7 @@ class Planner(Changes, Upkeep):
             for other in self.replicas
             if other != name
             and self.follows(other)
-            and self.role(other) in ("candidate", "never-promote")
-            and self.same_site(other, self.topology.primary)
+            and self.may_acknowledge(other, self.topology.primary)
         ]
         if name in self.topology.members and not others and self.policy.alone == "wait":
             raise Refused(f"no other replica could acknowledge writes in place of {name}")

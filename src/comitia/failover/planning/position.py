@@ -18,6 +18,10 @@ class GtidRange(NamedTuple):
     domain: str = ""
     """MariaDB's replication domain, in which all origins share one sequence of numbers."""
 
+    def written_by(self, server: str) -> bool:
+        """Return whether the origin is the server with this ID or UUID."""
+        return server == self.origin.removeprefix(f"{self.domain}-").partition(":")[0]
+
 
 class Position(msgspec.Struct, frozen=True, cache_hash=True):
     """A set of transactions."""
@@ -63,12 +67,15 @@ class Position(msgspec.Struct, frozen=True, cache_hash=True):
 
     def lacks_any_of(self, server_id: str, other: Position) -> bool:
         """Return whether `other` has a transaction of `server_id` that this set lacks."""
-        return any(
-            each.origin.rpartition("-")[2] == server_id
-            and not self._contains(each)
-            and not (each.domain and self._has_later(each))
+        return any(each.written_by(server_id) for each in self.lacking(other))
+
+    def lacking(self, other: Position) -> list[GtidRange]:
+        """Return the ranges of `other` that a replica at this position would still fetch."""
+        return [
+            each
             for each in other.ranges
-        )
+            if not self._contains(each) and not (each.domain and self._has_later(each))
+        ]
 
     def _has_later(self, than: GtidRange) -> bool:
         return any(each.domain == than.domain and each.last > than.last for each in self.ranges)

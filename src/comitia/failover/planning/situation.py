@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from comitia.failover.planning.actions import Decision, Plan
 from comitia.failover.planning.observation import Observation, Survey
-from comitia.failover.planning.topology import Member, Policy, Role, Topology
+from comitia.failover.planning.topology import Change, Member, Policy, Role, Topology
 
 ACK_SET_SIZE = 2
 """A failover needs every member, so each further one would make it less likely to be possible."""
@@ -31,14 +31,17 @@ class Situation:
         """Return the role that the operator has given to `name`."""
         return self.policy.roles.get(name, "candidate")
 
-    def verified(self) -> bool:
-        """Return whether a member is seen to hold the controller's last write on the primary."""
-        probes, seen = self.survey.probes, self.seen
-        return any(
-            (seen[name].executed | seen[name].received).covers(probes[name])
-            for name in self.topology.members
-            if name in seen and name in probes
-        )
+    def elapsed_ms(self, change: Change) -> int:
+        """Return how long the present stage of `change` has lasted."""
+        return self.survey.now_ms - change.since_ms
+
+    def overdue(self, change: Change) -> bool:
+        """Return whether the present stage of `change` has missed its deadline."""
+        return self.elapsed_ms(change) >= self.policy.switch_ms
+
+    def busy(self, name: str) -> bool:
+        """Return whether an observation of `name` is about to arrive, as after an action."""
+        return name not in self.seen and not self.unobservable(name)
 
     def unreachable(self, name: str) -> bool:
         """Return whether `name` is known not to answer, or is no longer among the servers."""
@@ -54,15 +57,25 @@ class Situation:
         found = self.seen.get(name)
         return found is not None and found.connected and name not in self.survey.deaf
 
+    def receives(self, name: str) -> bool:
+        """Return whether `name` receives the primary's writes."""
+        return self.hears(name) and self.seen[name].source == self.topology.primary
+
     def follows(self, name: str) -> bool:
         """Return whether `name` receives and applies the primary's writes."""
-        found = self.seen.get(name)
-        return (
-            found is not None
-            and found.source == self.topology.primary
-            and found.applying
-            and self.hears(name)
-        )
+        return self.receives(name) and self.seen[name].applying
+
+    def acknowledging(self, name: str) -> bool:
+        """Return whether the replica `name` acknowledges the primary's writes."""
+        if not self.receives(name):
+            return False
+        found = self.seen[name]
+        return found.managed and found.acknowledges and not found.lapsed
+
+    def can_fetch(self, name: str, source: str) -> bool:
+        """Return whether the binary logs of `source` reach back to what `name` holds."""
+        purged = self.seen[source].purged
+        return not (purged.ranges and self.seen[name].held.lacking(purged))
 
     def errant(self, name: str) -> bool:
         """Return whether the replica `name` has transactions of its own that the primary lacks.
@@ -77,7 +90,7 @@ class Situation:
         """Return whether the replica `name` has any transaction that the primary lacks."""
         if self.errant(name):
             return True
-        if self.primary is None or name in self.topology.members or self.follows(name):
+        if self.primary is None or name in self.topology.members or self.receives(name):
             return False  # it may be ahead of the primary's last observation
         found, logged = self.seen[name], self.primary.logged
         return not (logged.covers(found.logged) and logged.covers(found.received))
@@ -92,7 +105,7 @@ class Situation:
         return primary is not None and found.executed.lacks_any_of(found.skipped_id, primary.logged)
 
     def flaw(self, name: str) -> str:
-        """Return what keeps `name` from acknowledging writes and from becoming the primary."""
+        """Return what keeps `name` from becoming the primary.  It may still hold a copy."""
         found = self.seen[name]
         if found.damaged:
             return "cloning it has failed"
@@ -100,9 +113,36 @@ class Situation:
             return f"it has transactions that the primary lacks ({found.written})"
         if found.unfit or found.error:
             return found.unfit or f"its replication has failed: {found.error}"
-        if self.primary is not None and found.version < self.primary.version:
+        if found.unlogged:
+            return "its binary log has failed"
+        if found.version < self._primary_version():
             return "its version is older than the primary's"
         return ""
+
+    def _primary_version(self) -> tuple[int, ...]:
+        if self.primary is not None:
+            return self.primary.version
+        # A new leader has never seen a dead primary, but the members were compared with it.
+        members = (self.seen[name].version for name in self.topology.members if name in self.seen)
+        return self.survey.versions.get(self.topology.primary) or min(members, default=())
+
+    def objection(self, name: str) -> str:
+        """Return the role or the flaw that forbids promoting `name`."""
+        if self.role(name) != "candidate" and name != self.topology.primary:
+            return f"its role is {self.role(name)}"
+        return self.flaw(name)
+
+    def hindrance(self, name: str) -> str:
+        """Return why statements on `name` are likely to fail for now."""
+        return self.seen[name].blocked or self.survey.failures.get(name, "")
+
+    def may_acknowledge(self, name: str, primary: str) -> bool:
+        """Return whether the operator lets `name` acknowledge the writes of `primary`."""
+        return (
+            name != primary
+            and self.role(name) in ("candidate", "never-promote")
+            and self.same_site(name, primary)
+        )
 
     def same_site(self, name: str, other: str) -> bool:
         """Return whether two servers are in the same data centre."""
@@ -114,14 +154,16 @@ class Situation:
         able = [
             Member(name, found.boot)
             for name, found in self.seen.items()
-            if name != primary
+            if self.may_acknowledge(name, primary)
             and found.read_only
             and not (found.unfit or found.error or self.errant(name))
             and found.version >= new.version
-            and self.same_site(name, primary)
+            and self.can_fetch(name, primary)
             and new.executed.covers(found.logged)
             and new.executed.covers(found.received)
         ]
+        able = [member for member in able if self.role(member.name) == "candidate"] or able
+        able.sort(key=lambda member: bool(self.hindrance(member.name)))
         return tuple(able[:ACK_SET_SIZE])
 
     def intact(self, primary: Observation) -> bool:

@@ -7,13 +7,14 @@ from typing import Literal
 
 import msgspec
 
-from comitia.failover.planning.position import Position
+from comitia.failover.planning.position import GtidRange, Position
 
 Stage = Literal["demote", "fence", "drain", "promote", "repoint"]
 Cause = Literal["down", "silent", "restarted", "stuck"]
 Role = Literal["candidate", "never-promote", "delayed", "maintenance"]
-"""What the controllers may do with a replica.  Only a candidate is promoted, a delayed replica does
-not acknowledge either, and one in maintenance gets no statements once it has left the ack set.
+"""What the controllers may do with a replica.  Only a candidate is promoted.  One that is never
+promoted acknowledges while no candidate does, and the others do not.  One in maintenance gets no
+statements once it has stopped acknowledging.
 """
 
 CAUSES: dict[Cause, str] = {
@@ -22,6 +23,11 @@ CAUSES: dict[Cause, str] = {
     "restarted": "has restarted",
     "stuck": "commits no writes",
 }
+
+UNLOGGED = Position((GtidRange("writes without a GTID", 1, 1),))
+"""Stands in the floor for what a primary has committed after its binary log failed.  No position
+covers it, so no controller of any version promotes a server until an operator decides.
+"""
 
 
 class Member(msgspec.Struct, frozen=True):
@@ -111,6 +117,6 @@ class Policy(msgspec.Struct, frozen=True, kw_only=True):
     stuck_ms: int = 10_000
     """How long the primary may fail to commit before it is replaced."""
     switch_ms: int = 10_000
-    """How long a planned switch may keep the primary read-only before it is undone."""
+    """The deadline of each stage of a change.  A planned switch is then undone."""
     hook: bool = False
     """Whether the operator has supplied a program that restarts and rebuilds servers."""

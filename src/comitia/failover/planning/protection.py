@@ -1,0 +1,95 @@
+"""Whether the primary's commits wait for the ack set: by its settings, and by what is observed."""
+
+from __future__ import annotations
+
+from comitia.failover.planning.ack_set import AckSet
+from comitia.failover.planning.actions import Arm, Evict, Plan
+from comitia.failover.planning.observation import Observation
+from comitia.failover.planning.position import Position
+
+
+class Protection(AckSet):
+    """Maintains `Topology.protected` and the floor."""
+
+    def exposure(self, primary: Observation) -> str:
+        """Return why a write that the primary acknowledges now may be lost with it."""
+        if self.policy.alone == "accept" and not self.topology.ack_set:
+            return "no replica can acknowledge writes, and --alone accept lets them continue"
+        ours = sum(name in self.topology.members for name in primary.streams)
+        if primary.acknowledgers > ours:
+            return "a replica that is not among the servers of the ack set acknowledges writes"
+        if primary.semi_sync != "strict":
+            return "its commits do not wait for a replica"
+        if self._probe_is_missing(primary):
+            return "the controllers' last write has reached no replica of the ack set"
+        return primary.unfit
+
+    def verified(self) -> bool:
+        """Return whether a member is seen to hold a recent write of the controller."""
+        members = [self.seen[name] for name in self.topology.members if name in self.seen]
+        probes = self._probes()
+        return any((m.executed | m.received).covers(probe) for m in members for probe in probes)
+
+    def _probes(self) -> list[Position]:
+        probes = self.survey.probes
+        return [probes[n] for n in self.topology.members if n in probes and n in self.seen]
+
+    def _probe_is_missing(self, primary: Observation) -> bool:
+        """Test the planner's invariant on the one write that it knows to be acknowledged."""
+        topology, probes = self.topology, self._probes()
+        if self.verified() or not all(map(primary.logged.covers, probes)):
+            return False  # a forced promotion may have given that write up
+        if not topology.protected:
+            return bool(self.survey.probes)
+        return (
+            len(probes) == len(topology.ack_set) > 0
+            and all(self.seen[each.name].boot == each.boot for each in topology.ack_set)
+            and not any(each.covers(probe) for each in topology.floor for probe in probes)
+        )
+
+    def _protection(self, primary: Observation) -> Plan | None:
+        topology, exposure = self.topology, self.exposure(primary)
+        if topology.protected and exposure and not primary.read_only:
+            return self.decide(f"{topology.primary} is unprotected: {exposure}", protected=False)
+        if topology.protected or exposure or primary.source:
+            return None
+        # Controllers that have lost their data find replicas that acknowledge outside the ack set.
+        if outsiders := primary.admitted.difference(topology.members):
+            return self._recruit() or Plan(actions=(Evict(topology.primary, min(outsiders)),))
+        return self.decide(
+            f"{topology.primary} is protected: every commit waits for a replica",
+            protected=True,
+            floor=(primary.logged,),
+            bypassed=primary.bypassed,
+        )
+
+    def _raise_floor(self, primary: Observation) -> Plan | None:
+        """Record the transactions that a failover must keep although no member may report them."""
+        topology = self.topology
+        if topology.protected and primary.bypassed != topology.bypassed:
+            return self.decide(
+                f"{topology.primary} has answered a cancelled commit without a replica; "
+                f"a failover now needs {primary.logged}",
+                floor=(primary.logged,),
+                bypassed=primary.bypassed,
+            )
+        for name, found in self.replicas.items():
+            # The usual repair of errant transactions: empty ones with their GTIDs on the primary.
+            if self.errant(name) and not found.damaged and primary.executed.covers(found.written):
+                text = f"{topology.primary} now has the transactions of {name} ({found.written})"
+                return self.decide(text, floor=(*topology.floor, found.written))
+        return None
+
+    def _arm(self, primary: Observation) -> Arm | None:
+        topology = self.topology
+        if topology.protected:
+            return None
+        if not topology.ack_set:
+            release = self.policy.alone == "accept" and primary.semi_sync == "strict"
+            return Arm(topology.primary, strict=False) if release else None
+        # In two steps, so that taking over running servers never blocks their writes.
+        if primary.semi_sync == "off":
+            return Arm(topology.primary, strict=False)
+        if primary.semi_sync == "lenient" and any(map(self.acknowledging, topology.members)):
+            return Arm(topology.primary, strict=True)
+        return None

@@ -1,0 +1,235 @@
+"""Incidents of real servers, replayed in the simulator with the manual's defaults.
+
+Each has mutants that restore the behaviour with which it lost or stopped writes.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from contextlib import ExitStack
+
+import pytest
+from msgspec.structs import replace
+
+from comitia.failover.model.checking import CONTROLLER
+from comitia.failover.model.simulation import MAX_WRITES, TICK_MS, Simulation, Violation
+from comitia.failover.model.world import World
+from comitia.failover.planning.ack_set import AckSet
+from comitia.failover.planning.planner import Planner, Refused
+from comitia.failover.planning.promotion import Promotion
+from comitia.failover.planning.protection import Protection
+from comitia.failover.planning.upkeep import Upkeep
+from comitia.sim.mutants import edited
+
+
+class Incident(Simulation):
+    """Protected servers with the primary db1, whose clients write only when the test says so."""
+
+    def __init__(self, seed, count=3, mariadb=True):
+        super().__init__(seed, World.replicating(count, mariadb))
+        self.writes = MAX_WRITES
+        self.wait(8)
+
+    def wait(self, seconds):
+        for _ in range(seconds * 1000 // TICK_MS):
+            self.tick()
+
+    def change(self, *names, **changes):
+        for name in names:
+            self.world = self.world.changed(name, **changes)
+
+    def cut(self, name, *others):
+        self.world = self.world._replace(cuts=frozenset(frozenset((name, n)) for n in others))
+
+    def kill(self, name):
+        self.world = self.world.kill(name)
+
+    def write(self):
+        name, before = self.topology.serving, self.world.acknowledged
+        assert name and self.world.server(name).writable, "writes stop"
+        self.world = self.world.write(name)
+        self.wait(2)
+        assert self.world.acknowledged != before, "writes stop"
+
+
+def a_partition_heals_while_groups_of_commits_wait(seed):
+    run = Incident(seed)
+    run.world = run.world.crowd("db1")
+    run.change("db2", relay=run.world.server("db1").log)  # the acknowledgement is lost
+    run.cut("db1", CONTROLLER, "db2", "db3")
+    run.wait(12)
+    run.heal()
+    run.wait(5)
+    run.write()
+    run.repair("db1")
+    run.wait(8)
+    assert run.recovered(), "db1 has diverged"
+
+
+def the_binary_log_fails(seed):
+    run = Incident(seed)
+    run.change("db1", log_failed=True)
+    run.world = run.world.write("db1")
+    run.wait(3)
+    closed = run.world.server("db1").read_only
+    run.kill("db1")
+    run.wait(8)
+    run.heal()
+    run.wait(8)
+    assert closed and not run.topology.serving and "binary log" in run.planner().plan().obstacle
+    with pytest.raises(Refused, match="only db1"):
+        run.planner().promote("db2", lose_writes=False)
+    run.follow(run.planner().promote("db1", lose_writes=True))
+    run.wait(8)
+    run.write()
+
+
+def a_removed_server_keeps_running(seed):
+    run = Incident(seed, count=4)
+    run.lead(replace(run.policy, servers=("db1", "db2", "db4"), roles={"db4": "delayed"}))
+    run.wait(5)
+    run.world = run.world.write("db1")
+    if run.world.connected(run.world.server("db3")):
+        run.world = run.world.receive("db3")
+    run.kill("db1")
+    run.wait(8)
+    assert run.topology.serving == "db2", "writes stop"
+
+
+def a_statement_fails_on_all_replicas(seed):
+    run = Incident(seed)
+    run.change("db2", "db3", broken=True)
+    run.write()
+    for _ in range(32):
+        run.tick()
+        assert run.world.server("db2").relay or run.world.server("db3").relay, "no copy is left"
+    run.kill("db1")
+    run.wait(4)
+    assert "START REPLICA SQL_THREAD" in run.planner().plan().obstacle
+    run.change("db2", "db3", broken=False, applying=True, error="")
+    run.wait(12)
+    run.write()
+
+
+def clients_rush_to_the_new_primary(seed):
+    run = Incident(seed)
+    run.kill("db1")
+    run.cut("db2", "db3")  # the replica is slow to connect
+    run.wait(4)
+    if not any(each.writable for each in run.world.servers):
+        run.cut("db2")
+        run.wait(3)
+    (name,) = (each.name for each in run.world.servers if each.writable)
+    assert not run.world.crowd(name).server(name).full, "the replica is locked out"
+
+
+def the_replicas_relax_their_syncing(seed):
+    run = Incident(seed)
+    run.change("db2", "db3", relaxed=True)
+    for _ in range(3):
+        run.write()
+    assert run.topology.members == ("db2", "db3"), "members were evicted"
+
+
+def only_a_relaxed_replica_is_left(seed):
+    run = Incident(seed)
+    run.change("db2", relaxed=True)
+    run.wait(5)
+    run.kill("db1")
+    run.wait(8)
+    run.write()
+
+
+def the_target_of_a_switch_holds_a_backup_lock(seed):
+    run = Incident(seed, mariadb=False)
+    run.change("db2", backup=True)
+    run.follow(run.planner().switch("db2"))
+    run.wait(10)
+    run.write()
+    assert run.topology.primary == "db1"
+
+
+def the_primary_restarts_three_times(seed):
+    run = Incident(seed)
+    for _ in range(3):
+        run.trouble("restart", run.topology.primary)
+        run.wait(8)
+        run.write()
+    assert sum("replaces" in line for line in run.outcome.trace) <= 1
+
+
+def the_new_primary_has_purged_what_a_replica_has_not_applied(seed):
+    run = Incident(seed)
+    run.lagging.add("db3")
+    run.write()
+    run.world = run.world.apply("db2").purge("db2")
+    run.kill("db1")
+    run.wait(6)
+    run.lagging.clear()
+    run.wait(6)
+    run.write()
+
+
+LOST, STOP = "NoAcknowledgedWriteIsMissing", "writes stop"
+DEMOTES = Upkeep, "_demote", "found.waiting and found.truncates", "False"
+LEADER_FIRST = World, "execute", "killed._replace(acknowledged=self.acknowledged)", "killed"
+EVICTS = AckSet, "_reason_to_leave", "not self._indispensable(name)", "True"
+LISTED_ONLY = """    from msgspec.structs import replace
+    topology, admitted = self.topology, primary.admitted.intersection(self.policy.servers)
+    primary = replace(primary, admitted=admitted, streams=tuple(admitted))"""
+MUTANTS = [
+    (a_partition_heals_while_groups_of_commits_wait, LOST, [DEMOTES, LEADER_FIRST]),
+    (the_binary_log_fails, LOST, [(Planner, "_next", "self._close_unlogged()", "None")]),
+    (
+        a_removed_server_keeps_running,
+        LOST,
+        [
+            (Upkeep, "maintain", "    topology = self.topology", LISTED_ONLY),
+            (Protection, "exposure", "name in self.topology.members", "True"),
+        ],
+    ),
+    (
+        a_statement_fails_on_all_replicas,
+        "no copy is left",
+        [
+            EVICTS,
+            (Upkeep, "_must_keep_relay_log", "if found.drained", "if True"),
+            (World, "execute", "not _discards(server, self.mariadb)", "True"),
+        ],
+    ),
+    (clients_rush_to_the_new_primary, "locked out", [(Promotion, "_open", ", writable=False", "")]),
+    (the_replicas_relax_their_syncing, f"{STOP}|evicted", [EVICTS]),
+    (only_a_relaxed_replica_is_left, STOP, [(AckSet, "_last_resort", "not broken", "False")]),
+    (
+        the_target_of_a_switch_holds_a_backup_lock,
+        STOP,
+        [(Planner, "_next", "self.choose_again(change)", "None")],
+    ),
+    (
+        the_primary_restarts_three_times,
+        STOP,
+        [(Planner, "_fail_over", 'cause != "restarted"', "1")],
+    ),
+    (
+        the_new_primary_has_purged_what_a_replica_has_not_applied,
+        STOP,
+        [(Upkeep, "_must_keep_relay_log", "repoint and purged", "False")],
+    ),
+]
+NAMES = [incident.__name__ for incident, _, _ in MUTANTS]
+
+
+@pytest.mark.parametrize("incident", [each[0] for each in MUTANTS], ids=NAMES)
+def test_no_write_is_lost_and_writes_resume(incident):
+    for seed in range(4):
+        incident(seed)
+
+
+@pytest.mark.parametrize(("incident", "symptom", "edits"), MUTANTS, ids=NAMES)
+def test_the_mutant_shows_the_incident(incident, symptom, edits):
+    with ExitStack() as stack:
+        for owner, method, old, new in edits:
+            mutant = edited(method, getattr(owner, method), old, new)
+            stack.enter_context(dataclasses.replace(mutant, owner=owner).at_work())
+        with pytest.raises((Violation, AssertionError), match=symptom):
+            list(map(incident, range(20)))
