@@ -35,10 +35,10 @@ class EtcdRequests:
         path, fields, login = request
         if login is not None and login not in self._tokens and not await self.log_in(login):
             return {"error": UNAUTHENTICATED}
-        if path == "watch":
-            return await self._create_watch(request)
         self.client.token = self._tokens.get(login, "")
         try:
+            if path == "watch":
+                return await self._create_watch(request)
             reply = METHOD_AT[path].response.from_json(await self.client.call(path, **fields))
         except EtcdErrorReply as error:
             return {"error": error.code}
