@@ -668,3 +668,12 @@ def test_the_rehearsal_names_a_purged_transaction_of_a_third_server(group):
 def test_the_rehearsal_raises_no_alarm_for_limits_that_the_operator_has_chosen():
     rehearsal = rehearse(Group(count=2).planner())
     assert not rehearsal.obstacles and "until db1 is back" in rehearsal.remarks[0]
+
+
+def test_paused_controllers_remember_a_failed_binary_log_beyond_a_restart(group):
+    group.step(group.planner().pause())
+    group.change("db1", log_failed=True)
+    assert not group.settle().protected and group.world.server("db1").writable
+    group.world = group.world.shut_down("db1").start("db1")
+    group.step(group.planner().resume())
+    assert group.settle().serving == "" and "binary log" in group.alarms()["BLOCKED"]

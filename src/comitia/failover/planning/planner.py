@@ -91,15 +91,16 @@ class Planner(Promotion):
     def _close_unlogged(self) -> Plan | None:
         """Close a primary whose binary log has failed, by a failover that no server can end."""
         topology, change = self.topology, self.topology.change
-        if UNLOGGED in topology.floor:
-            closed = change.stage in ("fence", "drain") if change else topology.paused
-            return (
-                None if closed else self.begin("fence", f"{topology.primary} takes no more writes")
-            )
-        if self.primary is None or not self.primary.unlogged:
+        recorded = UNLOGGED in topology.floor
+        if not (recorded or (self.primary and self.primary.unlogged)):
             return None
-        text = f"{topology.primary} is unprotected: its binary log has failed"
-        return self.decide(text, protected=False, floor=(*topology.floor, UNLOGGED))
+        text = f"the binary log of {topology.primary} has failed"
+        floor = topology.floor if recorded else (*topology.floor, UNLOGGED)
+        only_record = change.stage in ("fence", "drain") if change else topology.paused
+        if only_record:
+            return None if recorded else self.decide(text, protected=False, floor=floor)
+        # In one entry: outside a change, an older controller would replace the floor.
+        return self.begin("fence", f"{text}, so it is closed", protected=False, floor=floor)
 
     def _came_back_writable(self) -> Plan:
         name = self.topology.primary
