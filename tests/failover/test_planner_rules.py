@@ -10,6 +10,7 @@ from comitia.failover.model.world import World, position
 from comitia.failover.planning.actions import Demote, Evict, Fence, Follow, Rebuild, Restart
 from comitia.failover.planning.observation import Tracker
 from comitia.failover.planning.planner import Planner, Refused
+from comitia.failover.planning.position import Position
 from comitia.failover.planning.rehearsal import rehearse
 from comitia.failover.planning.topology import Policy, Topology
 from comitia.failover.report import alarms, describe
@@ -677,3 +678,16 @@ def test_paused_controllers_remember_a_failed_binary_log_beyond_a_restart(group)
     group.world = group.world.shut_down("db1").start("db1")
     group.step(group.planner().resume())
     assert group.settle().serving == "" and "binary log" in group.alarms()["BLOCKED"]
+
+
+def test_a_restored_mariadb_that_lists_only_its_last_transaction_can_be_the_primary(group):
+    old, tip = Position.from_mariadb("0-3-4"), Position.from_mariadb("0-1-15")
+    whole = {"executed": old | tip, "logged": old | tip, "received": old}
+    observed = {"db1": whole, "db2": dict.fromkeys(whole, tip), "db3": whole}
+    group.topology = replace(group.topology, floor=(old,))
+    group.step(group.planner(observed).plan())
+    assert group.topology.floor == (old | tip,) and not group.planner(observed).plan().decision
+    group.step(group.planner(observed).switch("db2"))
+    for _ in range(2):
+        group.step(group.planner(observed).plan())
+    assert (group.topology.primary, group.topology.members) == ("db2", ("db1", "db3"))

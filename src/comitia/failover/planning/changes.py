@@ -206,7 +206,7 @@ class Changes(Situation):
     def _followers(self, name: str) -> int:
         # Replicas that have more than the new primary, or need what it has purged, must be rebuilt.
         return sum(
-            self.seen[name].executed.covers(each.received) and self.can_fetch(other, name)
+            self.seen[name].executed.covers(each.known) and self.can_fetch(other, name)
             for other, each in self.replicas.items()
         )
 

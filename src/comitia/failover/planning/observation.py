@@ -100,6 +100,13 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
         return self.executed.covers(self.received)
 
     @property
+    def known(self) -> Position:
+        """All that it has logged or received.  Compare this as a whole: a MariaDB server that was
+        restored from a backup does not list the older of the two.
+        """
+        return self.logged | self.received
+
+    @property
     def held(self) -> Position:
         """What it has applied, or can still apply without its source."""
         return self.executed if self.discards else self.executed | self.received

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from functools import reduce
+from operator import or_
+
 from comitia.failover.planning.ack_set import AckSet
 from comitia.failover.planning.actions import Arm, Evict, Plan
 from comitia.failover.planning.observation import Observation
@@ -78,7 +81,19 @@ class Protection(AckSet):
             if self.errant(name) and not found.damaged and primary.executed.covers(found.written):
                 text = f"{topology.primary} now has the transactions of {name} ({found.written})"
                 return self.decide(text, floor=(*topology.floor, found.written))
+            if (
+                self._hides_floor(found)
+                and self.follows(name)
+                and primary.logged.covers(found.executed)
+            ):
+                text = f"{name} lists no older transactions; a failover now needs {found.executed}"
+                return self.decide(text, floor=(reduce(or_, topology.floor, found.executed),))
         return None
+
+    def _hides_floor(self, found: Observation) -> bool:
+        """Return whether a replica is past the floor without listing it, as after a restore."""
+        floor, executed = self.topology.floor, found.executed
+        return not all(map(executed.covers, floor)) and not any(map(executed.lacking, floor))
 
     def _arm(self, primary: Observation) -> Arm | None:
         topology = self.topology

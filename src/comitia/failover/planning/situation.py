@@ -92,8 +92,7 @@ class Situation:
             return True
         if self.primary is None or name in self.topology.members or self.receives(name):
             return False  # it may be ahead of the primary's last observation
-        found, logged = self.seen[name], self.primary.logged
-        return not (logged.covers(found.logged) and logged.covers(found.received))
+        return not self.primary.logged.covers(self.seen[name].known)
 
     def lacks_own_writes(self, name: str) -> bool:
         """Return whether the replica `name` must fetch writes from its own time as the primary.
@@ -159,8 +158,7 @@ class Situation:
             and not (found.unfit or found.error or self.errant(name))
             and found.version >= new.version
             and self.can_fetch(name, primary)
-            and new.executed.covers(found.logged)
-            and new.executed.covers(found.received)
+            and new.executed.covers(found.known)
         ]
         able = [member for member in able if self.role(member.name) == "candidate"] or able
         able.sort(key=lambda member: bool(self.hindrance(member.name)))
