@@ -159,6 +159,32 @@ def test_only_redis_waits_for_the_store_on_disk(simulated, monkeypatch):
     simulated(scenario, seeds=1)
 
 
+def test_a_member_without_javascript_has_an_alarm_while_a_database_needs_it(simulated, monkeypatch):
+    async def scenario(cluster):
+        client = CASES["couchdb"].client(cluster.targets("couchdb", 1))
+        await client.put(KEY, RIGHT)
+        assert await probes(cluster, 2, "couchdb") == {True}
+        await client.request("PUT", "/bank/_design/a", {"validate_doc_update": "function() {}"})
+        for _ in range(2):
+            await asyncio.sleep(3)
+            assert (await assessed(cluster, 2)).alarms == {"NOJS"}
+            assert await probes(cluster, 2, "couchdb") == {False}
+            await cluster.stop(2)
+            cluster.start(2)
+        await asyncio.sleep(3)
+        with monkeypatch.context() as patch:
+            patch.setattr(Host, "members_without", lambda host, library: [1, 3])
+            assert await probes(cluster, 2, "couchdb") == {True}  # no other member is better
+        await client.request("DELETE", "/bank")
+        await asyncio.sleep(3)
+        assert not (await assessed(cluster)).alarms
+
+    monkeypatch.setattr("comitia.engine.couchdb.executor.has_javascript", lambda: False)
+    monkeypatch.setattr("comitia.engine.couchdb.validation.has_javascript", lambda: True)
+    monkeypatch.setattr("comitia.engine.couchdb.sandbox.Sandboxes.run", lambda self, task: [None])
+    simulated(scenario, seeds=1)
+
+
 def test_wrong_passwords_lock_an_address_out_of_one_service_only(simulated):
     async def scenario(cluster):
         async def code(port, path, login):

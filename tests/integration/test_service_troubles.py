@@ -115,7 +115,7 @@ class TroubledCluster(LocalCluster):
 
 async def until(condition, what):
     """Wait beside the clients."""
-    for _ in range(400):
+    for _ in range(250):
         if await asyncio.to_thread(condition):
             return
         await asyncio.sleep(0.3)
@@ -233,6 +233,11 @@ async def assert_others_serve(cluster, id):
 async def lasting(cluster, ids, trouble):
     """A trouble that outlasts a restart, until the operator removes its cause."""
     await cluster.set_trouble(ids, trouble)
+    for id in ids if trouble == "out of disk" and cluster.case.store else ():
+        client = cluster.case.client(cluster.targets("redis", [id]))
+        with contextlib.suppress(RequestRefused, IndeterminateOutcome):
+            await client.execute(b"BGREWRITEAOF")  # so few keys would not leave the memory
+        client.disconnect()
     await until(lambda: all(map(cluster.alarm, ids)), "the alarms")
     if len(ids) == 1:
         await until(lambda: cluster.leader() != ids[0], "the handover")

@@ -5,6 +5,7 @@ file's twin `.new` once a change has taken effect.
 """
 
 import asyncio
+import contextlib
 import os
 import resource
 import signal
@@ -25,11 +26,9 @@ class Trouble:
         self.path, self.case = path, case
         self.name = path.read_text() if path.exists() else ""
         self.library = "rocksdict" if case.store else "apsw"
-        self.child = self.machine = None
-
-    def find_spec(self, name, *_):
-        if name == self.library and self.name == "missing library":
-            raise ModuleNotFoundError(f"No module named {name!r}", name=name)
+        self.children, self.machine = [], None
+        if self.name == "missing library":
+            sys.modules[self.library] = None
 
     def spawn(self, popen, words, **options):
         """Start a process; if it is that of the service, with the present trouble."""
@@ -42,16 +41,17 @@ class Trouble:
             block = f"import runpy, sys; sys.modules[{self.library!r}] = None"
             run = f"{block}; runpy.run_module({words[at + 1]!r}, run_name='__main__')"
             words = [*words[:at], "-c", run, *words[at + 2 :]]
-        self.child = popen(words, **options)
-        self.strike()
-        return self.child
+        self.children.append(child := popen(words, **options))
+        self.strike(child)
+        return child
 
-    def strike(self):
+    def strike(self, child):
         if self.name == "killed":
-            self.child.kill()
+            child.kill()
         elif self.name in LIMITS:
             kind, limit = LIMITS[self.name]
-            resource.prlimit(self.child.pid, kind, (limit, limit))
+            with contextlib.suppress(ProcessLookupError):
+                resource.prlimit(child.pid, kind, (limit, limit))
 
     def attach(self, multiplexer):
         """A service in memory has no process to kill, so its commands die of lack of memory."""
@@ -59,7 +59,7 @@ class Trouble:
         machine = services_of(multiplexer)[self.case.service]
 
         def apply(*arguments, apply=machine.apply):
-            if self.name == "killed" and self.child is None:
+            if self.name == "killed" and self.case in IN_MEMORY.values():
                 raise MemoryError
             return apply(*arguments)
 
@@ -72,12 +72,15 @@ class Trouble:
         before, self.name = self.name, self.path.read_text()
         if "damaged" in (before, self.name):
             self.change_value()
-        elif self.name == "hung":
-            self.child.send_signal(signal.SIGSTOP)
-        elif self.name in ("out of files", "missing library") or before in LIMITS:
-            self.child.kill()  # it has its files, its library or its limit already
-        elif self.child is not None:
-            self.strike()
+        if sys.modules.get(self.library, True) is None:
+            del sys.modules[self.library]
+        for child in [each for each in self.children if each.poll() is None]:
+            if self.name == "hung":
+                child.send_signal(signal.SIGSTOP)
+            elif self.name in ("out of files", "missing library") or before in LIMITS:
+                child.kill()  # it has its files, its library or its limit already
+            else:
+                self.strike(child)
         new.unlink()
 
     def change_value(self):
@@ -93,7 +96,7 @@ class Trouble:
 if __name__ == "__main__":
     sys.path.append(str(Path(__file__).parents[1] / "support"))
     import changed_data
-    from changed_data import CASES, RIGHT
+    from changed_data import CASES, IN_MEMORY, RIGHT
 
     trouble = Trouble(Path(sys.argv.pop(1)), CASES[sys.argv.pop(1)])
     open_member, popen = ServerMember.open, subprocess.Popen
@@ -108,7 +111,6 @@ if __name__ == "__main__":
         trouble.attach(member.server.application.machine)
         await open_member(member)
 
-    sys.meta_path.insert(0, trouble)
     subprocess.Popen, ServerMember.open = TroubledPopen, open_with_trouble
     file_checks.RETRY_S = file_checks.INTERVAL_S = 5.0
     main()

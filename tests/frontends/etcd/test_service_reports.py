@@ -169,6 +169,7 @@ def test_a_service_that_waits_for_an_upgrade_has_an_alarm_if_its_port_is_open(
         monkeypatch.setattr("comitia.node.host.Host.reports_below", lambda host, level: True)
         result = status(stage)
     assert "etcd has the alarm OUTDATED" in result.output and "zookeeper" not in result.output
+    assert "on n1: Python 3." in result.output and "SQLite of apsw 3." in result.output
     assert "DEGRADED" in result.output and result.exit_code == 0  # the upgrade must go on
 
 

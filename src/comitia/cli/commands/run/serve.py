@@ -150,6 +150,7 @@ def command(path: Path | None, **flags: Any) -> None:
     """
     with collector.paused():
         from comitia.frontends.registry import keeps_log, server_factory
+        from comitia.machines.redis.stored_machine import StoredRedis
 
     if not __debug__:
         raise click.UsageError("python -O removes the checks this program relies on; run without")
@@ -167,7 +168,9 @@ def command(path: Path | None, **flags: Any) -> None:
         made, front = server_factory(protocol, config.reads, config.timeout_ms)
     except LookupError as error:
         raise click.UsageError(str(error)) from error
-    check_store(config.store, protocol)
+    # A member that has lost the library of its store starts all the same, and stalls only Redis.
+    if not os.path.isdir(Path(config.data, StoredRedis.directory_name)):
+        check_store(config.store, protocol)
     if config.reads != "stale" and keeps_log(protocol) and protocol.keys is None:
         # Byzantine protocols have no such option: no member may answer a read alone.
         config.options.setdefault("reads", config.reads)
