@@ -174,6 +174,11 @@ def test_a_read_that_hangs_ends_the_store_and_the_next_gets_longer(bench, child,
     assert len(bench.host.failures) == 1 and bench.host.notifications
     assert store._database._process.wait(60) == -signal.SIGKILL
     assert store._waiter.read_s == 0.2
+    monkeypatch.setattr(waiting, "HUNG_S", 60)
+    successor = bench.open()
+    successor._waiter = store._waiter
+    assert receipt_of(successor.checkpoint(bench.path("checkpoint")))
+    assert (store._waiter.read_s, store._waiter.background_s) == (60, 720)
 
 
 def test_writes_views_and_checkpoints_do_not_wait_for_rocksdb(bench, child) -> None:

@@ -196,6 +196,7 @@ class RocksStore:
 
     def checkpoint(self, directory: str) -> Iterator[bytes]:
         self._check()
+        self._waiter.retries = False
         # Later writes queue up behind this job, so the copy has exactly the present contents.
         return _awaited(self._queue(self._save, Path(directory)))
 

@@ -26,10 +26,16 @@ class DiskWaiter:
         self._host = host
         self._waited_s = self._forget_s = 0.0
         self._doublings = 0
+        self.retries = False
+        """Whether a command that has timed out may be replayed: no checkpoint has begun since."""
 
     @property
     def read_s(self) -> float:
-        """The timeout of a read."""
+        """The timeout of a read.  All services wait for it, so only a retry gets more time."""
+        return self._doubled_s if self.retries else HUNG_S
+
+    @property
+    def _doubled_s(self) -> float:
         if self._doublings and time.monotonic() > self._forget_s:
             self._doublings = 0
         return HUNG_S * (1 << self._doublings)
@@ -37,7 +43,7 @@ class DiskWaiter:
     @property
     def background_s(self) -> float:
         """The timeout of a call in the background, such as a flush."""
-        return BACKGROUND_FACTOR * self.read_s
+        return BACKGROUND_FACTOR * self._doubled_s
 
     def wait(self, job: IOJob[Any], within_s: float) -> bool:
         """Wait up to `within_s` for `job`, and notify the peers; return whether it has ended."""
@@ -58,4 +64,5 @@ class DiskWaiter:
         """Record that the disk has not answered for `seconds`, and return the error."""
         self._doublings = min(self._doublings + 1, MAX_DOUBLINGS)
         self._forget_s = time.monotonic() + FORGET_S
+        self.retries = True
         return StoreFailed(f"{self._host.directory}: the disk has not answered for {seconds:g} s")
