@@ -307,7 +307,9 @@ class Observer:
 
 def is_stream(session: Row) -> bool:
     """Return whether `session` sends the binary log to a replica."""
-    return bool(session["Command"].startswith("Binlog Dump"))
+    # A killed one counts among the acknowledging connections until it has ended.
+    killed = session["Command"] == "Killed" and session["User"].startswith(ACCOUNT_PREFIX)
+    return bool(killed or session["Command"].startswith("Binlog Dump"))
 
 
 def _foreign_channel(channel: Row, channels: int) -> str:
