@@ -2,16 +2,29 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from click.testing import CliRunner
 
 from comitia.cli import main
-from comitia.failover.machine import Claim, Commit, TopologyMachine, Vote, command_of
+from comitia.failover.machine import (
+    Claim,
+    Commit,
+    Register,
+    Registration,
+    Schedule,
+    ServerRecord,
+    TopologyMachine,
+    Vote,
+    command_of,
+)
 from comitia.failover.planning.actions import Decision
 from comitia.failover.planning.position import Position
-from comitia.failover.planning.topology import Member, Topology
-from comitia.failover.servers.connection import parse_server
+from comitia.failover.planning.topology import Member, Policy, Topology
+from comitia.failover.servers.connection import Login, parse_server
 from comitia.failover.servers.inspection import check_space
+from comitia.failover.settings import Settings
 from comitia.system.addresses import Address
 from comitia.system.ports import free_block
 
@@ -30,6 +43,9 @@ WATCH = "mysql watch shop --user ha --server db1"
         (f"{WATCH} --server db2 --password-file /missing", "No such file"),
         (f"{WATCH} --server db2 --prefer db9", "no server 'db9'"),
         (f"{WATCH} --server db2 --hook /missing", "no program"),
+        (f"{WATCH} --server db2 --stuck 1", "not in the range"),
+        ("mysql check --user ha --server db1 --server db2 --delayed db9", "no server 'db9'"),
+        ("mysql role db2 primary", "never-promote"),
         ("mysql proxy a/b --controllers a", "want up to 50 letters"),
     ],
 )
@@ -77,3 +93,38 @@ def test_a_snapshot_restores_the_topology_and_the_durations_of_steps():
     restored.restore(machine.snapshot())
     assert restored.state == machine.state
     assert str(restored.state.history[-1]) == "a [fence: 40 ms]"
+
+
+def test_the_snapshot_keeps_its_released_form_until_all_controllers_are_upgraded():
+    machine, restored = TopologyMachine(), TopologyMachine()
+    released = ["version", "claim", "topology", "route_ms", "step_ms", "votes", "history"]
+    assert list(json.loads(b"".join(machine.snapshot()))) == released
+    delayed = Registration("db3", ServerRecord(role="delayed"), "delayed")
+    late = Registration("db2", ServerRecord(removed=True), "late")
+    machine.apply([[b"LEVEL", b"4"], *(command_of(Register(0, r)) for r in (delayed, late))])
+    restored.restore(machine.snapshot())
+    assert restored.level == 4 and restored.state.servers == {"db3": delayed.record}
+
+
+def test_a_scheduler_that_a_switch_has_stopped_is_not_recorded():
+    machine, running = TopologyMachine(), Schedule(0, True, ("`shop`.`a`",))
+    begin = Commit(0, Decision(Topology(epoch=1), "switch"))
+    machine.apply([command_of(each) for each in (running, begin, Schedule(0, False))])
+    assert machine.state.schedule == running
+
+
+def test_the_log_overrides_only_the_servers_that_it_names():
+    servers = {name: Address(name, 3306) for name in ("db1", "db2", "db3")}
+    policy = Policy(servers=tuple(servers), prefer="db2", site=("db1",))
+    records = {
+        "db2": ServerRecord(removed=True),
+        "db3": ServerRecord(role="delayed", maintenance=True),
+        "db4": ServerRecord(address="[::1]:3307", in_site=True, role="never-promote"),
+    }
+    found = Settings("shop", servers, Login("ha", ""), policy).overridden(records)
+    assert found.servers["db4"] == Address("::1", 3307) and found.servers["db3"] == servers["db3"]
+    assert found.policy == Policy(
+        servers=("db1", "db3", "db4"),
+        site=("db1", "db4"),
+        roles={"db3": "maintenance", "db4": "never-promote"},
+    )

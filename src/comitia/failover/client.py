@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from typing import Any
 
 import msgspec
@@ -15,6 +16,10 @@ from comitia.ops.errors import OperationError
 ELECTION_S = 5.0
 POLL_S = 0.05
 NOT_LEADER = 421
+
+
+class TryLater(OperationError):
+    """The controllers refuse a request for a reason that passes."""
 
 
 class Controllers:
@@ -34,8 +39,12 @@ class Controllers:
 
     def await_change(self, timeout_s: float) -> Report:
         """Return the report once the primary has changed, or after `timeout_s`."""
+        return self.await_report(lambda report: report.topology.change is None, timeout_s)
+
+    def await_report(self, condition: Callable[[Report], bool], timeout_s: float) -> Report:
+        """Return the report once `condition` holds for it, or after `timeout_s`."""
         deadline_s = time.monotonic() + timeout_s
-        while (report := self.report()).topology.change and time.monotonic() < deadline_s:
+        while not condition(report := self.report()) and time.monotonic() < deadline_s:
             time.sleep(POLL_S)
         return report
 
@@ -46,7 +55,7 @@ class Controllers:
         while True:
             for at in list(self._nodes):
                 try:
-                    method, timeout_s = ("POST", 10.0) if body else ("GET", STATUS_TIMEOUT_S)
+                    method, timeout_s = ("POST", 30.0) if body else ("GET", STATUS_TIMEOUT_S)
                     code, answer = call(method, at, f"/mysql/-/{path}", body, timeout_s)
                 except OSError as error:
                     if body is not None:
@@ -58,7 +67,10 @@ class Controllers:
                 if code == 404:
                     raise OperationError(f"{at} is no controller of MySQL servers")
                 if code not in (NOT_LEADER, 503):
-                    raise OperationError(str(answer.get("error", code)))
+                    text = str(answer.get("error", code))
+                    if code == 400:
+                        text += "; the leading controller may run an older version"
+                    raise (TryLater if answer.get("retry") else OperationError)(text)
             self._discover()
             if time.monotonic() > deadline_s:
                 raise ClusterUnreachable("the controllers have no leader: see comitia status")

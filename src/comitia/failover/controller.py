@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -15,12 +15,27 @@ from comitia.errors import Error
 from comitia.failover.agent import PROBE_S, Agent, WriteProbe, monotonic_ms
 from comitia.failover.hook import HookFailed, run_hook
 from comitia.failover.link import Link, wait
-from comitia.failover.machine import Claim, Commit, Entry, TopologyMachine, Vote, command_of
+from comitia.failover.machine import (
+    INVENTORY_LEVEL,
+    Claim,
+    Commit,
+    Entry,
+    Register,
+    Registration,
+    Schedule,
+    ServerRecord,
+    TopologyMachine,
+    Vote,
+    command_of,
+)
 from comitia.failover.planning.actions import Decision, Plan
 from comitia.failover.planning.observation import Tracker
 from comitia.failover.planning.planner import Planner, Refused
+from comitia.failover.planning.position import Position
 from comitia.failover.planning.topology import Topology
+from comitia.failover.schedule import ScheduleKeeper
 from comitia.failover.servers.connection import ConnectionLost, ServerError
+from comitia.failover.servers.long_writes import longest_write
 from comitia.failover.settings import Settings
 from comitia.machines.state_machine import Command
 from comitia.service.cluster_info import ClusterInfo
@@ -28,6 +43,7 @@ from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Logger
 
 TICK_S = 0.05
+QUERY_S = 5.0
 
 log = Logger("comitia.mysql")
 
@@ -58,18 +74,26 @@ class ControllerLog:
 
 
 class Leader:
-    """The work of a controller from its claim of leadership until it loses that."""
+    """The work of a controller from its claim of leadership until it loses that, or until the
+    list of servers changes.
+    """
 
     def __init__(
         self, settings: Settings, replicated: ControllerLog, cluster: ClusterInfo, claim: int
     ) -> None:
-        self._settings, self._log, self._cluster, self._claim = settings, replicated, cluster, claim
+        self._options, self._log, self._cluster, self._claim = settings, replicated, cluster, claim
+        self._settings = settings = settings.overridden(self.records)
         self._tracker = Tracker(settings.policy, monotonic_ms())
         self.agents = {
             name: Agent(name, settings, self._tracker, self._confirm, self._report)
             for name in settings.servers
         }
         self.write_probe = WriteProbe(settings, self._tracker)
+        self.schedule = ScheduleKeeper(replicated.machine.state.schedule, self._record_schedule)
+        self._verified: tuple[int, int] | None = None
+        """The epoch and the time at which a replica was last seen with the probe's write."""
+        self._counted_probes: set[Position] = set()
+        self._may_switch = False
         self.plan = Plan()
         """The newest plan."""
         self.intentions: dict[str, None] = {}
@@ -83,6 +107,25 @@ class Leader:
     def topology(self) -> Topology:
         """The committed topology; in a dry run, the one that would have been committed."""
         return self._imagined if self._settings.dry_run else self._log.machine.state.topology
+
+    @property
+    def settings(self) -> Settings:
+        """The controller's options, with the servers and roles of the log."""
+        return self._settings
+
+    @property
+    def records(self) -> Mapping[str, ServerRecord]:
+        """What operators have said about single servers."""
+        return self._log.machine.state.servers
+
+    @property
+    def verified(self) -> bool:
+        """Whether a write on the present primary has lately been seen in the ack set."""
+        if self._verified is None:
+            return False
+        epoch, at_ms = self._verified
+        recent = monotonic_ms() - at_ms < 4 * self._settings.policy.silence_ms
+        return recent and epoch == self.topology.epoch
 
     def planner(self) -> Planner:
         """Return the planner for what is known now."""
@@ -103,6 +146,8 @@ class Leader:
                 tasks.create_task(agent.run())
             tasks.create_task(self._while_serving(self.write_probe.run))
             tasks.create_task(self._while_serving(self._ping))
+            tasks.create_task(self._while_serving(self._keep_schedule, even_paused=True))
+            tasks.create_task(self._while_serving(self._clear_switch))
             if self._settings.hook:
                 tasks.create_task(self._while_serving(self._announce))
             while self._log.service.leads and self._log.machine.state.claim == self._claim:
@@ -116,6 +161,9 @@ class Leader:
     async def _step(self) -> None:
         planner = self.planner()
         plan = planner.plan()
+        self._verify(planner)
+        if _begins_switch(plan) and planner.topology.successor and not self._may_switch:
+            plan = Plan()
         if plan.obstacle and not self.plan.obstacle:
             log.warning("waiting", reason=plan.obstacle)
         self.plan = plan
@@ -132,16 +180,21 @@ class Leader:
         if idle or planner.unreachable(topology.primary):
             self.write_probe.succeeded_ms = monotonic_ms()
 
+    def _verify(self, planner: Planner) -> None:
+        """Count each test write once, since an old one says nothing about the present."""
+        probes = set(planner.survey.probes.values())
+        if not planner.topology.serving:
+            self._counted_probes = probes
+        elif probes - self._counted_probes and planner.verified():
+            self._counted_probes = probes
+            self._verified = planner.topology.epoch, monotonic_ms()
+
     async def _commit(self, decision: Decision) -> None:
         if self._settings.dry_run:
             self._intend(f"record: {decision.text}")
             self._imagined = decision.topology
             return
-        # If the outcome is unknown, the entry may still take effect.  Only a new claim voids it.
-        self._lost = True
-        if not await self._log.write(Commit(self._log.machine.state.version, decision)):
-            raise LeadershipLost
-        self._lost = False
+        await self._write(Commit(self._log.machine.state.version, decision))
         log.info(decision.text)
         self.write_probe.succeeded_ms = monotonic_ms()  # the decision may be what writes waited for
         self.wakeup.set()
@@ -154,7 +207,7 @@ class Leader:
             self.intentions = dict.fromkeys([*self.intentions, text][-50:])
             log.info("dry run", would=text)
 
-    async def request(self, ask: Callable[[Planner], Plan], dry_run: bool) -> str:
+    async def request(self, ask: Callable[[Planner], Plan | Registration], dry_run: bool) -> str:
         """Commit the decision that `ask` returns, and return its text.
 
         Raises Refused and LeadershipLost.
@@ -162,13 +215,37 @@ class Leader:
         async with self._deciding:
             if self._lost:
                 raise LeadershipLost
-            decision = ask(self.planner()).decision
+            answer = ask(self.planner())
+            decision = answer.decision if isinstance(answer, Plan) else answer
             assert decision is not None
-            if self._settings.dry_run and not dry_run:
+            if isinstance(decision, Registration) and self._log.service.usable < INVENTORY_LEVEL:
+                raise Refused("every controller must run this version first: see comitia status")
+            if dry_run:
+                return decision.text
+            if self._settings.dry_run:
                 raise Refused("the controllers run with --dry-run, and change nothing")
-            if not dry_run:
+            if isinstance(decision, Registration):
+                await self._register(decision)
+            else:
                 await self._commit(decision)
             return decision.text
+
+    async def _register(self, registration: Registration) -> None:
+        await self._write(Register(self._log.machine.state.version, registration))
+        log.info(registration.text)
+        settings = self._options.overridden(self.records)
+        if settings.servers == self._settings.servers:
+            self._settings = settings
+        else:
+            self._lost = True  # the controller claims again, with sessions for the new list
+        self.wakeup.set()
+
+    async def _write(self, entry: Commit | Register) -> None:
+        # If the outcome is unknown, the entry may still take effect.  Only a new claim voids it.
+        self._lost = True
+        if not await self._log.write(entry):
+            raise LeadershipLost
+        self._lost = False
 
     async def _confirm(self) -> None:
         if await self._log.claim() != self._claim:
@@ -180,12 +257,14 @@ class Leader:
             for agent in self.agents.values():
                 agent.hurry()
 
-    async def _while_serving(self, work: Callable[[str], Coroutine[Any, Any, None]]) -> None:
+    async def _while_serving(
+        self, work: Callable[[str], Coroutine[Any, Any, None]], even_paused: bool = False
+    ) -> None:
         """Run `work` with the name of each primary, for as long as that takes writes."""
 
         def serving() -> tuple[str, int]:
             topology = self.topology
-            idle = self._settings.dry_run or topology.paused
+            idle = self._settings.dry_run or (topology.paused and not even_paused)
             active = topology.serving in self.agents and not idle
             return topology.serving if active else "", topology.epoch
 
@@ -205,12 +284,45 @@ class Leader:
         """
         while True:
             with contextlib.suppress(ConnectionLost, ServerError):  # its agent reports those
-                async with Link(self._settings.servers[primary], self._settings.login) as link:
+                async with self._link(primary) as link:
                     while True:
                         await link.call(link.connection.run, "DO 0")
                         self._tracker.pinged(primary, monotonic_ms())
                         await asyncio.sleep(PROBE_S)
             await asyncio.sleep(PROBE_S)
+
+    def _link(self, name: str) -> Link:
+        return Link(self._settings.servers[name], self._settings.login)
+
+    async def _keep_schedule(self, primary: str) -> None:
+        await self.schedule.run(lambda: self._link(primary), self.topology.epoch)
+
+    async def _record_schedule(self, schedule: Schedule) -> bool:
+        if schedule.epoch != self.topology.epoch:
+            return False
+        # Until all controllers are upgraded, only this leader remembers the schedule.
+        upgraded = self._log.service.usable >= INVENTORY_LEVEL
+        if upgraded and schedule != self._log.machine.state.schedule:
+            return bool(await self._log.write(schedule))
+        return True
+
+    async def prepare_switch(self) -> str:
+        """Record the primary's events; return the long write that a switch would roll back."""
+        topology = self.topology
+        try:
+            async with asyncio.timeout(QUERY_S), self._link(topology.primary) as link:
+                if not self._settings.dry_run:
+                    await self.schedule.update(link, topology.epoch)
+                return await link.call(longest_write, link.connection)
+        except (ConnectionLost, ServerError, TimeoutError) as error:
+            return f"{topology.primary} does not list its writes: {str(error) or 'no answer'}"
+
+    async def _clear_switch(self, primary: str) -> None:
+        """Allow the automatic switch to a successor only while no long write runs."""
+        self._may_switch = False
+        while self.topology.successor:
+            self._may_switch = not await self.prepare_switch()
+            await asyncio.sleep(1)
 
     async def _announce(self, primary: str) -> None:
         while True:
@@ -219,6 +331,11 @@ class Leader:
             except HookFailed as error:
                 log.warning("the hook has failed", reason=str(error))
                 await asyncio.sleep(5)
+
+
+def _begins_switch(plan: Plan) -> bool:
+    change = plan.decision.topology.change if plan.decision else None
+    return change is not None and change.stage == "demote"
 
 
 class Controller:
@@ -264,10 +381,11 @@ class Controller:
             probe.cancel()
 
     async def _probe(self, primary: str) -> None:
-        while primary in self._settings.servers:
+        servers = self._settings.overridden(self._log.machine.state.servers).servers
+        while primary in servers:
             connected = False
             try:
-                async with Link(self._settings.servers[primary], self._settings.login) as link:
+                async with Link(servers[primary], self._settings.login) as link:
                     while True:
                         await link.call(link.connection.run, "DO 0")
                         self._answered_ms, self._refused, connected = monotonic_ms(), False, True

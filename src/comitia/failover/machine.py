@@ -1,4 +1,4 @@
-"""The controllers' state machine: the topology, its recent history, and the controllers' votes."""
+"""The controllers' state machine: the topology, its history, operators' choices, and votes."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ from hashlib import blake2b
 import msgspec
 
 from comitia.failover.planning.actions import Decision
-from comitia.failover.planning.topology import Topology
+from comitia.failover.planning.topology import Role, Topology
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command, Millis, OnReplies
 
 HISTORY = 200
+INVENTORY_LEVEL = 4
+"""The feature level of `Register` and `Schedule`, which older controllers would ignore."""
 
 
 class Claim(msgspec.Struct, frozen=True, tag=True):
@@ -33,7 +35,44 @@ class Vote(msgspec.Struct, frozen=True, tag=True):
     unreachable: str
 
 
-Entry = Claim | Commit | Vote
+class ServerRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """What operators have said about one server.  It overrides the controllers' options."""
+
+    address: str = ""
+    """Empty for a server that `--server` names."""
+    in_site: bool = False
+    """Whether an added server stands with those of `--site`."""
+    removed: bool = False
+    role: Role = "candidate"
+    maintenance: bool = False
+
+
+class Registration(msgspec.Struct, frozen=True):
+    """The new record of a server, and the text for the history."""
+
+    name: str
+    record: ServerRecord
+    text: str
+
+
+class Register(msgspec.Struct, frozen=True, tag=True):
+    """A registration, which takes effect only if the state still has `version`."""
+
+    version: int
+    registration: Registration
+
+
+class Schedule(msgspec.Struct, frozen=True, tag=True):
+    """The scheduled events that the primary of `epoch` runs.  It counts only during that epoch,
+    because the change that opens the next one stops the scheduler.
+    """
+
+    epoch: int = 0
+    scheduler: bool = False
+    enabled: tuple[str, ...] = ()
+
+
+Entry = Claim | Commit | Vote | Register | Schedule
 _decode = msgspec.json.Decoder(Entry).decode
 
 
@@ -68,16 +107,23 @@ class State(msgspec.Struct, kw_only=True):
     step_ms: int = 0
     votes: dict[int, str] = {}
     history: list[Event] = []
+    level: int = 1
+    servers: dict[str, ServerRecord] = {}
+    schedule: Schedule = Schedule()
 
 
 class TopologyMachine:
     """Executes `Entry` commands; each replies with the new version, or 0 if it had no effect."""
 
-    supported_level = level = 1
+    supported_level = INVENTORY_LEVEL
 
     def __init__(self) -> None:
         self.state = State()
         self.on_change: Callable[[], None] = lambda: None
+
+    @property
+    def level(self) -> int:
+        return self.state.level
 
     def apply(
         self,
@@ -94,6 +140,9 @@ class TopologyMachine:
 
     def _execute(self, command: Command, time_ms: Millis) -> Reply:
         state = self.state
+        if command[0] == b"LEVEL":
+            state.level = max(state.level, int(command[1]))
+            return state.version
         try:
             entry = _decode(command[-1])
         except msgspec.MsgspecError as error:
@@ -101,11 +150,19 @@ class TopologyMachine:
         if isinstance(entry, Vote):
             state.votes[entry.controller] = entry.unreachable
             return state.version
-        if isinstance(entry, Commit) and entry.version != state.version:
+        if isinstance(entry, Schedule):
+            if entry.epoch != state.topology.epoch:
+                return 0
+            state.schedule = entry
+            return state.version
+        if isinstance(entry, Commit | Register) and entry.version != state.version:
             return 0
         state.version += 1
         if isinstance(entry, Claim):
             state.claim = state.version
+        elif isinstance(entry, Register):
+            state.servers[entry.registration.name] = entry.registration.record
+            self._record(Decision(state.topology, entry.registration.text), time_ms)
         else:
             self._record(entry.decision, time_ms)
         return state.version
@@ -144,7 +201,10 @@ class TopologyMachine:
         return blake2b(b"".join(self.snapshot()), digest_size=32).digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        return iter([msgspec.json.encode(self.state)])
+        fields = msgspec.structs.asdict(self.state)
+        if self.level < INVENTORY_LEVEL:  # older controllers must compute the same digest
+            del fields["level"], fields["servers"], fields["schedule"]
+        return iter([msgspec.json.encode(fields)])
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         self.state = msgspec.json.decode(b"".join(chunks), type=State)

@@ -6,7 +6,13 @@ import msgspec
 
 from comitia.failover.machine import Event
 from comitia.failover.planning.planner import Planner
-from comitia.failover.planning.topology import Topology
+from comitia.failover.planning.rehearsal import Rehearsal
+from comitia.failover.planning.topology import Role, Topology
+
+_WAITING_COMMITS = (
+    "its commits wait for an acknowledgement, and `kill -9` of the server drops them; "
+    "do not KILL their connections, which would report them as committed"
+)
 
 
 class ServerReport(msgspec.Struct, kw_only=True):
@@ -16,6 +22,10 @@ class ServerReport(msgspec.Struct, kw_only=True):
     address: str
     role: str = "unknown"
     """primary, acknowledges, copies, stopped, diverged, unreachable or unknown."""
+    assigned: Role = "candidate"
+    """The role that operators have given to it."""
+    busy: bool = False
+    """Whether the controllers are sending it statements, or are about to."""
     position: str = ""
     lag_s: int = 0
     troubles: list[str] = []
@@ -32,6 +42,10 @@ class Report(msgspec.Struct, kw_only=True):
     servers: list[ServerReport]
     alarms: dict[str, str]
     """What keeps the primary from serving or from being replaced, and which servers need help."""
+    verified: bool = False
+    """Whether the controller's test writes are seen to reach the ack set."""
+    rehearsal: Rehearsal | None = None
+    """What would happen if the primary died now; None while there is no working primary."""
     intentions: list[str] = []
     """In a dry run, what the controller would have done."""
     events: list[Event] = []
@@ -40,7 +54,7 @@ class Report(msgspec.Struct, kw_only=True):
 def describe(planner: Planner, name: str, address: str) -> ServerReport:
     """Return the role of the server `name`, and what the planner holds against it."""
     topology, found = planner.topology, planner.seen.get(name)
-    report = ServerReport(name=name, address=address)
+    report = ServerReport(name=name, address=address, assigned=planner.role(name))
     if found is None:
         if planner.unreachable(name):
             report.role = "unreachable"
@@ -48,7 +62,7 @@ def describe(planner: Planner, name: str, address: str) -> ServerReport:
     report.position, report.lag_s = str(found.executed), found.lag_s
     if not topology.primary:
         return report
-    if flaw := planner.flaw(name):
+    if flaw := unintended_flaw(planner, name):
         report.troubles.append(flaw)
     if name == topology.primary:
         report.role = "primary"
@@ -62,14 +76,24 @@ def describe(planner: Planner, name: str, address: str) -> ServerReport:
         report.role = "stopped"
         if found.connect_error:
             report.troubles.append(found.connect_error)
+    if name != topology.primary and found.waiting and found.truncates:
+        report.troubles.insert(0, _WAITING_COMMITS)
     return report
+
+
+def unintended_flaw(planner: Planner, name: str) -> str:
+    """Return the flaw of `name`, unless it is a setting that only a future primary would need."""
+    flaw, found = planner.flaw(name), planner.seen[name]
+    if flaw == found.unfit and planner.role(name) != "candidate":
+        return found.error and f"its replication has failed: {found.error}"
+    return flaw
 
 
 def _divergence(planner: Planner, name: str) -> str:
     found = planner.seen[name]
     text = f"it has transactions that the primary lacks ({found.logged})"
     if found.waiting and found.truncates:
-        return f"{text}; they wait for an acknowledgement, and `kill -9` of the server drops them"
+        return text
     if not (found.clones or planner.policy.hook):
         return f"{text}; save what you need, and restore it from a backup of the primary"
     if name in planner.topology.rebuildable:
@@ -77,7 +101,13 @@ def _divergence(planner: Planner, name: str) -> str:
     return f"{text}; save what you need, then: comitia mysql rebuild {name}"
 
 
-def alarms(planner: Planner, obstacle: str, servers: list[ServerReport]) -> dict[str, str]:
+def alarms(
+    planner: Planner,
+    obstacle: str,
+    servers: list[ServerReport],
+    rehearsal: Rehearsal | None = None,
+    verified: bool = True,
+) -> dict[str, str]:
     """Return the alarms, given the `obstacle` of the newest plan."""
     topology, found = planner.topology, {}
     if obstacle:
@@ -90,11 +120,17 @@ def alarms(planner: Planner, obstacle: str, servers: list[ServerReport]) -> dict
             found["UNPROTECTED"] = f"no failover from {topology.primary}: {reason}"
         elif all(planner.unreachable(name) for name in topology.members):
             found["NO_REPLICA"] = "writes wait, because no replica can acknowledge them"
+        elif not verified:
+            found["UNVERIFIED"] = f"no recent test write on {topology.primary} is seen on a replica"
+        elif rehearsal and rehearsal.obstacles:
+            found["NO_FAILOVER"] = "a failover would not work: " + "; ".join(rehearsal.obstacles)
+    # A change stops replicas on purpose, but what goes wrong during it needs an alarm.
+    wrong = ("unreachable", "stopped") if topology.change is None else ("unreachable",)
     troubled = [
         f"{each.name} is {each.role}" if not each.troubles else f"{each.name}: {each.troubles[0]}"
         for each in servers
-        if each.troubles or each.role in ("unreachable", "stopped")
+        if (each.troubles or each.role in wrong) and each.assigned != "maintenance"
     ]
-    if troubled and topology.change is None:
+    if troubled:
         found["SERVER"] = "; ".join(troubled)
     return found

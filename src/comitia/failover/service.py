@@ -6,16 +6,18 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from comitia.failover.controller import Controller, ControllerLog, Leader, LeadershipLost
 from comitia.failover.machine import TopologyMachine
-from comitia.failover.planning.actions import Demote, Plan, Promote
-from comitia.failover.planning.planner import Planner, Refused
+from comitia.failover.planning.actions import Demote, Open, Promote
+from comitia.failover.planning.planner import Refused
+from comitia.failover.planning.rehearsal import rehearse
 from comitia.failover.proxy import MAX_CLIENTS, Proxy, Route
 from comitia.failover.report import Report, alarms, describe
+from comitia.failover.requests import LongWrite, Request
 from comitia.failover.settings import Settings
 from comitia.service.listener import Listener
 from comitia.service.replicated import ReplicatedService
@@ -31,29 +33,6 @@ MAX_LONG_POLLS = 100
 """Further proxies get an answer at once, so that connections remain for operators."""
 RIVAL_REPEATS = 2
 RECENT_EVENTS = 8
-
-
-class Request(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The body of `POST /mysql/NAME/requests`."""
-
-    verb: Literal["switch", "promote", "rebuild", "pause", "resume"]
-    server: str = ""
-    lose_writes: bool = False
-    dry_run: bool = False
-
-    def plan(self, planner: Planner) -> Plan:
-        """Return the decision that grants this request.  Raises Refused."""
-        match self.verb:
-            case "switch":
-                return planner.switch(self.server)
-            case "promote":
-                return planner.promote(self.server, self.lose_writes)
-            case "rebuild":
-                return planner.rebuild(self.server)
-            case "pause":
-                return planner.pause()
-            case "resume":
-                return planner.resume()
 
 
 def server_factory(settings: Settings, timeout_ms: int) -> Callable[[], Server]:
@@ -107,7 +86,7 @@ class ControllerService(Listener[Any]):
     def _changed(self) -> None:
         state = self._machine.state
         primary = state.topology.serving
-        address = str(self._settings.servers.get(primary, ""))
+        address = str(self._settings.overridden(state.servers).servers.get(primary, ""))
         self._proxy.follow(Route(since_ms=state.route_ms, primary=primary, address=address))
         if self._leader is not None:
             self._leader.wakeup.set()
@@ -133,9 +112,11 @@ class ControllerService(Listener[Any]):
             return 200, self._report(leader)
         try:
             request = msgspec.json.decode(body, type=Request)
-            text = await leader.request(request.plan, request.dry_run)
+            text = await request.grant(leader)
         except msgspec.MsgspecError as error:
             return 400, {"error": str(error)}
+        except LongWrite as error:
+            return 409, {"error": str(error), "retry": True}
         except Refused as error:
             return 409, {"error": str(error)}
         except LeadershipLost:
@@ -158,20 +139,28 @@ class ControllerService(Listener[Any]):
     def _report(self, leader: Leader) -> Report:
         planner, servers = leader.planner(), []
         for name, agent in leader.agents.items():
-            report = describe(planner, name, str(self._settings.servers[name]))
+            report = describe(planner, name, str(leader.settings.servers[name]))
             pending = any(action.server == name for action in leader.plan.actions)
             failure = agent.failure if pending or agent.busy else ""
             report.troubles += filter(None, (agent.trouble, failure))
             if name == planner.topology.serving and planner.primary and leader.write_probe.failure:
                 report.troubles.append(f"the write probe fails: {leader.write_probe.failure}")
-            if isinstance(agent.last_action, Promote | Demote) and agent.overruled >= RIVAL_REPEATS:
+            if (
+                isinstance(agent.last_action, Promote | Open | Demote)
+                and agent.overruled >= RIVAL_REPEATS
+            ):
                 report.troubles.append(
                     "another program keeps changing read_only; only one may manage these servers. "
                     f"Connected are: {', '.join(agent.accounts)}"
                 )
             report.advice = [f"{f.text}: {f.fix}" for f in agent.findings if not f.blocking]
+            report.busy = agent.busy or pending
             servers.append(report)
-        found = alarms(planner, leader.plan.obstacle, servers)
+        steady = planner.primary is not None and planner.topology.change is None
+        rehearsal = rehearse(planner) if steady else None
+        found = alarms(planner, leader.plan.obstacle, servers, rehearsal, leader.verified)
+        if leader.schedule.failure:
+            found["EVENTS"] = f"the primary does not run its events: {leader.schedule.failure}"
         if self._settings.dry_run:
             found["DRY_RUN"] = "the controllers only say what they would do"
         return Report(
@@ -179,6 +168,8 @@ class ControllerService(Listener[Any]):
             topology=planner.topology,
             servers=servers,
             alarms=found,
+            rehearsal=rehearsal,
+            verified=leader.verified,
             intentions=list(leader.intentions),
             events=self._machine.state.history[-RECENT_EVENTS:],
         )
@@ -220,7 +211,27 @@ class ControllerService(Listener[Any]):
         yield steps
         roles = Gauge("comitia_mysql_server", "1 for a server's role", labels=["server", "role"])
         lags = Gauge("comitia_mysql_lag_seconds", "How far a replica is behind", labels=["server"])
-        for server in self._report(self._leader).servers if self._leader else ():
+        assigned = Gauge(
+            "comitia_mysql_assigned_role",
+            "1 for the role that operators have given to a server",
+            labels=["server", "role"],
+        )
+        report = self._report(self._leader) if self._leader else None
+        for server in report.servers if report else ():
             roles.add_metric([server.name, server.role], 1)
             lags.add_metric([server.name], server.lag_s)
-        yield from (roles, lags)
+            assigned.add_metric([server.name, server.assigned], 1)
+        yield from (roles, lags, assigned)
+        if report is None:
+            return
+        rehearsal = report.rehearsal
+        yield Gauge(
+            "comitia_mysql_verified",
+            "1 while the controller's test writes are seen to reach the ack set",
+            report.verified,
+        )
+        yield Gauge(
+            "comitia_mysql_failover_ready",
+            "1 while the rehearsal of a failover finds a new primary and no obstacle",
+            bool(rehearsal and rehearsal.candidate and not rehearsal.obstacles),
+        )

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 import msgspec
 
-from comitia.failover.planning.topology import Policy
+from comitia.failover.machine import ServerRecord
+from comitia.failover.planning.topology import Policy, Role
 from comitia.failover.servers.connection import Login
-from comitia.kernel.uniformity import Equal, Free, Uniformity
+from comitia.kernel.uniformity import Equal, Free, Logged, Uniformity
 from comitia.system.addresses import Address
 
 
@@ -27,6 +28,28 @@ class Settings:
     """A program that restarts and rebuilds servers, and learns of each new primary."""
     dry_run: bool = False
 
+    def overridden(self, records: Mapping[str, ServerRecord]) -> Settings:
+        """Return these settings with the servers and roles that the log records."""
+        servers, site, roles = dict(self.servers), set(self.policy.site), dict[str, Role]()
+        for name, record in records.items():
+            if record.removed:
+                servers.pop(name, None)
+            elif record.address:
+                servers[name] = Address.parse(record.address)
+            if record.in_site and self.policy.site:
+                site.add(name)
+            if record.maintenance or record.role != "candidate":
+                roles[name] = "maintenance" if record.maintenance else record.role
+        prefer = self.policy.prefer
+        policy = msgspec.structs.replace(
+            self.policy,
+            servers=tuple(servers),
+            roles=roles,
+            site=tuple(sorted(site)),
+            prefer=prefer if prefer in servers and prefer not in roles else "",
+        )
+        return replace(self, servers=servers, policy=policy)
+
     def compared(self) -> dict[str, str]:
         """Return the values whose differences between controllers `comitia status` shows."""
         values = msgspec.structs.asdict(self.policy) | {
@@ -34,6 +57,7 @@ class Settings:
             "site": ",".join(sorted(self.policy.site)),
             "dry_run": self.dry_run,
         }
+        del values["roles"]
         return {f"mysql.{name}": str(value) or "not set" for name, value in values.items()}
 
 
@@ -42,11 +66,13 @@ UNIFORMITY: Final[Mapping[str, Uniformity]] = {
     "name": Equal("It is part of the cluster's name.", "Start new controllers, with new data."),
     "login": Free("Each controller logs in to the servers by itself."),
     "servers": Free(
-        "The leading controller's list applies. A name must mean the same server everywhere, "
+        "The leading controller's list applies, with the servers that the log adds and removes. "
+        "A name must mean the same server everywhere, "
         "because each proxy connects to its own address of the primary."
     ),
     **dict.fromkeys(("prefer", "site", "alone", "hook"), _POLICY),
     **dict.fromkeys(("cooldown_ms", "silence_ms", "stuck_ms", "switch_ms"), _POLICY),
+    "roles": Logged("`comitia mysql role` and `maintenance` set them for all controllers."),
     "dry_run": Free("While such a controller leads, no failover happens."),
 }
 """How controllers may differ in each field of `Settings` and of `Policy`."""

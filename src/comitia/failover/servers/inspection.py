@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import PurePosixPath
+from typing import NamedTuple
 
 from comitia.failover.planning.observation import Observation, Survey
 from comitia.failover.planning.planner import Planner
-from comitia.failover.planning.topology import Policy, Topology
+from comitia.failover.planning.rehearsal import Rehearsal, rehearse
+from comitia.failover.planning.topology import Policy, Role, Topology
+from comitia.failover.report import unintended_flaw
+from comitia.failover.servers.audit import audit
 from comitia.failover.servers.connection import Connection, ConnectionLost, Login, Row, ServerError
 from comitia.failover.servers.dialect import Dialect
 from comitia.failover.servers.mariadb import MariaDb
@@ -24,14 +29,75 @@ def dialect_of(connection: Connection, servers: Mapping[str, Address]) -> Dialec
     """Return the session for the kind of server at the other end of the open `connection`."""
     version = connection.value("SELECT @@version")
     mariadb = "MariaDB" in version
-    if tuple(map(int, version.split(".")[:2])) < ((10, 11) if mariadb else (8, 4)):
-        raise ServerError(0, f"its version {version} is older than MariaDB 10.11 and MySQL 8.4")
+    # MySQL 8.0.26 has introduced the plugins and variables that say "source" and "replica".
+    if tuple(map(int, re.findall(r"\d+", version)[:3])) < ((10, 11) if mariadb else (8, 0, 26)):
+        raise ServerError(0, f"its version {version} is older than MariaDB 10.11 and MySQL 8.0.26")
     return (MariaDb if mariadb else MySql)(connection, servers)
+
+
+class Inspection(NamedTuple):
+    """The result of `comitia mysql check`."""
+
+    findings: dict[str, list[Finding]]
+    primary: str = ""
+    rehearsal: Rehearsal | None = None
+    """None unless all servers answer, and exactly one is the primary."""
 
 
 def check_servers(servers: Mapping[str, Address], login: Login) -> dict[str, list[Finding]]:
     """Log in to every server, and return what each lacks for a failover without loss."""
+    return inspect_servers(servers, login, Policy(servers=tuple(servers)), audited=False).findings
 
+
+def inspect_servers(
+    servers: Mapping[str, Address], login: Login, policy: Policy, audited: bool = True
+) -> Inspection:
+    """Check the servers, if `audited` their tables and accounts too, and rehearse a failover."""
+    seen, findings = _observe_all(servers, login, audited)
+    if len(seen) < len(servers):
+        return Inspection(findings)
+    survey = Survey(now_ms=0, seen=seen)
+    plan = Planner(Topology(), survey, policy).plan()
+    if plan.decision is None:
+        findings[policy.servers[0]].append(Finding(plan.obstacle, ""))
+        return Inspection(findings)
+    planner = Planner(plan.decision.topology, survey, policy)
+    for name in planner.replicas:
+        flaw = unintended_flaw(planner, name)
+        if flaw and all(each.text != flaw for each in findings[name]):
+            findings[name].append(Finding(f"it can never be promoted: {flaw}", ""))
+    return Inspection(findings, planner.topology.primary, rehearse(planner))
+
+
+def check_new_server(
+    name: str, primary: str, servers: Mapping[str, Address], login: Login, role: Role
+) -> str:
+    """Return why the controllers must not take over `name`, one of `servers`; empty if they may.
+
+    They would close it and repoint it, so a mistyped address must not get that far.
+    """
+    seen, findings = _observe_all(servers, login, audited=False)
+    if blocking := [each.text for each in findings[name] if each.blocking]:
+        return f"{blocking[0]}; see comitia mysql check"
+    if primary not in seen:
+        return f"the primary {primary} does not answer"
+    found = seen[name]
+    if found.truncates != seen[primary].truncates:
+        return "MySQL and MariaDB cannot be mixed"
+    if found.source and found.source not in servers:
+        return f"it replicates from {found.source}, which is not among the servers"
+    if not found.source and not found.read_only:
+        return "it takes writes and replicates from no server; a new server must be read-only"
+    if not seen[primary].logged.covers(found.written if found.source else found.logged):
+        return f"it has transactions that the primary lacks ({found.logged})"
+    if found.unfit and role == "candidate":
+        return f"{found.unfit}; if that is intended, give it a --role"
+    return ""
+
+
+def _observe_all(
+    servers: Mapping[str, Address], login: Login, audited: bool
+) -> tuple[dict[str, Observation], dict[str, list[Finding]]]:
     def inspect(name: str) -> tuple[Dialect, Observation] | Finding:
         try:
             with Connection(servers[name], login, TIMEOUT_S) as connection:
@@ -39,6 +105,8 @@ def check_servers(servers: Mapping[str, Address], login: Login) -> dict[str, lis
                 found = dialect.observe(name)
                 places = (dialect.variables[each] for each in ("datadir", "log_bin_basename"))
                 dialect.findings += check_space(dialect.disks(), list(filter(None, places)))
+                if audited:
+                    dialect.findings += audit(connection, not (found.source or found.read_only))
                 return dialect, found
         except (ConnectionLost, ServerError) as error:
             return Finding(f"{login.user} cannot inspect it at {servers[name]}: {error}", "")
@@ -56,9 +124,7 @@ def check_servers(servers: Mapping[str, Address], login: Login) -> dict[str, lis
         findings[name] = list(dialect.findings)
         if (other := ids.setdefault(dialect.variables["server_id"], name)) != name:
             findings[name].append(Finding(f"it has the server_id of {other}", "server_id = ..."))
-    if len(seen) == len(servers):
-        _check_replication(seen, findings)
-    return findings
+    return seen, findings
 
 
 def check_space(disks: list[Row], paths: list[str]) -> list[Finding]:
@@ -70,16 +136,3 @@ def check_space(disks: list[Row], paths: list[str]) -> list[Finding]:
         if disk and 100 * disk["available"] < MIN_FREE_PERCENT * disk["total"]:
             texts.add(f"only {disk['available'] // 1024} MiB are free on {disk['path']}")
     return [Finding(text, "", blocking=False) for text in sorted(texts)]
-
-
-def _check_replication(seen: dict[str, Observation], findings: dict[str, list[Finding]]) -> None:
-    survey, policy = Survey(now_ms=0, seen=seen), Policy(servers=tuple(seen))
-    plan = Planner(Topology(), survey, policy).plan()
-    if plan.decision is None:
-        findings[policy.servers[0]].append(Finding(plan.obstacle, ""))
-        return
-    planner = Planner(plan.decision.topology, survey, policy)
-    for name in planner.replicas:
-        flaw = planner.flaw(name)
-        if flaw and all(each.text != flaw for each in findings[name]):
-            findings[name].append(Finding(f"it can never be promoted: {flaw}", ""))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from comitia.cli.commands.run.mysql import operate, serve
+from comitia.cli.commands.run.mysql import inventory, operate, serve
 
 
 @click.group(epilog="Example: comitia mysql up")
@@ -12,5 +12,5 @@ def command() -> None:
     """Replace a failed MySQL or MariaDB primary, losing no write."""
 
 
-for _each in (*serve.COMMANDS, *operate.COMMANDS):
+for _each in (*serve.COMMANDS, *operate.COMMANDS, *inventory.COMMANDS):
     command.add_command(_each)

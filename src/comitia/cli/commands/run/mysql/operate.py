@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -14,8 +15,9 @@ from comitia.cli.support.node_options import node_option, output_option
 
 if TYPE_CHECKING:
     from comitia.failover.client import Controllers
+    from comitia.failover.planning.rehearsal import Rehearsal
 
-CHANGE_S = 60.0
+CHANGE_S, RETRY_S = 60.0, 0.5
 dry_run_option = click.option("--dry-run", is_flag=True, help="Only say what would be done.")
 
 
@@ -27,17 +29,31 @@ def _controllers(nodes: tuple[str, ...]) -> Controllers:
 
 @click.command(epilog="Example: comitia mysql check --server db1 --server db2 --user ha")
 @server_options
+@click.option("--never-promote", multiple=True, metavar="SERVER", help="It has or gets that role.")
+@click.option("--delayed", multiple=True, metavar="SERVER", help="It has or gets that role.")
 def check(
-    servers: tuple[str, ...], user: str, server_password_file: str | None, server_ca: Path | None
+    servers: tuple[str, ...],
+    user: str,
+    server_password_file: str | None,
+    server_ca: Path | None,
+    never_promote: tuple[str, ...],
+    delayed: tuple[str, ...],
 ) -> None:
-    """Name the settings that the servers lack; change nothing.
+    """Name what the servers lack, and rehearse a failover.
 
-    The exit code is 1 if something prevents a failover without loss.
+    This changes nothing.  The exit code is 1 if something prevents a failover without loss.
     """
     addresses = parse_servers(servers)
-    from comitia.failover.servers.inspection import check_servers
+    from comitia.failover.planning.topology import Policy, Role
+    from comitia.failover.servers.inspection import inspect_servers
 
-    found = check_servers(addresses, parse_login(user, server_password_file, server_ca))
+    roles: dict[str, Role] = dict.fromkeys(never_promote, "never-promote")
+    roles.update(dict.fromkeys(delayed, "delayed"))
+    if unknown := [each for each in roles if each not in addresses]:
+        raise click.UsageError(f"there is no server {unknown[0]!r}, only {', '.join(addresses)}")
+    login = parse_login(user, server_password_file, server_ca)
+    policy = Policy(servers=tuple(addresses), roles=roles)
+    found, primary, rehearsal = inspect_servers(addresses, login, policy)
     for name, findings in found.items():
         if not findings:
             click.echo(f"✔ {name}")
@@ -46,10 +62,24 @@ def check(
             if finding.fix:
                 where = "run" if finding.fix.endswith(";") else "add to [mysqld]"
                 click.echo(f"    {where}: {finding.fix}")
+    _print_rehearsal(primary, rehearsal)
     every = [each for findings in found.values() for each in findings]
     if not all(each.blocking for each in every):
         click.echo("! blocks no failover; a line for [mysqld] is reported until the next start")
-    sys.exit(any(each.blocking for each in every))
+    sys.exit(any(each.blocking for each in every) or bool(rehearsal and rehearsal.obstacles))
+
+
+def _print_rehearsal(primary: str, rehearsal: Rehearsal | None) -> None:
+    if rehearsal is None:
+        return
+    outcome = "no server would be promoted"
+    if rehearsal.candidate:
+        followers = ", ".join(rehearsal.followers) or "no replica"
+        outcome = f"{rehearsal.candidate} would be promoted, and {followers} could follow it"
+    click.echo(f"if {primary} failed now, {outcome}")
+    for mark, texts in (("✘", rehearsal.obstacles), ("!", rehearsal.remarks)):
+        for text in texts:
+            click.echo(f"  {mark} {text}")
 
 
 @click.command(epilog="Example: comitia mysql status")
@@ -67,24 +97,28 @@ def status(nodes: tuple[str, ...], output: str) -> None:
         click.echo(msgspec.json.encode(report))
         sys.exit(bool(report.alarms))
     topology = report.topology
-    state = "PROTECTED" if topology.protected and not report.alarms else ", ".join(report.alarms)
+    known = any(each.role == "primary" for each in report.servers)
+    state = ", ".join(report.alarms) or ("PROTECTED" if topology.protected and known else "")
     if topology.change is not None:
-        state = f"CHANGING ({topology.change.stage})"
+        state = ", ".join((f"CHANGING ({topology.change.stage})", *report.alarms))
     click.echo(f"{report.name} · epoch {topology.epoch} · {state or 'STARTING'}")
     rows = [("SERVER", "ADDRESS", "ROLE", "LAG", "POSITION")]
     for each in report.servers:
         lag = f"{each.lag_s} s" if each.role in ("acknowledges", "copies") else "-"
-        rows.append((each.name, each.address, each.role, lag, each.position))
+        role = each.role if each.assigned == "candidate" else f"{each.role} ({each.assigned})"
+        rows.append((each.name, each.address, role, lag, each.position))
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
         click.echo(" " + " ".join(map(str.ljust, row, widths)).rstrip())
     for name, text in report.alarms.items():
-        if name != "SERVER":
+        if name not in ("SERVER", "NO_FAILOVER"):
             click.echo(f"✘ {text}")
     for each in report.servers:
-        for mark, texts in (("✘", each.troubles), ("!", each.advice)):
+        severity = "!" if each.assigned == "maintenance" else "✘"
+        for mark, texts in ((severity, each.troubles), ("!", each.advice)):
             for text in texts:
                 click.echo(f"{mark} {each.name}: {text}")
+    _print_rehearsal(topology.primary, report.rehearsal)
     for text in report.intentions:
         click.echo(f"would {text}")
     sys.exit(bool(report.alarms))
@@ -112,11 +146,33 @@ def _change(controllers: Controllers, verb: str, server: str, **fields: bool) ->
 
 @click.command(epilog="Example: comitia mysql switch db2")
 @click.argument("server")
+@click.option(
+    "--wait",
+    type=click.FloatRange(0, 1e9),
+    default=60,
+    show_default=True,
+    help="The seconds to wait for long writes to end.  The primary takes writes meanwhile.",
+)
+@click.option("--force", is_flag=True, help="Roll long writes back instead of waiting.")
 @dry_run_option
 @node_option
-def switch(server: str, dry_run: bool, nodes: tuple[str, ...]) -> None:
+def switch(server: str, wait: float, force: bool, dry_run: bool, nodes: tuple[str, ...]) -> None:
     """Make SERVER the primary, while the present one works."""
-    _change(_controllers(nodes), "switch", server, dry_run=dry_run)
+    from comitia.failover.client import TryLater
+
+    controllers, deadline_s, announced = _controllers(nodes), time.monotonic() + wait, False
+    fields = {"force": True} if force else {}  # older controllers refuse the field
+    while True:
+        try:
+            return _change(controllers, "switch", server, dry_run=dry_run, **fields)
+        except TryLater as error:
+            if dry_run or time.monotonic() >= deadline_s:
+                advice = "allow more time with --wait, or roll long writes back with --force"
+                raise click.ClickException(f"no switch: {error}; {advice}") from error
+            if not announced:
+                click.echo(f"waiting up to {wait:g} s: {error}")
+            announced = True
+            time.sleep(RETRY_S)
 
 
 @click.command(epilog="Example: comitia mysql promote db3 --lose-writes")

@@ -69,6 +69,13 @@ def _group_name(text: str) -> str:
     show_default=True,
     help="The seconds after which a server that does not answer counts as lost.",
 )
+@click.option(
+    "--stuck",
+    type=click.FloatRange(3, 1e9),
+    default=10,
+    show_default=True,
+    help="The seconds after which a primary that answers, but commits nothing, is replaced.",
+)
 @click.option("--hook", metavar="PROGRAM", default="", help="Restarts and rebuilds servers.")
 @click.option("--dry-run", is_flag=True, help="Only say what would be done.")
 @click.option("--node", type=int, help="This controller's ID, from 1.")
@@ -95,6 +102,7 @@ def watch(
     alone: Literal["wait", "accept"],
     cooldown: float,
     silence: float,
+    stuck: float,
     hook: str,
     dry_run: bool,
     **flags: Any,
@@ -121,6 +129,7 @@ def watch(
         alone=alone,
         cooldown_ms=round(1000 * cooldown),
         silence_ms=round(1000 * silence),
+        stuck_ms=round(1000 * stuck),
         hook=bool(hook),
     )
     login = parse_login(user, server_password_file, server_ca)

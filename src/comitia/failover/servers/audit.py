@@ -1,0 +1,109 @@
+"""Looks for tables, accounts and events that a failover does not protect.
+
+These queries may open every table, so only `comitia mysql check` runs them, and no controller.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from comitia.failover.servers.connection import Connection, ConnectionLost, ServerError
+from comitia.failover.servers.observer import Finding
+from comitia.failover.servers.scheduled_events import read_schedule, replicated_events
+
+_UNSAFE_TABLES = """
+    SELECT CONCAT(table_schema, '.', table_name, ' (', engine, ')') AS name
+    FROM information_schema.tables WHERE engine != 'InnoDB'
+    AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
+"""
+_READ_ONLY_ADMIN, _SUPER = 1 << 33, 1 << 15
+_MARIADB_ADMINISTRATORS = f"""
+    SELECT CONCAT(user, '@', host) AS name FROM mysql.global_priv
+    WHERE CAST(JSON_VALUE(priv, '$.access') AS UNSIGNED) & {_READ_ONLY_ADMIN | _SUPER}
+    AND JSON_CONTAINS(priv, 'true', '$.account_locked') IS NOT TRUE
+"""
+_MYSQL_ADMINISTRATORS = """
+    SELECT CONCAT(user, '@', host) AS name FROM mysql.user
+    WHERE super_priv = 'Y' AND account_locked = 'N'
+"""
+_INSTALLED_ACCOUNTS = ("root@localhost", "mysql@localhost", "debian-sys-maint@localhost")
+
+
+def optional_privileges(version: str) -> tuple[str, ...]:
+    """Return the privileges for seeing events, seeing tables, and keeping an event's definer."""
+    if "MariaDB" in version:
+        return "EVENT", "REFERENCES", "SET USER"
+    renamed = not version.startswith(("8.0.", "8.1."))
+    return "EVENT", "REFERENCES", "SET_ANY_DEFINER" if renamed else "SET_USER_ID"
+
+
+def audit(db: Connection, primary: bool) -> Iterator[Finding]:
+    """Yield the findings about one server; those about replicated objects only on the `primary`."""
+    try:
+        yield from _findings(db, primary)
+    except (ConnectionLost, ServerError) as error:  # a server with very many tables takes too long
+        yield Finding(f"its tables, accounts and events are unchecked: {error}", "", blocking=False)
+
+
+def _findings(db: Connection, primary: bool) -> Iterator[Finding]:
+    version, schedule = db.value("SELECT @@version"), read_schedule(db, 0)
+    if schedule.enabled and not primary and schedule.scheduler:
+        text = f"it is a replica, but runs events: {_listed(list(schedule.enabled))}"
+        yield Finding(text, "SET GLOBAL event_scheduler = OFF;", blocking=False)
+    dormant = replicated_events(db)
+    if (schedule.enabled or dormant) and "MariaDB" in version and _starts_scheduler(db):
+        text = "after a restart its events may write despite read_only"
+        yield Finding(text, "event_scheduler = OFF", blocking=False)
+    if not primary:
+        return
+    yield from _check_grants(db, version)
+    texts = {
+        "these events come from an earlier primary, and run nowhere": dormant,
+        "a crash or a failover may lose writes to tables outside InnoDB": [
+            row["name"] for row in db.rows(_UNSAFE_TABLES)
+        ],
+        "applications must not use these accounts, which can write on a closed primary": (
+            _administrators(db, version)
+        ),
+    }
+    for text, names in texts.items():
+        if names:
+            yield Finding(f"{text}: {_listed(names)}", "", blocking=False)
+
+
+def _starts_scheduler(db: Connection) -> bool:
+    return bool(
+        db.value(
+            "SELECT global_value = 'ON' AND global_value_origin != 'SQL' "
+            "FROM information_schema.system_variables WHERE variable_name = 'EVENT_SCHEDULER'"
+        )
+    )
+
+
+def _check_grants(db: Connection, version: str) -> Iterator[Finding]:
+    user, grants = db.login.user, "\n".join(str(*row.values()) for row in db.rows("SHOW GRANTS"))
+
+    def missing(needed: tuple[str, ...], scope: str) -> list[str]:
+        lists = re.findall(rf"^GRANT (.*?) ON (?:{scope})\.\* TO ", grants, re.MULTILINE)
+        held = set(re.split(", ?", ",".join(lists)))
+        return [] if "ALL PRIVILEGES" in held else [each for each in needed if each not in held]
+
+    if missing(("CREATE", "SELECT", "INSERT", "DELETE"), r"\*|`comitia`"):
+        text = f"{user} cannot write the row by which the controllers test replication"
+        yield Finding(text, f"GRANT ALL ON comitia.* TO {user};")
+    if lacking := ", ".join(missing(optional_privileges(version), r"\*")):
+        text = f"{user} lacks {lacking}: events may not follow the primary, or tables go unchecked"
+        yield Finding(text, f"GRANT {lacking} ON *.* TO {user};", blocking=False)
+
+
+def _administrators(db: Connection, version: str) -> list[str]:
+    rows = db.rows(_MARIADB_ADMINISTRATORS if "MariaDB" in version else _MYSQL_ADMINISTRATORS)
+    expected = (*_INSTALLED_ACCOUNTS, db.value("SELECT CURRENT_USER()"))
+    return [row["name"] for row in rows if row["name"] not in expected]
+
+
+def _listed(names: list[str]) -> str:
+    shown = sorted(names)[:5]
+    more = len(names) - len(shown)
+    return ", ".join(shown) + (f" and {more} more" if more else "")

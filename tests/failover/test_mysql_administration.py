@@ -1,0 +1,209 @@
+"""An administrator's routine work on real servers, through the commands of `comitia mysql`."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import urllib.request
+
+import pytest
+from click.testing import CliRunner
+from database_servers import DOCS, NAMES, PATIENCE_S, Deployment, example
+from timeouts import wait
+
+from comitia.cli import main
+from comitia.failover.local.servers import find_program
+
+
+@pytest.fixture(scope="module")
+def db(kind, template, tmp_path_factory):
+    with contextlib.closing(Deployment(kind, tmp_path_factory.mktemp("work"), template)) as found:
+        found.servers.start_all()
+        version = found.sql("db1", "SELECT @@version AS v")[0]["v"]
+        grant = example("mysql.md", f"account {kind}").splitlines()[-1]
+        if version.startswith("8.0."):
+            grant = grant.replace("SET_ANY_DEFINER", "SET_USER_ID")
+        found.sql("db1", grant, "CREATE TABLE shop.t (id SERIAL, server INT)")
+        found.controllers.start_all()
+        yield found
+
+
+def run(db, words, code=0):
+    options = ["--node", db.controllers.nodes[0]]
+    if words.startswith("check"):
+        options = [f"--server={name}={at}" for name, at in db.servers.addresses.items()]
+        options += ["--user=ha", f"--password-file={db.servers.password_file}"]
+    result = CliRunner().invoke(main, ["mysql", *words.split(), *options], catch_exceptions=False)
+    assert code is None or result.exit_code == code, result.output
+    return result.output
+
+
+def shows(db, words, text):
+    return wait(lambda: text in (out := run(db, words, None)) and out, text, PATIENCE_S)
+
+
+def metrics(db):
+    with urllib.request.urlopen(f"http://{db.controllers.nodes[0]}/metrics") as answer:
+        return answer.read().decode()
+
+
+def test_roles_decide_the_rehearsal_and_outlast_maintenance(db, kind):
+    primary, name, other = db.healthy()
+    delay = "MASTER TO master" if kind == "mariadb" else "REPLICATION SOURCE TO source"
+    assert "is the primary" in run(db, f"maintenance {primary} on", 1)
+    run(db, f"role {name} delayed")
+    assert "no other replica" in run(db, f"maintenance {other} on", 1)
+    run(db, f"maintenance {name} on")
+    db.sql(name, "STOP REPLICA", f"CHANGE {delay}_delay = 3600")
+    assert "· PROTECTED" in shows(db, "status", "stopped (maintenance)")
+    run(db, f"maintenance {name} off")
+    assert f"{other} would be promoted" in shows(db, "status", "copies (delayed)")
+    assert "SERVER" not in db.client.report().alarms
+    assert "delayed" in run(db, f"switch {name}", 1)
+    assert "can never be promoted" in run(db, "check", 1)
+    assert "can never be promoted" not in run(db, f"check --delayed {name}", None)
+    run(db, f"maintenance {name} on")
+    db.sql(name, "STOP REPLICA", f"CHANGE {delay}_delay = 0")
+    run(db, f"role {name} never-promote")
+    run(db, f"maintenance {name} off")
+    shows(db, "status", "acknowledges (never-promote)")
+    shows(db, "status", f"{other} would be promoted, and {name} could follow it")
+    assert "comitia_mysql_failover_ready 1" in metrics(db)
+    run(db, f"role {other} never-promote")
+    shows(db, "status", "no server would be promoted")
+    assert "comitia_mysql_failover_ready 0" in metrics(db)
+    for each in (name, other):
+        run(db, f"role {each} candidate")
+
+
+def test_a_removed_server_stays_removed_after_a_restart_and_can_be_added_again(db):
+    primary, name, other = db.healthy()
+    addresses = db.servers.addresses
+    run(db, f"remove {name} --yes")
+    assert all(row["User"] != f"comitia_{name}" for row in db.sql(primary, "SHOW PROCESSLIST"))
+    run(db, f"remove {other} --yes", 1)
+    db.controllers.stop()
+    db.controllers.start_all()
+    assert name not in shows(db, "status", " acknowledges ")
+    assert "already" in run(db, f"add db4={addresses[other]}", 1)
+    assert "server_id" in run(db, f"add db4=localhost:{addresses[other].port}", 1)
+    db.sql(name, "STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = 0")
+    assert "must be read-only" in run(db, f"add {name}={addresses[name]}", 1)
+    db.sql(name, "SET GLOBAL read_only = 1")
+    run(db, f"add {name}={addresses[name]}")
+    db.healthy()
+    db.switch(name)
+    with db.connect() as connection:
+        assert connection.value("SELECT @@port") == addresses[name].port
+
+
+def test_a_switch_waits_for_a_long_write(db):
+    primary, name, _ = db.healthy()
+    with db.connect() as connection:
+        connection.run("BEGIN", "INSERT INTO shop.t (server) VALUES (-1)")
+        shows(db, f"switch {name} --dry-run", "of app has had a writing transaction open")
+        assert "--force" in run(db, f"switch {name} --wait 0", 1)
+        assert "would begin" in run(db, f"switch {name} --force --dry-run")
+        assert db.client.report().topology.serving == primary
+        commit = threading.Timer(0.3, connection.run, ["COMMIT"])
+        commit.start()
+        run(db, f"switch {name}")
+        commit.join()
+    assert db.sql(name, "SELECT 1 FROM shop.t WHERE server = -1")
+
+
+def test_enabled_events_follow_the_primary_with_their_definer_and_character_set(db):
+    primary, name, _ = db.healthy()
+    db.sql(
+        primary,
+        "SET GLOBAL event_scheduler = ON",
+        "CREATE EVENT shop.`größe``%` ON SCHEDULE EVERY 1 DAY DO DO 0",
+        "SET NAMES latin1",
+        "CREATE EVENT shop.idle ON SCHEDULE EVERY 1 SECOND DISABLE DO DO 0",
+        "CREATE EVENT shop.tick ON SCHEDULE EVERY 1 SECOND "
+        "DO INSERT INTO shop.t (server) VALUES (@@server_id)",
+    )
+    enabled = (
+        "SELECT event_name, definer, sql_mode, character_set_client, collation_connection "
+        "FROM information_schema.events WHERE status = 'ENABLED' ORDER BY 1"
+    )
+    before = db.sql(primary, enabled)
+
+    def runs_only_on(server):
+        count = "SELECT COUNT(*) FROM shop.t WHERE server = @@server_id"
+        earlier = db.sql(server, count)
+        wait(lambda: db.sql(server, count) != earlier, "the event", PATIENCE_S)
+        wanted = [before if each == server else [] for each in NAMES]
+        wait(lambda: [db.sql(each, enabled) for each in NAMES] == wanted, "the others to stop")
+
+    db.switch(name)
+    runs_only_on(name)
+    db.healthy()
+    db.servers.kill(name)
+    db.until(lambda r: r.topology.serving not in ("", name), "the failover")
+    runs_only_on(db.healthy()[0])
+
+
+def test_check_names_what_a_failover_does_not_protect(db):
+    primary = db.healthy()[0]
+    db.sql(primary, "CREATE TABLE shop.old (id INT) ENGINE = MyISAM")
+    out = run(db, "check")
+    assert "shop.old (MyISAM)" in out and "closed primary: admin@%\n" in out
+    assert f"if {primary} failed now" in out and "lacks" not in out
+    db.sql(primary, "REVOKE ALL ON comitia.* FROM ha")
+    assert "run: GRANT ALL ON comitia.* TO ha;" in run(db, "check", 1)
+    db.sql(primary, "GRANT ALL ON comitia.* TO ha")
+
+
+@pytest.mark.campaign
+def test_a_primary_without_test_writes_is_not_called_protected(db):
+    primary = db.healthy()[0]
+    db.controllers.stop()
+    db.sql(primary, "REVOKE ALL ON comitia.* FROM ha")
+    db.controllers.start_all()
+    assert "· UNVERIFIED" in shows(db, "status", "the write probe fails")
+    assert "comitia_mysql_verified 0" in metrics(db)
+    db.sql(primary, "GRANT ALL ON comitia.* TO ha")
+    shows(db, "status", "· PROTECTED")
+
+
+@pytest.mark.campaign
+@pytest.mark.peer("mariadb-backup")
+@pytest.mark.parametrize("kind", ["mariadb"], indirect=True)
+def test_the_example_hook_rebuilds_an_old_primary(kind, template, tmp_path, monkeypatch):
+    """Scripts stand in for ssh and systemctl; the backup and the servers are real."""
+    hook = DOCS.parent / "deploy/comitia-mysql-hook"
+    with contextlib.closing(Deployment(kind, tmp_path, template, [f"--hook={hook}"])) as db:
+        backup, home = find_program(kind, "mariadb-backup"), tmp_path / "db1"
+        donor = (
+            f"--host=127.0.0.1 --port={db.servers.addresses['db2'].port} "
+            f"--user=admin --password={db.servers.admin.password}"
+        )
+        scripts = {
+            "ssh": 'shift $(($# - 1)); exec sh -c "$1"',
+            "systemctl": f"case $1 in kill) kill -9 $(cat {home}/pid);; "
+            f"start) touch {home}/start;; esac",
+            "mariadb-backup": f'exec {backup} --no-defaults "$@" {donor}',
+            "mariadbd": f'exec {find_program(kind)} --defaults-file={home}/my.cnf "$@"',
+        }
+        (programs := tmp_path / "bin").mkdir()
+        for name, script in scripts.items():
+            (programs / name).write_text(f"#!/bin/sh\n{script}\n")
+            (programs / name).chmod(0o700)
+        monkeypatch.setenv("PATH", str(programs), prepend=os.pathsep)
+        monkeypatch.setenv("DATADIR", str(home / "data"))
+        monkeypatch.setenv("OWNER", f"{home.owner()}:{home.group()}")
+        db.servers.start_all()
+        db.controllers.start_all()
+        db.sql(db.healthy()[0], "CREATE TABLE shop.t (id INT PRIMARY KEY) SELECT 1 AS id")
+        db.switch("db2")
+        db.until(lambda r: not (r.topology.rebuildable or r.alarms), "db1 to rejoin")
+        db.sql("db1", "INSERT INTO shop.t VALUES (2)")
+        shows(db, "status", "comitia mysql rebuild db1")
+        shows(db, "rebuild db1 --yes", "gives up the data")
+        wait((home / "start").exists, "the hook", PATIENCE_S)
+        db.healthy()
+        db.switch("db1")
+        db.healthy()
+        assert db.sql("db1", "SELECT id FROM shop.t") == [{"id": 1}]
