@@ -21,6 +21,7 @@ from timeouts import wait
 from comitia.failover.client import Controllers
 from comitia.failover.local.controllers import is_healthy
 from comitia.failover.local.servers import SETTINGS, grants
+from comitia.failover.servers.audit import optional_privileges
 from comitia.ops.errors import OperationError
 from comitia.ops.local_cluster import LocalCluster, Ports, spawn
 from comitia.system.ports import free_block, free_ports
@@ -49,7 +50,9 @@ end
 @pytest.mark.parametrize("name", SETTINGS)
 def test_the_page_asks_for_the_settings_and_privileges_that_the_tests_use(name):
     assert example("mysql.md", f"settings {name}") == SETTINGS[name]
-    assert example("mysql.md", f"account {name}").split(";\n")[1:-1] == grants(name, "ha")
+    *needed, optional = example("mysql.md", f"account {name}").split(";\n")[1:-1]
+    assert needed == grants(name, "ha")
+    assert ", ".join(optional_privileges("MariaDB" if name == "mariadb" else "8.4.2")) in optional
 
 
 def test_the_page_takes_over_running_servers_without_failing_a_write(kind, template, tmp_path):
@@ -82,6 +85,8 @@ def test_the_page_takes_over_running_servers_without_failing_a_write(kind, templ
         writers.start("db1")
         try:
             account = example("mysql.md", f"account {kind}").replace(" ha", " ha2")
+            if db.sql("db1", "SELECT 1 FROM DUAL WHERE @@version LIKE '8.0.%'"):
+                account = account.replace("SET_ANY_DEFINER", "SET_USER_ID")
             db.sql("db1", *account.split(";\n")[:-1])
             granted = "SELECT 1 FROM mysql.db WHERE user = 'ha2' AND db = 'comitia'"
             wait(lambda: all(db.sql(name, granted) for name in NAMES), "the account")

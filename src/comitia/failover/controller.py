@@ -5,7 +5,6 @@ whether they reach the primary.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any
 
@@ -283,12 +282,16 @@ class Leader:
         Its replicas get heartbeats in both cases, but only the first must be replaced.
         """
         while True:
-            with contextlib.suppress(ConnectionLost, ServerError):  # its agent reports those
+            try:
                 async with self._link(primary) as link:
                     while True:
                         await link.call(link.connection.run, "DO 0")
                         self._tracker.pinged(primary, monotonic_ms())
                         await asyncio.sleep(PROBE_S)
+            except ServerError:  # a refused login is an answer too
+                self._tracker.pinged(primary, monotonic_ms())
+            except ConnectionLost:
+                pass  # its agent reports that
             await asyncio.sleep(PROBE_S)
 
     def _link(self, name: str) -> Link:

@@ -197,7 +197,7 @@ class ControllerService(Listener[Any]):
         state = self._machine.state
         yield Gauge(
             "comitia_mysql_protected",
-            "1 while every acknowledged write is on a replica",
+            "1 while commits wait for the ack set, and no other replica acknowledges",
             state.topology.protected,
         )
         steps = Gauge(
