@@ -170,21 +170,20 @@ def test_a_primary_without_test_writes_is_not_called_protected(db):
 
 @pytest.mark.campaign
 @pytest.mark.peer("mariadb-backup")
-@pytest.mark.parametrize("kind", ["mariadb"], indirect=True)
-def test_the_example_hook_rebuilds_an_old_primary(kind, template, tmp_path, monkeypatch):
+def test_the_example_hook_rebuilds_an_old_primary(tmp_path, monkeypatch):
     """Scripts stand in for ssh and systemctl; the backup and the servers are real."""
-    hook = DOCS.parent / "deploy/comitia-mysql-hook"
-    with contextlib.closing(Deployment(kind, tmp_path, template, [f"--hook={hook}"])) as db:
+    kind, hook = "mariadb", DOCS.parent / "deploy/comitia-mysql-hook"
+    with contextlib.closing(Deployment(kind, tmp_path, None, [f"--hook={hook}"])) as db:
         backup, home = find_program(kind, "mariadb-backup"), tmp_path / "db1"
-        donor = (
-            f"--host=127.0.0.1 --port={db.servers.addresses['db2'].port} "
-            f"--user=admin --password={db.servers.admin.password}"
-        )
+        login = f"--user=admin --password={db.servers.admin.password}"
+        donor = f"--host=127.0.0.1 --port={db.servers.addresses['db2'].port} {login}"
         scripts = {
             "ssh": 'shift $(($# - 1)); exec sh -c "$1"',
             "systemctl": f"case $1 in kill) kill -9 $(cat {home}/pid);; "
             f"start) touch {home}/start;; esac",
             "mariadb-backup": f'exec {backup} --no-defaults "$@" {donor}',
+            "mariadb": f"cd {home}/data && exec {find_program(kind, 'mariadb')} --no-defaults "
+            f'--socket=server.sock {login} "$@"',
             "mariadbd": f'exec {find_program(kind)} --defaults-file={home}/my.cnf "$@"',
         }
         (programs := tmp_path / "bin").mkdir()
