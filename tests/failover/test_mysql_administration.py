@@ -204,5 +204,6 @@ def test_the_example_hook_rebuilds_an_old_primary(tmp_path, monkeypatch):
         wait((home / "start").exists, "the hook", PATIENCE_S)
         db.healthy()
         db.switch("db1")
-        db.healthy()
+        assert db.client.report().topology.members == ("db2", "db3")
+        assert db.healthy()[0] == "db1"
         assert db.sql("db1", "SELECT id FROM shop.t") == [{"id": 1}]
