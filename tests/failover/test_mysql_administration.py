@@ -58,6 +58,8 @@ def test_roles_decide_the_rehearsal_and_outlast_maintenance(db, kind):
     db.sql(name, "STOP REPLICA", f"CHANGE {delay}_delay = 3600")
     assert "· PROTECTED" in shows(db, "status", "stopped (maintenance)")
     run(db, f"maintenance {name} off")
+    assert "· SERVER" in shows(db, "status", "stopped (delayed)")
+    db.sql(name, "START REPLICA")
     assert f"{other} would be promoted" in shows(db, "status", "copies (delayed)")
     assert "SERVER" not in db.client.report().alarms
     assert "delayed" in run(db, f"switch {name}", 1)
@@ -67,7 +69,7 @@ def test_roles_decide_the_rehearsal_and_outlast_maintenance(db, kind):
     db.sql(name, "STOP REPLICA", f"CHANGE {delay}_delay = 0")
     run(db, f"role {name} never-promote")
     run(db, f"maintenance {name} off")
-    shows(db, "status", "acknowledges (never-promote)")
+    shows(db, "status", "copies (never-promote)")
     shows(db, "status", f"{other} would be promoted, and {name} could follow it")
     assert "comitia_mysql_failover_ready 1" in metrics(db)
     run(db, f"role {other} never-promote")
