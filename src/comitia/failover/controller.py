@@ -288,10 +288,9 @@ class Leader:
                         await link.call(link.connection.run, "DO 0")
                         self._tracker.pinged(primary, monotonic_ms())
                         await asyncio.sleep(PROBE_S)
-            except ServerError:  # a refused login is an answer too
-                self._tracker.pinged(primary, monotonic_ms())
-            except ConnectionLost:
-                pass  # its agent reports that
+            except (ConnectionLost, ServerError) as error:  # its agent reports those
+                if isinstance(error, ServerError):  # a refused login is an answer too
+                    self._tracker.pinged(primary, monotonic_ms())
             await asyncio.sleep(PROBE_S)
 
     def _link(self, name: str) -> Link:
