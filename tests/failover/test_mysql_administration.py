@@ -171,6 +171,27 @@ def test_a_primary_without_test_writes_is_not_called_protected(db):
 
 
 @pytest.mark.campaign
+def test_a_removed_replica_that_only_copies_is_locked_out_too(db):
+    primary, name, _ = db.healthy()
+    run(db, f"role {name} never-promote")
+    shows(db, "status", "copies (never-promote)")
+    run(db, f"remove {name} --yes")
+    session = f"SELECT 1 FROM information_schema.processlist WHERE user = 'comitia_{name}'"
+    wait(lambda: not db.sql(primary, session), "the end of its connection")
+    run(db, f"add {name}={db.servers.addresses[name]}")
+
+
+@pytest.mark.campaign
+def test_a_read_lock_that_is_shorter_than_stuck_causes_no_failover(db):
+    db.controllers.stop()
+    db.controllers.flags.append("--stuck=600")
+    db.controllers.start_all()
+    primary = db.healthy()[0]
+    db.sql(primary, "FLUSH TABLES WITH READ LOCK", "DO SLEEP(13)")
+    assert db.healthy()[0] == primary
+
+
+@pytest.mark.campaign
 @pytest.mark.peer("mariadb-backup")
 def test_the_example_hook_rebuilds_an_old_primary(tmp_path, monkeypatch):
     """Scripts stand in for ssh and systemctl; the backup and the servers are real."""
