@@ -75,6 +75,11 @@ def sessions_of_controllers(admin):
     return [row["Id"] for row in admin.rows("SHOW PROCESSLIST") if row["User"] == "ha"]
 
 
+def await_end_of_write_probe(admin):
+    """A paused controller keeps two sessions: one observes, and one reads the scheduled events."""
+    wait(lambda: len(sessions_of_controllers(admin)) <= 2, "the write probe to end")
+
+
 def replaced(db, old):
     found = db.until(lambda r: r.topology.serving not in ("", old), "a new primary")
     return found.topology.serving
@@ -139,7 +144,7 @@ def test_a_transaction_that_has_arrived_in_part_is_dropped_without_waiting_for_t
         return sum(bool(re.search(state, row["State"] or "")) for row in rows) == 2
 
     with db.servers.connect(primary) as writer, ThreadPoolExecutor() as threads:
-        wait(lambda: len(sessions_of_controllers(writer)) == 1, "the write probe to end")
+        await_end_of_write_probe(writer)
         writer.run("BEGIN", *["INSERT INTO shop.large (x) VALUES (REPEAT('x', 200000))"] * 200)
         for name in replicas:  # their sockets take only the beginning
             db.servers.processes[name].send_signal(signal.SIGSTOP)
@@ -170,7 +175,7 @@ def test_an_old_primary_that_only_copies_gets_back_the_writes_that_its_crash_dro
         db.client.request("pause")
         word = {"mariadb": "slave", "mysql": "replica"}[kind]
         with db.servers.connect(primary) as admin:
-            wait(lambda: len(sessions_of_controllers(admin)) == 1, "the write probe to end")
+            await_end_of_write_probe(admin)
         for name in replicas:  # as if their acknowledgements were still on the way
             off = f"SET GLOBAL rpl_semi_sync_{word}_enabled = 0"
             db.sql(name, "STOP REPLICA IO_THREAD", off, "START REPLICA IO_THREAD")
@@ -327,7 +332,7 @@ def test_a_cancelled_commit_that_mariadb_answers_without_a_replica_raises_the_fl
     with db.servers.connect(primary) as admin, db.connect() as app, ThreadPoolExecutor() as threads:
         session = app.value("SELECT CONNECTION_ID()")
         db.client.request("pause")
-        wait(lambda: len(sessions_of_controllers(admin)) == 1, "the write probe to end")
+        await_end_of_write_probe(admin)
         for name in replicas:
             db.sql(name, "STOP REPLICA IO_THREAD")
         writing = threads.submit(app.rows, "INSERT INTO shop.t VALUES (%s)", next(numbers))
