@@ -92,7 +92,7 @@ class Upkeep(Protection):
         if self.diverged(name):
             return None
         if not member and self.lacks_own_writes(name):  # it must wait until it is a member
-            start = not (found.applying or found.drained)
+            start = not found.applying and bool(found.error or found.discards or not found.drained)
             return Fence(name, start) if found.receiving or start else None
         if not member and self._chained(found, name):
             return None
