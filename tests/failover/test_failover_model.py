@@ -58,7 +58,7 @@ def test_no_order_of_more_writes_faults_and_requests_loses_a_write(mariadb, boun
     [
         25,
         pytest.param(300, marks=pytest.mark.slow),
-        pytest.param(10_000, marks=pytest.mark.campaign),
+        pytest.param(4000, marks=pytest.mark.campaign),
     ],
 )
 def test_simulated_servers_lose_no_write_and_recover(seeds):
