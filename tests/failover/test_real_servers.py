@@ -495,3 +495,22 @@ def test_a_replica_with_a_write_of_its_own_is_named_and_never_promoted(spoilt, k
     number = write(db)
     wait(lambda: db.sql(errant, "SHOW TABLES FROM shop") and has(db, errant, number), "the data")
     assert not has(db, errant, -1)
+
+
+@pytest.mark.campaign
+def test_a_purged_transaction_of_a_third_server_is_named_until_it_is_repaired(tmp_path):
+    foreign = "11111111-1111-1111-1111-111111111111:1"
+    with deployed("mysql", tmp_path, None) as db:
+        primary, restored, _ = db.healthy()
+        db.sql(restored, f"SET GLOBAL gtid_purged = '+{foreign}'")
+        db.until(lambda r: foreign in r.alarms.get("NO_FAILOVER", ""), "the alarm")
+        flags = [f"--server={name}={at}" for name, at in db.servers.addresses.items()]
+        flags += ["--user=ha", f"--password-file={db.servers.password_file}"]
+        checked = comitia("mysql", "check", *flags)
+        assert checked.returncode == 1 and foreign in checked.stdout
+        db.sql(primary, f"SET gtid_next = '{foreign}'", "BEGIN", "COMMIT")
+        number = write(db)
+        db.healthy()
+        db.servers.kill(primary)
+        new = replaced(db, primary)
+        assert has(db, new, number) and has(db, new, write(db))
