@@ -116,6 +116,12 @@ def no_member_is_left() -> Iterator[None]:
             assert not thread.is_alive(), "a test of this file has not closed its replicated object"
 
 
+@pytest.fixture(autouse=True, scope="module")
+def usual_umask() -> None:
+    """Reset the umask, which `comitia serve` changes when a test runs it in this process."""
+    os.umask(0o022)
+
+
 @pytest.fixture
 def patience(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lengthen the nodes' timeouts, so that commands survive a slow disk or an election."""

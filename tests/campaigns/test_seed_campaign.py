@@ -90,13 +90,13 @@ def test_another_protocol_of_the_same_name_and_module_is_another_campaign(tokens
 
 
 @pytest.mark.parametrize("place", ["elsewhere", "site-packages"])
-@pytest.mark.parametrize("module", ["harness", "library"])
+@pytest.mark.parametrize("module", ["workload_driver", "library"])
 def test_a_change_of_code_that_is_not_shipped_is_noticed(module, place, tmp_path, monkeypatch):
     source = tmp_path / place / "library" / "rules.py"
     source.parent.mkdir(parents=True)
     source.with_name("__init__.py").touch()
     source.write_text("QUORUM = 2")
-    (tmp_path / "harness.py").write_text("import library.rules")
+    (tmp_path / "workload_driver.py").write_text("import library.rules")
     monkeypatch.syspath_prepend(tmp_path / place)
     monkeypatch.syspath_prepend(tmp_path)
     try:
@@ -107,7 +107,7 @@ def test_a_change_of_code_that_is_not_shipped_is_noticed(module, place, tmp_path
         with pytest.raises(CampaignError, match="other source files of library"):
             before.compare()
     finally:
-        for name in ("harness", "library", "library.rules"):
+        for name in ("workload_driver", "library", "library.rules"):
             sys.modules.pop(name, None)
 
 

@@ -12,6 +12,7 @@ from timeouts import wait
 
 from comitia.failover.agent import WriteProbe
 from comitia.failover.local.servers import APPLICATION
+from comitia.failover.planning.observation import Tracker
 from comitia.failover.planning.topology import Policy
 from comitia.failover.proxy import error_packet
 from comitia.failover.servers.connection import Connection, Login
@@ -81,7 +82,8 @@ def test_a_refused_login_of_the_write_probe_does_not_make_the_primary_look_stuck
     async def probed():
         async with await asyncio.start_server(refuse, "127.0.0.1") as server:
             servers = {"db1": Address(*server.sockets[0].getsockname())}
-            probe = WriteProbe(Settings("shop", servers, APPLICATION, Policy(servers=("db1",))))
+            policy = Policy(servers=("db1",))
+            probe = WriteProbe(Settings("shop", servers, APPLICATION, policy), Tracker(policy, 0))
             probe.succeeded_ms = 0
             task = asyncio.create_task(probe.run("db1"))
             while not probe.failure:

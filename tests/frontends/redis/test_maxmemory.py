@@ -176,7 +176,7 @@ def test_nothing_is_weighed_while_there_is_no_limit() -> None:
     weighed: list[object] = []
     machine = Redis(LEVEL)
     service = SimpleNamespace(machine=machine, read_local=lambda command: weighed.append(command))
-    quotas = SimpleNamespace(spare=lambda: 1 << 30, memory=1 << 31)
+    quotas = SimpleNamespace(spare=lambda: 1 << 30, memory=1 << 31, on_disk={})
     MemoryLimiter(service, refused.append, quotas).check()
     assert (weighed, refused) == ([], [False])
 
