@@ -5,16 +5,20 @@ import contextlib
 
 import pytest
 from changed_data import CASES, KEY, RIGHT, request
+from msgspec import structs
 from replicated_logs import every_log
 from scenario_helpers import etcd_at, redis_at, retried, roles, until
 
-from comitia.clients.errors import IndeterminateOutcome, RequestRefused
-from comitia.cluster_sim.backups import take_backup
-from comitia.cluster_sim.defects import defect
+from comitia.clients.errors import IndeterminateOutcome, RequestError, RequestRefused
+from comitia.cluster_sim.backups import restore_backup, take_backup
+from comitia.cluster_sim.defects import Defect, defect
+from comitia.engine.client import EngineClient
 from comitia.engine.couchdb.executor import CouchExecutor
 from comitia.engine.sql.executor import SqlExecutor
-from comitia.kernel import Compact, replace
+from comitia.kernel import Compact, DecodeError, replace
+from comitia.machines.etcd.machine import Etcd
 from comitia.machines.redis.shared_state import RedisSharedState
+from comitia.node.transport import peer_status
 from comitia.service.outcome import Unknown
 from comitia.service.stalls import catch_up
 from comitia.service.stalls.backlog import Backlog
@@ -22,6 +26,7 @@ from comitia.service.stalls.catch_up import StalledService
 from comitia.service.stalls.replay import Replay
 from comitia.service.stalls.supervisor import Supervisor
 from comitia.sim.mutants import Mutant, edited
+from comitia.wire.hrana import Options
 
 pytestmark = pytest.mark.slow
 REDIS, ETCD, SQL = CASES["redis"], CASES["etcd"], CASES["sql"]
@@ -122,7 +127,7 @@ def one_member(case):
             await call(cluster, case, sound, "put", b"c", RIGHT)
             await cluster.compare_contents(odd)
             assert not await try_put(cluster, case, odd, b"refused")
-            assert await take_backup(cluster, odd) is None
+            assert await take_backup(cluster, odd)
             assert "cannot be opened" in service(cluster, odd).stalled[case.service].reason
             host = host_of(cluster, odd)
         await assert_caught_up(cluster, case, KEY, b"before", b"a", b"b", b"c")
@@ -172,14 +177,16 @@ def test_every_protocol_transfers_a_backlog(simulated, protocol):
     run(simulated, only_source(REDIS), protocol=protocol)
 
 
-async def skip(cluster, name):
+async def skip(cluster, name, discard=0):
     def commands():
         stalls = (service(cluster, id).stalled.get(name) for id in cluster.ids)
         return [each and each.command for each in stalls]
 
     await until(lambda: all(commands()) and cluster.leader())
     await asyncio.sleep(1.5)  # the reports of the peers
-    await cluster.admin(cluster.leader(), "/skip", {"service": name, "command": commands()[0]})
+    await cluster.admin(
+        cluster.leader(), "/skip", {"service": name, "command": commands()[0], "discard": discard}
+    )
 
 
 async def poisoned_batch(cluster):
@@ -221,7 +228,7 @@ def test_an_operator_skips_a_command_that_ends_every_engine(simulated, monkeypat
         await asyncio.sleep(0.5)
         armed.append(True)
         await try_put(cluster, case, 1, POISON)
-        await skip(cluster, case.service)
+        await skip(cluster, case.service, discard=1)
         await call(cluster, case, (), "put", b"after", RIGHT)
         await reboot(cluster, 2)
         await assert_caught_up(cluster, case, KEY, b"before", b"after")
@@ -288,8 +295,14 @@ async def long_journal(cluster):
             await compact(cluster, first)
             await asyncio.sleep(3)
             assert not cluster.hosts()[first].repair.damaged
+            await call(cluster, ETCD, [sound], "put", KEY, RIGHT)
+            await asyncio.sleep(1)
+            assert not await try_put(cluster, REDIS, sound, b"refused")
+            assert await try_put(cluster, ETCD, sound, b"accepted")
+            assert await call(cluster, REDIS, [sound], "get", KEY) == RIGHT
         assert await call(cluster, REDIS, [first], "get", KEY) == RIGHT
         assert cluster.hosts()[first].repair.record.repaired
+    await call(cluster, REDIS, [sound], "put", b"again", RIGHT)
 
 
 def test_a_long_journal_is_given_up_only_for_the_data_of_a_majority(simulated):
@@ -316,7 +329,189 @@ def test_a_slow_service_falls_behind_alone_and_keeps_its_engine(simulated):
     run(simulated, scenario)
 
 
+def database(name):
+    return SQL._replace(client_class=lambda *given: SQL.client_class(*given, Options(name)))
+
+
+def test_a_skip_loses_only_the_commits_to_which_the_operator_agrees(simulated):
+    apply, first, second = SqlExecutor.apply, database("first"), database("second")
+
+    def failing(self, commands):
+        assert not any(POISON in each.payload for each in commands)
+        return apply(self, commands)
+
+    async def scenario(cluster):
+        for case in (first, second):
+            await call(cluster, case, [1], "put", b"before", RIGHT)
+        await asyncio.sleep(1)
+        SqlExecutor.apply = failing
+        # The engines lag, so the later commits are acknowledged before they reach the bug.
+        execute, EngineClient.execute = EngineClient.execute, lambda *arguments: None
+        for case, key in ((first, POISON), (second, b"kept"), (first, b"lost")):
+            await call(cluster, case, [1], "put", key, RIGHT)
+        EngineClient.execute = execute
+        await reboot(cluster, *cluster.ids)
+        for discard in (0, 1, 3):
+            with pytest.raises(OSError, match=r"'first.? would lose .* --discard 2"):
+                await skip(cluster, "sql", discard)
+        backup = await take_backup(cluster, 2)
+        await skip(cluster, "sql", 2)
+        await call(cluster, first, (), "put", b"after", RIGHT)
+        await assert_caught_up(cluster, second, b"before", b"kept")
+        keys = await call(cluster, first, (), "execute", "SELECT k FROM notes ORDER BY k")
+        assert keys == [("after",), ("before",)]
+        SqlExecutor.apply = apply
+        await restore_backup(cluster, backup)
+        await assert_caught_up(cluster, first, b"before", POISON, b"lost")
+
+    run(simulated, scenario)
+
+
+async def recovery_during_a_skip(cluster):
+    leader, healed, other = await roles(cluster)
+    with defect(cluster, [leader, other], "redis"):
+        with defect(cluster, [healed], "redis"):
+            await try_put(cluster, REDIS, leader, KEY)
+            await asyncio.sleep(4)
+            host = host_of(cluster, healed)
+            outdated = host.application.stalled["redis"]
+            encode = peer_status.encode
+            peer_status.encode = lambda report: encode(
+                structs.replace(report, stalled=report.stalled or (outdated,))
+            )
+            host_of(cluster, leader).handover.check = lambda: None
+        assert await call(cluster, REDIS, [healed], "get", KEY) == b"7"
+        with pytest.raises(OSError, match="still trying"):
+            await cluster.admin(leader, "/skip", {"service": "redis", "command": outdated.command})
+    assert await call(cluster, REDIS, [leader], "get", KEY) == b"7"
+
+
+def test_an_outdated_report_does_not_permit_a_skip(simulated):
+    run(simulated, recovery_during_a_skip)
+
+
+@cases("redis on disk", "etcd", "couchdb")
+def test_a_backup_has_a_service_that_is_stalled_everywhere(simulated, case):
+    async def scenario(cluster):
+        await call(cluster, case, (), "put", KEY, RIGHT)
+        await compact(cluster, *cluster.ids)
+        await call(cluster, case, (), "put", b"journal", RIGHT)
+        with defect(cluster, cluster.ids, case.service):
+            await try_put(cluster, case, 1, POISON)
+            backup = await take_backup(cluster, 2)
+        await restore_backup(cluster, backup)
+        await assert_caught_up(cluster, case, KEY, b"journal")
+
+    run(simulated, scenario, case)
+
+
+def test_a_member_is_repaired_while_another_service_is_stalled_everywhere(simulated):
+    async def scenario(cluster):
+        leader, odd, _ = await roles(cluster)
+        for case in (REDIS, ETCD):
+            await call(cluster, case, (), "put", KEY, RIGHT)
+        with defect(cluster, cluster.ids, "etcd"):
+            await try_put(cluster, ETCD, leader, POISON)
+            report = host_of(cluster, odd).repair.report
+            cluster.machine(odd).process.call_soon(report, "redis", "a wrong checksum")
+            await asyncio.sleep(0.1)
+            assert await call(cluster, REDIS, [odd], "get", KEY) == RIGHT
+            assert host_of(cluster, odd).repair.record.repaired
+        assert await call(cluster, ETCD, [odd], "get", KEY) == RIGHT
+
+    run(simulated, scenario)
+
+
+class Undecodable(Defect, DecodeError):
+    pass
+
+
+def fail(*arguments):
+    raise Undecodable("a bug")
+
+
+@pytest.mark.parametrize("method", ["restore", "snapshot", "renewed", "expire", "contents"])
+def test_a_bug_beside_apply_stops_no_member(simulated, method):
+    async def scenario(cluster):
+        await call(cluster, ETCD, (), "put", KEY, RIGHT)
+        client = etcd_at(cluster)
+        await client.call("lease/grant", TTL=3, ID=7)
+        client.disconnect()
+        await compact(cluster, *cluster.ids)
+        sound = getattr(Etcd, method)
+        setattr(Etcd, method, fail)
+        await reboot(cluster, *cluster.ids)
+        await call(cluster, REDIS, (), "put", KEY, RIGHT)
+        await cluster.compare_contents(1)
+        for _ in range(2):
+            host_of(cluster, 1).file_snapshots.request_checkpoint()
+            await asyncio.sleep(6)
+        await compact(cluster, 1)
+        assert await try_put(cluster, REDIS, 1, b"served")
+        setattr(Etcd, method, sound)
+        await assert_caught_up(cluster, ETCD, KEY)
+
+    run(simulated, scenario)
+
+
+def test_a_bug_in_the_handling_of_a_reply_spares_the_other_services(simulated):
+    async def scenario(cluster):
+        leader, *_ = await roles(cluster)
+        outcomes, backend = [], service(cluster, leader)
+
+        async def write():
+            backend.write([[b"INCR", b"n"]], 10, outcomes.extend)
+            backend.write([[b"sql", b"unlock", b"main", b"nobody"]], 10, fail)
+            backend.write([[b"INCR", b"n"]], 10, outcomes.extend)
+
+        await cluster.machine(leader).run(write())
+        await until(lambda: [*backend.gate.closed] == ["sql"])
+        assert outcomes == [1, 2]
+        await call(cluster, SQL, [leader], "put", KEY, RIGHT)
+
+    run(simulated, scenario)
+
+
+def test_scripts_are_refused_while_a_member_lacks_lua(simulated):
+    async def scenario(cluster):
+        await call(cluster, REDIS, [1], "put", KEY, RIGHT)
+        reported, client = host_of(cluster, 1).links.settings.peers[2], redis_at(cluster, 1)
+        reported["lupa"] = "not installed"
+        await asyncio.sleep(1)
+        with pytest.raises(RequestError, match="n2 lacks the package lupa"):
+            await client.execute(b"EVAL", b"return 1", b"0")
+        assert await try_put(cluster, REDIS, 1, KEY)
+        del reported["lupa"]
+        await asyncio.sleep(1)
+        assert await client.execute(b"EVAL", b"return 1", b"0") == 1
+        client.disconnect()
+
+    run(simulated, scenario)
+
+
+def test_only_a_peer_that_can_read_a_backlog_gets_one(simulated):
+    async def scenario(cluster):
+        def receivers():
+            reports = host_of(cluster, 1).links.reports
+            reports[3] = structs.replace(reports[3], knows=3)
+            return [id for id in (2, 3) if service(cluster, 1).stalls.may_send_snapshot(id)]
+
+        with defect(cluster, [1], "etcd"):
+            await call(cluster, ETCD, [2], "put", KEY, RIGHT)
+            await compact(cluster, 1)
+            assert receivers() == [2]
+            await reboot(cluster, 1)
+            await asyncio.sleep(2)
+            assert receivers() == [2]
+        await until(lambda: receivers() == [2, 3])
+
+    run(simulated, scenario)
+
+
 MUTANTS = {
+    "a journal grows without limit": (
+        Supervisor, "overgrown", "stall.overgrown and", "False and", long_journal,
+    ),
     "a compaction drops the older journal": (
         StalledService, "_chunks", "backlog.take(JOURNAL)", "()", one_member(REDIS),
     ),
@@ -336,7 +531,7 @@ MUTANTS = {
         RedisSharedState, "apply", "found[0](self._databases[0], args)", "pass", shared_state,
     ),
     "a journal is given up for a single copy": (
-        Supervisor, "majority_serves", "len(voters) // 2", "0", long_journal,
+        Supervisor, "_is_served", "len(voters) // 2", "0", long_journal,
     ),
 }  # fmt: skip
 

@@ -1,9 +1,16 @@
-"""`comitia`, with a bug in the Redis command INCRBYFLOAT."""
+"""`comitia`, with a bug in the Redis command INCRBYFLOAT, and little room for one batch."""
+
+import os
 
 from comitia.cli import main
 from comitia.machines.redis import machine
+from comitia.node.storage.file_snapshots import FileSnapshots
+from comitia.service.stalls import runaway
 
 if __name__ == "__main__":
     for table in machine._BOUNDS:
         table[b"INCRBYFLOAT"] = lambda db, args: 1 / 0, 3, 3
+    runaway.LONGEST_S, runaway.memory_limit = 1.0, lambda: 300 << 20
+    if "NO_CHECKPOINTS" in os.environ:
+        FileSnapshots.request_checkpoint = lambda self: None
     main()

@@ -1,5 +1,6 @@
 """An operator follows the alarm past a command that fails at every real member."""
 
+import contextlib
 import re
 import socket
 import subprocess
@@ -10,39 +11,103 @@ import pytest
 from changed_data import CASES, KEY, RIGHT, request_at
 from timeouts import wait
 
+from comitia import protocols
+from comitia.ops.backup import loaded_backup
 from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.ops.rescue.surviving_data import read_surviving_data
 from comitia.system.ports import free_block
 
 SERVER = str(Path(__file__).with_name("defective_server.py"))
+REDIS, ETCD = CASES["redis"], CASES["etcd"]
+pytestmark = pytest.mark.slow
 
 
-@pytest.mark.slow
-@pytest.mark.usefixtures("steady")
-def test_the_alarm_names_a_command_line_that_ends_the_stall(tmp_path):
-    cluster = LocalCluster(tmp_path, Ports.free(3), {})
+def comitia(*words):
+    line = [sys.executable, "-m", "comitia", *map(str, words)]
+    return subprocess.run(line, capture_output=True, text=True, check=False)
+
+
+def defective(*words):
+    line = [sys.executable, SERVER, *map(str, words)]
+    return subprocess.run(line, capture_output=True, text=True, check=False)
+
+
+@contextlib.contextmanager
+def running(directory, size):
+    cluster = LocalCluster(directory, Ports.free(size), {})
     cluster.programs = dict.fromkeys(cluster.ids, (SERVER,))
-    cluster.doors = {"etcd": free_block(range(3))}
-
-    def comitia(*words):
-        line = [sys.executable, "-m", "comitia", *words, "--node", cluster.http(1)]
-        return subprocess.run(line, capture_output=True, text=True, check=False)
-
-    def follow_alarm():
-        found = re.search(r"`comitia\s+(skip\s+redis\s+[\d.]+)`", comitia("status").stdout)
-        return found and comitia(*found[1].split(), "--yes").returncode == 0
-
+    cluster.doors = {"etcd": free_block(range(size))}
     try:
         cluster.start_all()
         list(cluster.wait_until_served())
-        request_at(cluster, CASES["redis"], cluster.ids, "put", KEY, RIGHT)
-        (address,) = cluster.addresses([1])
-        with socket.create_connection((address.host, address.port)) as client:
-            client.sendall(b"INCRBYFLOAT %b 1\r\n" % KEY)
-            wait(lambda: "ZeroDivisionError" in comitia("status").stdout, "the alarm")
-        request_at(cluster, CASES["etcd"], [1], "put", KEY, RIGHT)
-        assert "does not fail at command 1.7" in comitia("skip", "redis", "1.7", "--yes").stderr
-        wait(follow_alarm, "the skip")
-        for id in cluster.ids:
-            assert request_at(cluster, CASES["redis"], [id], "get", KEY) == RIGHT
+        request_at(cluster, REDIS, cluster.ids, "put", KEY, RIGHT)
+        yield cluster
     finally:
         cluster.stop()
+
+
+def poison(cluster, request, cause):
+    """Send `request`, and return the command line that the alarm recommends."""
+
+    def advice(id):
+        status = str(cluster.status(id))
+        return cause in status and re.search(r"`comitia (skip redis [\d.]+)`", status)
+
+    (address,) = cluster.addresses([1])
+    with socket.create_connection((address.host, address.port)) as client:
+        client.sendall(request + b"\r\n")
+        wait(lambda: all(map(advice, cluster.ids)), "the alarm")
+    request_at(cluster, ETCD, [1], "put", KEY, RIGHT)
+    return *advice(1)[1].split(), "--yes", "--node", cluster.http(1)
+
+
+def follow(cluster, advice):
+    wait(lambda: comitia(*advice).returncode == 0, "the skip")
+    for id in cluster.ids:
+        assert request_at(cluster, REDIS, [id], "get", KEY) == RIGHT
+
+
+@pytest.mark.usefixtures("steady")
+def test_the_alarm_names_a_command_line_that_ends_the_stall(tmp_path):
+    with running(tmp_path, 3) as cluster:
+        advice = poison(cluster, b"INCRBYFLOAT %b 1" % KEY, "ZeroDivisionError")
+        refusal = comitia("skip", "redis", "1.7", *advice[3:]).stderr
+        assert "does not fail at command 1.7" in refusal
+        backup = comitia("backup", tmp_path / "backup", "--node", cluster.http(1))
+        assert "redis is STALLED" in backup.stdout and "etcd 1" in backup.stdout, backup
+        follow(cluster, advice)
+
+
+RUNAWAYS = {
+    "more memory": b"for i=1,1500 do pcall(redis.call,'SETRANGE',i,900000,'x') end",
+    "more than 1 s": b"for i=1,50000 do redis.call('SET',i,i) redis.call('KEYS','*x') end",
+}
+
+
+@pytest.mark.parametrize("cause", RUNAWAYS)
+def test_a_script_that_would_end_or_block_every_member_stalls_only_redis(tmp_path, cause):
+    with running(tmp_path, 1) as cluster:
+        follow(cluster, poison(cluster, b'EVAL "%b" 0' % RUNAWAYS[cause], cause))
+        assert request_at(cluster, REDIS, [1], "execute", b"DBSIZE") == 1
+
+
+def test_a_rescue_passes_a_failing_command_only_as_the_operator_has_decided(tmp_path, monkeypatch):
+    monkeypatch.setenv("NO_CHECKPOINTS", "1")  # the skip stays in the log
+    with running(tmp_path / "old", 1) as cluster:
+        advice = poison(cluster, b"INCRBYFLOAT %b 1" % KEY, "ZeroDivisionError")
+        cluster.kill(1)
+        rescue = "rescue", tmp_path / "old", "--yes", "--data"
+        assert "--without redis" in defective(*rescue, tmp_path / "a").stderr
+        partial = defective(*rescue, tmp_path / "a", "--without", "redis")
+        assert partial.returncode == 0 and "LOST: all data of redis" in partial.stdout, partial
+        cluster.start(1)
+        follow(cluster, advice)
+        cluster.kill(1)
+    assert not any((tmp_path / "old").glob("n1/snapshots/*"))
+    # This process lacks the bug, and must not execute the command either.
+    with (
+        read_surviving_data((tmp_path / "old",), tmp_path, protocols.load) as surviving,
+        loaded_backup(surviving.backup) as service,
+    ):
+        assert surviving.keys == 2
+        assert service.machine.read([[b"GET", KEY]]) == [RIGHT]

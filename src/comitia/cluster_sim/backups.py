@@ -37,7 +37,7 @@ async def take_backup(cluster: SimulatedCluster, id: int) -> Path | None:
             found = verify_backup(backup)
         if found.slot < least:
             world.fail("backups", f"a backup of n{id} ends at slot {found.slot}, before {least}")
-        if cluster.checks_members:
+        if cluster.checks_members and not found.stalled:
             memory, files = (history.digests[found.slot, part][0] for part in ("memory", "files"))
             if found.digest != whole_digest(memory, files).hex():
                 world.fail("backups", f"a backup of n{id} differs from slot {found.slot}")

@@ -286,8 +286,13 @@ class Multiplexer(FileOwner):
 
     def facts(self) -> Mapping[str, str]:
         """Return the merged statistics, such as key counts, of all state machines in use."""
-        machines = self._routes[b""], *(machine for _, machine in self._used_machines())
-        return {name: fact for each in machines for name, fact in each.facts().items()}
+        facts: dict[str, str] = {}
+        for name, machine in [(b"", self._routes[b""]), *self._used_machines()]:
+            try:
+                facts.update(machine.facts())
+            except Exception as error:  # noqa: BLE001 - see `Supervision`
+                self.supervision.failed_aside(name, error)
+        return facts
 
     def forget(self, origin: int) -> None:
         """Release everything that the clients of member `origin` held open."""
@@ -306,12 +311,14 @@ class Multiplexer(FileOwner):
         Newly granted leases are included.  The result covers all state machines, and each lease's
         name is prefixed with the name of its state machine.
         """
-        return [
-            (b"%b\0%b" % (name, lease), renewal, ttl_ms)
-            for name, machine in self._lease_owners
-            if self._routes[name] is machine
-            for lease, renewal, ttl_ms in machine.renewed()
-        ]
+        found: list[tuple[bytes, int, Millis]] = []
+        for name, machine in self._lease_owners:
+            try:
+                leases = machine.renewed() if self._routes[name] is machine else ()
+                found += [(b"%b\0%b" % (name, lease), n, ttl_ms) for lease, n, ttl_ms in leases]
+            except Exception as error:  # noqa: BLE001 - see `Supervision`
+                self.supervision.failed_aside(name, error)
+        return found
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
         """Return the log command that expires the lease `name`.
@@ -321,7 +328,11 @@ class Multiplexer(FileOwner):
         of, _, lease = name.partition(b"\0")
         machine = self.secondaries[of] if of else self.primary
         assert isinstance(machine, LeaseOwner)
-        command = machine.expire(lease, renewal)
+        try:
+            command = machine.expire(lease, renewal)
+        except Exception as error:  # noqa: BLE001 - see `Supervision`
+            self.supervision.failed_aside(of, error)
+            return None  # the restored machine reports all its leases again
         return [of, *command] if of and command else command
 
     def renews(self, command: Command) -> bool:

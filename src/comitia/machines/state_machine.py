@@ -138,6 +138,12 @@ class Restorable(Protocol):
 class CommandSkipper(Protocol):
     """Optional interface for state machines from whose input a command cannot simply be omitted."""
 
+    def scope_of(self, skipped: Command) -> str:
+        """Name, for an operator, the data that rest on the command `skipped`."""
+
+    def is_lost_with(self, skipped: Command, command: Command) -> bool:
+        """Return whether `command`, which is `skipped` or follows it, is a commit of these data."""
+
     def begin_skip(self, name: str, command: Command, origin: int) -> None:
         """Called instead of `apply` for a `command` that an operator has skipped."""
 

@@ -179,10 +179,11 @@ class Application:
     def stall(self, service: str, reason: str) -> None:
         """Take `service` out of use, close its files, and let it catch up from its snapshot."""
 
-    async def skip_command(self, service: str, command: str) -> None:
+    async def skip_command(self, service: str, command: str, discard: int = 0) -> None:
         """Let all members skip the `Stall.command` of `service`.
 
-        Raises ValueError unless it fails at every member, and TimeoutError.
+        Raises ValueError unless it fails at every member, and `discard` is the number of commits
+        that are lost with it.  Raises TimeoutError.
         """
         raise ValueError(f"{service} is not stalled at this member")
 

@@ -19,11 +19,17 @@ class Stall(msgspec.Struct, frozen=True):
     """The slot that the latest attempt has reached."""
     command: str = ""
     """The command at which the attempts fail, as `SLOT.INDEX`; empty if there is none."""
+    held_at: int = 0
+    """The slot of the request on which the member has suspended its attempts, before a skip."""
+    overgrown: bool = False
+    """Whether the unapplied commands exceed their limit."""
 
     @property
     def remedy(self) -> str:
         """What an operator can do."""
         remedy = "remove the cause, and the service catches up by itself"
+        if self.overgrown:
+            remedy += "; all members refuse its writes unless a majority serves it"
         if not self.command:
             return remedy
         skip = f"comitia skip {self.service} {self.command}"

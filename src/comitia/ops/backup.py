@@ -11,7 +11,7 @@ import shutil
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -22,6 +22,7 @@ from comitia.clients.admin import credentials, http_connection
 from comitia.frontends.registry import server_factory
 from comitia.kernel import DecodeError
 from comitia.machines.file_owner import FileError
+from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.zookeeper.tree import RESERVED
 from comitia.node.admin.integrity import Integrity, describe
 from comitia.node.application_files import whole_digest
@@ -32,7 +33,10 @@ from comitia.ops.errors import OperationError
 from comitia.ops.verify import NotVerified, compare_at
 from comitia.service.machine_files import OFFLINE
 from comitia.service.replicated import ReplicatedService
+from comitia.service.stalls.offline import BacklogLoader
+from comitia.service.stalls.replay import Replay
 from comitia.system.fsync import sync, sync_directory
+from comitia.system.operator_statistics import UNAVAILABLE
 
 CHUNK_BYTES = 1 << 20
 REPLY_TIMEOUT_S = 60.0
@@ -81,6 +85,8 @@ class BackupSummary(msgspec.Struct, kw_only=True):
     """Whether a majority had the same data as the backup's source; None for an existing file."""
     comparison: str = ""
     """The members that had them, or why the data are not confirmed."""
+    stalled: list[str] = []
+    """The services of which it has an older state and the unapplied commands."""
 
     def lines(self) -> list[str]:
         """Return the summary as lines of text."""
@@ -94,8 +100,18 @@ class BackupSummary(msgspec.Struct, kw_only=True):
             f"  cluster {self.cluster} ({self.protocol}, voters {voters}), after slot {self.slot}",
             f"  taken {self.taken} by version {self.version}; all checksums and the digest match",
             *[f"  {self.comparison}"] * bool(self.comparison),
+            *stalled_lines(self.stalled),
             f"  digest {self.digest}",
         ]
+
+
+def stalled_lines(services: list[str]) -> list[str]:
+    """Return a warning for each service that was stalled when its data were copied."""
+    return [
+        f"  {name} is STALLED: its data are included but not counted, and a new cluster gets them "
+        "only if its unapplied commands succeed"
+        for name in services
+    ]
 
 
 def take_backup(nodes: tuple[str, ...], file: Path, only_confirmed: bool = False) -> BackupSummary:
@@ -130,12 +146,14 @@ def take_backup(nodes: tuple[str, ...], file: Path, only_confirmed: bool = False
 
 def _candidates(nodes: tuple[str, ...]) -> dict[int, str]:
     """Return the HTTP addresses of the nodes to ask for a backup, in order: the most up-to-date
-    follower first, then the leader, then those of a version that cannot compare its data.
+    follower first, then the leader, then those of a version that cannot compare its data.  Nodes
+    with unavailable services come last.
     """
     found, _, where = cluster_status(nodes)
     ordered = sorted(
         found.values(), key=lambda s: (not s.integrity, s.leader == s.node, -s.applied, s.node)
     )
+    ordered.sort(key=lambda s: sum(UNAVAILABLE in each.alarms for each in s.services.values()))
     return {status.node: where[status.node] for status in ordered}
 
 
@@ -228,9 +246,12 @@ def _chunks(at: str) -> Iterator[bytes]:
 
 
 @contextlib.contextmanager
-def loaded_backup(backup: Backup) -> Iterator[ReplicatedService]:
+def loaded_backup(
+    backup: Backup, without: Collection[str] | None = ()
+) -> Iterator[ReplicatedService]:
     """Yield a new service whose state machines are restored from `backup`.
 
+    Stalled services catch up, except those in `without`, which stay empty; None stands for all.
     State machines with files get a scratch directory.  It lies beside the backup if possible,
     because the system's temporary directory is often small, or in memory.
 
@@ -242,12 +263,14 @@ def loaded_backup(backup: Backup) -> Iterator[ReplicatedService]:
         with contextlib.ExitStack() as cleanup:
             scratch = Path(tempfile.mkdtemp(prefix=".unpacked-", dir=parent))
             cleanup.callback(shutil.rmtree, scratch)
-            yield _load(backup, scratch, cleanup)
+            yield _load(backup, without, scratch, cleanup)
     except FileError as error:
         raise BackupFailed(f"{backup.path} cannot be unpacked: {error}") from error
 
 
-def _load(backup: Backup, scratch: Path, cleanup: contextlib.ExitStack) -> ReplicatedService:
+def _load(
+    backup: Backup, without: Collection[str] | None, scratch: Path, cleanup: contextlib.ExitStack
+) -> ReplicatedService:
     header = backup.header
     try:
         _, front = server_factory(protocols.load(header.protocol))
@@ -255,6 +278,10 @@ def _load(backup: Backup, scratch: Path, cleanup: contextlib.ExitStack) -> Repli
         assert isinstance(service, ReplicatedService), "only protocols with a log write backups"
         service.files.open(scratch, OFFLINE)
         cleanup.callback(service.files.close)
+        if isinstance(machine := service.machine, Multiplexer):
+            machine.supervision = BacklogLoader(
+                lambda name: Replay(machine, name, service.sessions, scratch), without
+            )
         service.restore(backup.chunks())
     except BackupError as error:
         raise BackupFailed(f"{error}; take another, or use an older one") from error
@@ -266,14 +293,22 @@ def _load(backup: Backup, scratch: Path, cleanup: contextlib.ExitStack) -> Repli
     return service
 
 
+def stalled_in(service: ReplicatedService) -> list[str]:
+    """Return the services that were stalled in a `loaded_backup`."""
+    loader = service.machine.supervision if isinstance(service.machine, Multiplexer) else None
+    return loader.stalled if isinstance(loader, BacklogLoader) else []
+
+
 def verify_backup(backup: Backup) -> BackupSummary:
     """Restore `backup` into a new service, and check the digest of the state.  Raises BackupFailed.
 
     Return a summary of the backup.  If the backup has no digest yet, the computed digest is written
-    into it instead of being checked.
+    into it instead of being checked.  The digest omits stalled services, since only some versions
+    or machines may be able to apply their commands.
     """
     header = backup.header
-    with loaded_backup(backup) as service:
+    with loaded_backup(backup, without=None) as service:
+        stalled = stalled_in(service)
         digest = whole_digest(service.digest(), service.files.digest()())
         facts, files = service.machine.facts(), service.files.sizes
     if not backup.sealed:
@@ -304,4 +339,5 @@ def verify_backup(backup: Backup) -> BackupSummary:
         size=backup.seal.size,
         digest=digest.hex(),
         files=files,
+        stalled=stalled,
     )

@@ -141,7 +141,7 @@ def _find_successor(
         raise MembershipError(f"n{member} is not a member")
     reason = failed.get(member, "its address is unknown")
     raise MembershipError(
-        f"nobody answers where n{member} was ({reason}): start it as before, with an empty data "
+        f"nobody answers where n{member} was ({reason}): start it as before, with a new data "
         "directory, or give the --address of the node that takes its place"
     )
 

@@ -22,7 +22,7 @@ from comitia.machines.redis.store_choice import StoreName
 from comitia.machines.redis.stored_machine import StoredRedis
 from comitia.machines.state_machine import Restorable
 from comitia.node.storage.backup_file import Backup, BackupError
-from comitia.ops.backup import BackupSummary, loaded_backup, verify_backup
+from comitia.ops.backup import BackupSummary, loaded_backup, stalled_in, verify_backup
 from comitia.ops.bootstrap import Bootstrap, BootstrapError
 from comitia.ops.errors import OperationError
 from comitia.service.replicated import ReplicatedService
@@ -46,6 +46,8 @@ class NewCluster(NamedTuple):
     """The directory that gets one subdirectory per node: n1, n2 and so on."""
     store: StoreName | None = None
     """Where it keeps its Redis keys, if not where the old cluster did."""
+    without: tuple[str, ...] = ()
+    """The stalled services that begin empty."""
 
 
 def new_cluster(
@@ -76,6 +78,11 @@ def verify_restorable(
     `store` is that of `NewCluster`.  Raises OperationError.
     """
     summary = verify_backup(backup)
+    if summary.stalled and not secondary_frontends(protocol):
+        raise RestoreFailed(
+            f"{protocol.name} cannot take over stalled services ({', '.join(summary.stalled)}): "
+            "choose another protocol; nothing was made"
+        )
     if lacking := summary.services.keys() - frontends_of(protocol):
         keys = " and ".join(f"{summary.services[name]:,} of {name}" for name in sorted(lacking))
         raise RestoreFailed(
@@ -136,7 +143,9 @@ def restore_backup(
     `verify_restorable` must have accepted the backup.  Raises OperationError.
     """
     gc.collect()  # free the copy of the state that verifying the backup has built
-    with loaded_backup(backup) as service:
+    with loaded_backup(backup, cluster.without) as service:
+        for name in sorted({*cluster.without} - {*stalled_in(service)}):
+            raise RestoreFailed(f"{name} is not stalled: leave out --without; nothing was made")
         create_directories(cluster.data, partial(bootstrap_from, service, cluster, origins))
 
 

@@ -13,6 +13,12 @@ REFUSAL_DELAY_S = 0.1
 """Keeps background work that retries at once from spinning."""
 
 
+def refuse_later(commands: Sequence[Command], done: ReplyCallback, refusal: NotExecuted) -> None:
+    """Fail `commands` after a short delay."""
+    outcomes = FailedOutcomes([refusal] * len(commands), refusal)
+    asyncio.get_running_loop().call_later(REFUSAL_DELAY_S, done, outcomes)
+
+
 class ServiceGate:
     """Knows which services are unavailable at this member, and why.
 
@@ -38,11 +44,18 @@ class ServiceGate:
             for callback in self.on_change:
                 callback()
 
+    def add(self, cause: str, service: str, reason: str) -> None:
+        """Declare one more service that `cause` makes unavailable."""
+        self.set(cause, {**self._causes.get(cause, {}), service: reason})
+
+    def service_of(self, command: Command) -> str:
+        """Return the service that executes `command`."""
+        return self._secondaries.get(command[0], self._primary)
+
     def refuses(self, commands: Sequence[Command], done: ReplyCallback) -> bool:
         """Return whether any of `commands` is for an unavailable service; if so, fail them all."""
         if (refusal := self.refusal(commands)) is not None:
-            outcomes = FailedOutcomes([refusal] * len(commands), refusal)
-            asyncio.get_running_loop().call_later(REFUSAL_DELAY_S, done, outcomes)
+            refuse_later(commands, done, refusal)
         return refusal is not None
 
     def outcomes(self, commands: Sequence[Command], logged: bool) -> FailedOutcomes | None:
@@ -55,6 +68,6 @@ class ServiceGate:
     def refusal(self, commands: Sequence[Command]) -> NotExecuted | None:
         """Return the error for `commands` if any of them is for an unavailable service."""
         for command in commands:
-            if reason := self.closed.get(self._secondaries.get(command[0], self._primary)):
+            if reason := self.closed.get(self.service_of(command)):
                 return NotExecuted(Reason.LOADING, reason)
         return None

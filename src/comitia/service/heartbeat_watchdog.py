@@ -36,7 +36,11 @@ class HeartbeatWatchdog:
     repeatedly from a signal handler.
     """
 
-    def __init__(self, at_work: Callable[[], None]) -> None:
+    def __init__(
+        self, at_work: Callable[[], None], guard: Callable[[FrameType], None] | None = None
+    ) -> None:
+        """`guard` gets each interrupted frame of the application, and may raise into it."""
+        self._guard = guard
         self._at_work, self._loop = at_work, asyncio.get_running_loop()
         self._ticked_s = time.thread_time()
         self._began_s: float | None = None  # the start of this pass, once a signal has hit it
@@ -63,6 +67,8 @@ class HeartbeatWatchdog:
             self._loop.call_soon(self._turn_ended)
         if LONG_S <= self._ticked_s - self._began_s < HUNG_S:
             self._at_work()
+        if self._guard is not None:
+            self._guard(frame)
 
     def _turn_ended(self) -> None:
         self._began_s = None

@@ -180,7 +180,12 @@ class MachineBackend:
 
     def _synced(self, done: ReplyCallback, outcomes: Sequence[Reply] | FailedOutcomes) -> None:
         refusal = self.unavailable
-        done(outcomes if refusal is None else FailedOutcomes((), refusal))
+        try:
+            done(outcomes if refusal is None else FailedOutcomes((), refusal))
+        except Exception as error:
+            if self.service.stalls is None:
+                raise
+            self.service.stalls.reply_failed([[self._name]], error)
 
     @property
     def unavailable(self) -> NotExecuted | None:

@@ -25,6 +25,7 @@ from comitia.service.auth import PasswordFile
 from comitia.service.heartbeat_watchdog import HeartbeatWatchdog
 from comitia.service.member import ClusterMember
 from comitia.service.server import Server
+from comitia.service.stalls.runaway import RunawayGuard
 from comitia.system import gc as collector
 from comitia.system.memory_limit import share_heap, trim_heap
 from comitia.system.systemd import notify
@@ -124,7 +125,8 @@ async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Serv
     while not stopped.is_set():
         member = ServerMember(config, protocol, front)
         member.host.on_settled = collector.freeze
-        with HeartbeatWatchdog(member.host.at_work).running():
+        guard = RunawayGuard().check if protocol.lies is None else None  # PBFT cannot stall
+        with HeartbeatWatchdog(member.host.at_work, guard).running():
             await serve_until(member, stopped)
         del member
         if not stopped.is_set():

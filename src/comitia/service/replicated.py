@@ -38,7 +38,7 @@ from comitia.node.config import TIMEOUT_MS
 from comitia.node.content_report import ContentReport
 from comitia.node.flow_control import INITIAL_IN_FLIGHT_BYTES
 from comitia.node.stall_report import Stall
-from comitia.service.availability import ServiceGate
+from comitia.service.availability import ServiceGate, refuse_later
 from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.pending import MAX_BATCH, RESEND_MS, PendingBatch
@@ -51,7 +51,8 @@ from comitia.service.machine_files import MachineFiles
 from comitia.service.outcome import NotExecuted, Reason, ReplyCallback, Unknown
 from comitia.service.peer_queries import PeerQueries
 from comitia.service.proposals import ProposalQueue
-from comitia.service.stalls.journal import SKIP_TAG, History
+from comitia.service.stalls.journal import HOLD_TAG, SKIP_TAG, History
+from comitia.service.stalls.skipping import skip
 from comitia.service.stalls.supervisor import Supervisor
 from comitia.system import seams
 
@@ -158,6 +159,7 @@ class ReplicatedService(BaseService):
         self._supervisor = Supervisor(self, machine) if isinstance(machine, Multiplexer) else None
         self.stalls: Supervisor | None = None
         """Keeps the failure of one service from the others, after `isolate_failures`."""
+        self._overgrown: dict[str, str] = {}  # see `Supervisor.overgrown`
 
     def attach(self, host: HostAPI) -> None:
         assert isinstance(host.node, Replica), "a service needs a replicated log"
@@ -200,6 +202,8 @@ class ReplicatedService(BaseService):
         return self.contents is not None and self.contents.awaits_confirmation
 
     def may_send_snapshot(self, peer: NodeId) -> bool:
+        if self.stalls is not None and not self.stalls.may_send_snapshot(peer):
+            return False
         return self.contents is None or self.contents.may_send_snapshot(peer)
 
     # -- stalled services: see `comitia.service.stalls` --
@@ -221,11 +225,11 @@ class ReplicatedService(BaseService):
         if self.stalls is not None:
             self.stalls.stall_soon(service, FileError(reason))
 
-    async def skip_command(self, service: str, command: str) -> None:
+    async def skip_command(self, service: str, command: str, discard: int = 0) -> None:
         if self.stalls is None:
-            await super().skip_command(service, command)
+            await super().skip_command(service, command, discard)
         else:
-            await self.stalls.skip(service, command, self._propose)
+            await skip(self.stalls, service, command, discard, self._propose)
 
     def snapshot_stored(self, slot: Slot) -> None:
         if self.stalls is not None:
@@ -245,6 +249,16 @@ class ReplicatedService(BaseService):
         if missing := count - sum(timed.sizes):
             timed.on_replies([DEFERRED] * missing)
 
+    def _overgrown_refusal(self, commands: Sequence[Command]) -> NotExecuted | None:
+        """Return the error for writes that stalled peers have no room for; renewals pass."""
+        assert self.stalls is not None
+        self._overgrown = self.stalls.overgrown()
+        for command in commands:
+            reason = self._overgrown.get(self.gate.service_of(command))
+            if reason and not self.stalls.multiplexer.renews(command):
+                return NotExecuted(Reason.DISK_FULL, reason)
+        return None
+
     def resumed(self) -> None:
         """Time the leases and keys of a service that has caught up, and compare its contents."""
         assert self.stalls is not None
@@ -261,6 +275,9 @@ class ReplicatedService(BaseService):
         """
         if self.gate.closed and self.gate.refuses(commands, done):
             return
+        if self._overgrown and (refusal := self._overgrown_refusal(commands)):
+            refuse_later(commands, done, refusal)
+            return
         writes = self._writes
         if not writes or not writes[-1].has_room(size):
             writes.append(PendingBatch(self._begin()))
@@ -276,7 +293,7 @@ class ReplicatedService(BaseService):
 
         The commands are executed only after the earlier ones were, and are answered after them.
         """
-        if self.gate.closed:
+        if self.gate.closed or self._overgrown:
             return False  # a refusal would overtake the earlier writes
         batches = self._proposals.batches
         oldest = batches[0].pending if batches else self._writes[0] if self._writes else None
@@ -449,6 +466,8 @@ class ReplicatedService(BaseService):
         self.intake.answered(len(pending.commands) + pending.syncs, pending.size)
         if self.gate.closed and (self.stalls is not None or not logged):
             pending.divert(partial(self.gate.outcomes, logged=logged))
+        if self.stalls is not None:
+            pending.on_error = self.stalls.reply_failed
         return pending.answer
 
     def _fail(self, pending: PendingBatch, outcome: NotExecuted | Unknown) -> None:
@@ -613,6 +632,8 @@ class ReplicatedService(BaseService):
         if batch is None:
             if self.stalls is not None and value.startswith(SKIP_TAG):
                 self.stalls.apply_skip(slot, value)
+            elif self.stalls is not None and value.startswith(HOLD_TAG):
+                self.stalls.apply_hold(slot, value)
             elif self.contents is not None:
                 self.contents.apply(slot, value)
             return
@@ -765,6 +786,8 @@ class ReplicatedService(BaseService):
 
     def tick(self, now_ms: int) -> None:
         """Resend unanswered batches and reads, and time out commands that have waited too long."""
+        if self.stalls is not None:
+            self._overgrown = self.stalls.overgrown()
         too_old = now_ms - self.intake.deadline_ms
         refusal = NO_LEADER if self._node.leader is None else NO_ANSWER
         sent_too_old, self._outside = too_old, self._is_outside()

@@ -231,7 +231,7 @@ def test_a_member_ends_when_more_than_may_lie_know_it_with_another_disk(tmp_path
         ):
             gate.heard(peer, Introduction(Disk(b"%d" % peer), known=((4, disk),)))
             assert bool(told) == ends
-        assert "empty data directory" in told[0]
+        assert "move its data directory aside" in told[0]
         gate.close()
 
     asyncio.run(play())

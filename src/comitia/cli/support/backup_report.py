@@ -11,6 +11,13 @@ if TYPE_CHECKING:
     from comitia.ops.backup import BackupSummary
     from comitia.ops.restore import NewCluster
 
+without_option = click.option(
+    "--without",
+    metavar="SERVICE",
+    multiple=True,
+    help="Give up all data of a stalled service whose commands cannot be applied.",
+)
+
 
 def print_summary(summary: BackupSummary, output: str, **more: Any) -> None:
     """Print `summary` as text, or as JSON with the additional fields `more`."""
@@ -32,6 +39,7 @@ def print_plan(cluster: NewCluster, old: str, *, lost: bool, err: bool = False) 
     name = f"{cluster.name} ({cluster.protocol.name})"
     lines = [
         f"plan: make {nodes} of the new cluster {name} in {cluster.data}",
+        *(f"  LOST: all data of {name}, whose counters begin again" for name in cluster.without),
         *_effect_on_numbers(cluster.protocol),
         *_advice_on_old_cluster(old, cluster.name, lost),
     ]
@@ -73,7 +81,7 @@ def _advice_on_old_cluster(old: str, new: str, lost: bool) -> list[str]:
     """Describe what happens if the cluster `old` keeps running beside its successor `new`."""
     if lost:
         return [
-            f"  keep the nodes of {old} stopped, or empty their data directories: a node that",
+            f"  keep the nodes of {old} stopped, and disable their automatic start: a node that",
             f"  finds {new} at a peer's address stops serving, but any other serves old data",
         ]
     return [

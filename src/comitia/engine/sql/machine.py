@@ -257,6 +257,18 @@ class Sql(EngineMachine):
 
     # -- see `CommandSkipper` --
 
+    def scope_of(self, skipped: Command) -> str:
+        return f"the database {_text(skipped[1])!r}"
+
+    def is_lost_with(self, skipped: Command, command: Command) -> bool:
+        match command:
+            case [b"pages", name, _, header, *_] if name in skipped[1:2]:
+                with contextlib.suppress(msgspec.DecodeError):  # then it was refused
+                    return decode_header(header).last
+            case [b"remove" | b"write" | b"commit", name, *_]:
+                return name in skipped[1:2]
+        return False
+
     def begin_skip(self, name: str, command: Command, origin: int) -> None:
         """Drop the commands of this database until `end_skip`, since their pages rest on these.
 

@@ -96,6 +96,8 @@ class CommandBatch:
             return _reject(connection, TOO_NEW)
         if server.out_of_memory and "denyoom" in command.flags:
             return _reject(connection, server.no_room)
+        if server.no_scripts is not None and command.group == "scripting":
+            return _reject(connection, server.no_scripts)
         if server.pause.on and server.pause.holds(command, connection.transaction.commands):
             self.paused = not self._slots
             return None

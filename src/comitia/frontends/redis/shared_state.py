@@ -64,6 +64,8 @@ class ServerState(Listener[ClientState]):
         self._restored = backend
         self.out_of_memory = False
         """Whether commands that need memory are refused at present."""
+        self.no_scripts: Failure | None = None
+        """The error for scripts, while they would stall Redis at another member."""
         self.limiter: MemoryLimiter | None = None
         """Enforces `maxmemory`; None if the backend has no local databases."""
         self.level = 0
@@ -175,9 +177,10 @@ class ServerState(Listener[ClientState]):
 
         While it is full, commands that need more memory are rejected with an OOM error.
         """
-        if tight != self.out_of_memory:
-            self.out_of_memory = tight
-            self.plain = plain_commands(self.level, tight)
+        no_scripts = self._lua_refusal()
+        if (tight, no_scripts) != (self.out_of_memory, self.no_scripts):
+            self.out_of_memory, self.no_scripts = tight, no_scripts
+            self.plain = plain_commands(self.level, tight or no_scripts is not None)
             self.access.refresh()
 
     @property
@@ -196,9 +199,16 @@ class ServerState(Listener[ClientState]):
         backend = self._restored
         if level > self.level < backend.level:
             self.level = backend.level
-            self.plain = plain_commands(self.level, self.out_of_memory)
+            checked = self.out_of_memory or self.no_scripts is not None
+            self.plain = plain_commands(self.level, checked)
             self.access.refresh()
         return self.loading or level <= self.level or level <= backend.usable
+
+    def _lua_refusal(self) -> Failure | None:
+        if isinstance(service := self._restored, ReplicatedService) and service.member:
+            for id in service.host.members_without("lupa"):
+                return Failure(f"ERR every member runs scripts, and n{id} lacks the package lupa")
+        return None
 
     def load(self, loading: bool) -> None:
         """Begin (if `loading`) or stop answering data commands with -LOADING."""

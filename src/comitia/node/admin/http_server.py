@@ -88,6 +88,7 @@ class SkipRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
     service: str
     command: str
+    discard: int = 0
 
 
 class LogChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -331,7 +332,7 @@ class AdminApi:
 
         async def act(body: bytes) -> None:
             asked = msgspec.json.decode(body, type=SkipRequest)
-            await self._host.application.skip_command(asked.service, asked.command)
+            await self._host.application.skip_command(asked.service, asked.command, asked.discard)
 
         return await self._operation(request, act)
 

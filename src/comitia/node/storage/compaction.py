@@ -63,6 +63,7 @@ WAIT_S = 0.01
 """The pause when the application has no further chunk yet."""
 IDLE_SHARE, COPY_SHARE = 3, 1
 """The pause after a slice, as a multiple of its duration: for a snapshot, and for a backup."""
+ABORTED = "the copy was not read in time, or a service has failed meanwhile"
 RETRY_S = 10.0
 STALLED_S = 30.0
 """If a copy of the state waits this long for its reader, the node's own snapshot comes first."""
@@ -208,6 +209,11 @@ class Compaction:
     def running(self) -> bool:
         """Return whether a snapshot is being taken."""
         return self._task is not None
+
+    @property
+    def reads_state(self) -> bool:
+        """Whether a snapshot is being taken, or a backup that makes progress."""
+        return self.running or not (self._copying is None or self._copying.stalled)
 
     @property
     def may_begin(self) -> bool:
@@ -413,6 +419,10 @@ class Compaction:
             return False
         return not (self.fills(1) and self._host.application.files.sizes)
 
+    def abort_copy(self) -> None:
+        """Make a running `copy` fail, because a state machine that it reads has failed."""
+        self._copying = None
+
     async def copy(self) -> AsyncGenerator[tuple[Slot, bytes]]:
         """Stream the application's current state, as for a backup; yield (last applied slot,
         chunk).
@@ -437,9 +447,11 @@ class Compaction:
                 for chunk in some:
                     yield copying.slot, chunk
                     if self._copying is not copying:
-                        raise SnapshotBusy("the copy was not read in time")
+                        raise SnapshotBusy(ABORTED)
                     copying.progress_s = time.monotonic()
             self._refuse_doubtful()
+            if self._copying is not copying:
+                raise SnapshotBusy(ABORTED)
         finally:
             if self._copying is copying:
                 self._copying = None
@@ -447,8 +459,6 @@ class Compaction:
     def _refuse_doubtful(self) -> None:
         if doubt := self._host.repair.doubt:
             raise SnapshotBusy(doubt)
-        if stalled := self._host.application.stalled:
-            raise SnapshotBusy(f"{', '.join(stalled)} is stalled at this member; ask another one")
 
     async def _write(
         self, slot: Slot, chunks: Iterator[bytes], effort: CpuTimer, brisk: bool, files: Path | None

@@ -420,8 +420,8 @@ def _named(members: Iterable[NodeId]) -> str:
 
 def _other_disk(id: NodeId) -> str:
     return (
-        f"n{id} has another disk than before, or an older copy of it: start it with an empty data "
-        "directory, and it rejoins"
+        f"n{id} has another disk than before, or an older copy of it: if a quorum serves without "
+        "it, move its data directory aside and start it again, and it rejoins"
     )
 
 

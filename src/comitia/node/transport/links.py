@@ -590,7 +590,7 @@ def predecessor_advice(node: str, origin: SourceCluster, successor: str) -> str:
     if origin.lost:
         return (
             f"{node} holds data of the cluster {origin.name}, which was given up and went on as "
-            f"{successor}: stop it; it may join {successor} with an empty data directory"
+            f"{successor}: stop it; it may join {successor} with a new data directory"
         )
     return (
         f"{node} belongs to the cluster {origin.name}, and {successor} was made of a backup of it: "

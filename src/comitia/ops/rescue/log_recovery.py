@@ -11,6 +11,7 @@ stand-ins have cast.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import shutil
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -18,6 +19,8 @@ from pathlib import Path
 from comitia.kernel import Node, NodeId, Protocol, Slot
 from comitia.kernel.leases import LeasingReplica
 from comitia.kernel.stable_state import StableCodec
+from comitia.machines.file_owner import FileError, FileOwner
+from comitia.machines.multiplexer import services_of
 from comitia.node.application_interface import Application
 from comitia.node.host import Host
 from comitia.node.storage import backup_file, datadir
@@ -30,6 +33,8 @@ from comitia.ops.bootstrap import (
     BootstrapError,
     write_stable_state,
 )
+from comitia.service.replicated import ReplicatedService
+from comitia.service.stalls.supervisor import Supervisor
 from comitia.system.fsync import sync
 
 
@@ -68,6 +73,9 @@ class SurvivorApplication(BootstrapApplication):
         """Restore the state machine that is being recovered from a checkpoint and its files."""
         self._service.restore_checkpoint(chunks, directory)
 
+    def snapshot_stored(self, slot: Slot) -> None:
+        self._service.snapshot_stored(slot)
+
     def digest(self) -> bytes:
         """Return the digest of the state machine that is being recovered."""
         return self._service.digest()
@@ -96,6 +104,7 @@ class LogRecovery(Bootstrap):
         super().__init__(protocol, cluster, tuple(sorted({survivor.id, *stand_ins})), directory)
         self._initial_members, self._survivor = initial_members, survivor
         self._stand_ins, self._service = stand_ins, service
+        self._stalls: Supervisor | None = None
 
     async def write_backup(self, path: Path, mark: bytes) -> None:
         """Commit and apply the surviving node's log, and write the resulting state to `path` as a
@@ -109,9 +118,13 @@ class LogRecovery(Bootstrap):
         await self._write_nodes()
         try:
             await self._start(mark)
+            if self._stalls is not None:
+                self._stalls.start()
             async with asyncio.timeout(TIMEOUT_S):
                 await self._decide(mark)
                 host = next(host for host in self._hosts.values() if self._has_recovered(host))
+            await self._settle_services()
+            async with asyncio.timeout(TIMEOUT_S):
                 while host.application.files.ahead:
                     host.application.files.adopt()
                     await self._pause()
@@ -127,7 +140,28 @@ class LogRecovery(Bootstrap):
                 f"the surviving nodes did not recover their log in {TIMEOUT_S:.0f} s"
             ) from error
         finally:
+            if self._stalls is not None:
+                await self._stalls.close()
             await self._close()
+
+    async def _settle_services(self) -> None:
+        """Wait until each service has executed the whole log, or has failed to catch up with it."""
+        if (stalls := self._stalls) is None:
+            return
+        for name, machine in services_of(stalls.multiplexer).items():
+            attempts = None
+            while True:
+                if (stalled := stalls.stalled.get(name)) is not None:
+                    if attempts is None:
+                        attempts = stalled.report.attempts
+                        stalled.retry()
+                    if stalled.report.attempts > attempts and not stalled.report.catching_up:
+                        break
+                else:
+                    with contextlib.suppress(FileError):  # it stalls the service
+                        if not isinstance(machine, FileOwner) or machine.is_settled():
+                            break
+                await self._pause()
 
     async def _write_nodes(self) -> None:
         """Write the data directory of the surviving node, and a copy of it for each lost voter that
@@ -167,8 +201,11 @@ class LogRecovery(Bootstrap):
 
     def _host(self, id: NodeId, places: list[AddressEntry], mark: bytes) -> Host:
         node = self._protocol.make(id, self._initial_members)
-        survives = id == self._survivor.id
-        application = (
-            SurvivorApplication(mark, self._service()) if survives else BootstrapApplication(mark)
-        )
-        return self._assemble(node, places, application)
+        if id != self._survivor.id:
+            return self._assemble(node, places, BootstrapApplication(mark))
+        service = self._service()
+        host = self._assemble(node, places, SurvivorApplication(mark, service))
+        if isinstance(service, ReplicatedService):  # the log may hold a failing command, or a skip
+            service.isolate_failures(host)
+            self._stalls = service.stalls
+        return host

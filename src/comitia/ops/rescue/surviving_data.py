@@ -28,7 +28,7 @@ from comitia.node.storage.snapshots import SnapshotError, read_chunks, snapshot_
 from comitia.node.storage.wal import identity_in
 from comitia.node.storage.wal_segment import CorruptLog, Identity
 from comitia.node.transport.address_book import decode
-from comitia.ops.backup import verify_backup
+from comitia.ops.backup import stalled_lines, verify_backup
 from comitia.ops.bootstrap import BootstrapError
 from comitia.ops.cluster_status import node_names
 from comitia.ops.errors import OperationError
@@ -82,6 +82,7 @@ class SurvivingData:
         self.backup: Backup | None = None
         """The recovered state; None for a protocol without a log."""
         self._registers: dict[bytes, bytes] = {}
+        self._stalled: list[str] = []
         self.unreadable: list[str] = []
         """One line for each directory that was left out because it is damaged."""
         self.outdated: dict[NodeId, list[NodeId]] = {}
@@ -234,7 +235,8 @@ class SurvivingData:
         else:
             self._decide_pending(newest, path)
         self.backup = Backup(path, sealed=False)
-        self.keys = verify_backup(self.backup).keys
+        summary = verify_backup(self.backup)
+        self.keys, self._stalled = summary.keys, summary.stalled
 
     def _decide_pending(self, newest: Node, path: Path) -> None:
         """Commit all pending entries in the log of `newest`, the most up-to-date surviving node, by
@@ -291,6 +293,7 @@ class SurvivingData:
             f"cluster {self.identity.cluster} ({self.identity.protocol}, voters "
             f"{node_names(self.voters)}): {keys:,} keys are left with {left}",
             *(f"  {reason}" for reason in self.unreadable),
+            *stalled_lines(self._stalled),
         ]
         for id, by in self.outdated.items():
             lines.append(

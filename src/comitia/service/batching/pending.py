@@ -32,6 +32,7 @@ class PendingBatch:
         "bytes_ahead",
         "commands",
         "level",
+        "on_error",
         "pipelined",
         "sifted",
         "since_ms",
@@ -63,6 +64,8 @@ class PendingBatch:
         """The feature level to which a command of this batch raises the cluster; 0 if none does."""
         self.pipelined = False
         """Whether a client has commands here that must not succeed if its earlier ones fail."""
+        self.on_error: Callable[[Sequence[Command], Exception], None] | None = None
+        """Gets the commands of a callback that has raised; the other calls are still answered."""
         self.asked_ms = 0
         """For reads: when their read index was last requested."""
 
@@ -158,7 +161,13 @@ class PendingBatch:
         for count, done in islice(self._waiting, told, None):
             if (end := begin + count) > last:
                 break
-            done(replies[begin:end])
+            try:
+                done(replies[begin:end])
+            except Exception as error:
+                if self.on_error is None:
+                    raise
+                first = sum(earlier for earlier, _ in self._waiting[:told])
+                self.on_error([*self.commands][first : first + count], error)
             told, begin = told + 1, end
         self._answered, self._replies = told, replies[begin:]
         assert told < len(self._waiting) or begin == last, f"{last - begin} replies too many"

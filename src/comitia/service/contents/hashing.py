@@ -34,7 +34,7 @@ class ContentHasher:
         """The result; it stays None if the member abstains."""
         try:
             self._items = source.contents(query)
-        except (OSError, FileError, MemoryError) as error:
+        except Exception as error:  # noqa: BLE001 - a bug would stop all members at the same slot
             self._abstain(error)
 
     def _abstain(self, error: Exception) -> None:

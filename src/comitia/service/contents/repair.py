@@ -120,8 +120,12 @@ class Repair:
                 )
                 return []
         self.progress = "waiting for a voter that has no damaged service"
-        whole = [id for id in damage if not (damage[id] or host.links.reports[id].stalled)]
-        return sorted(whole, key=lambda id: id == view.leader)
+        # A donor's backlog must not replace results that this member has.
+        stalled = {id: {each.service for each in host.links.reports[id].stalled} for id in damage}
+        whole = [
+            id for id in damage if not damage[id] and stalled[id] <= {*host.application.stalled}
+        ]
+        return sorted(whole, key=lambda id: (len(stalled[id]), id == view.leader))
 
     async def _repair_from(self, donor: NodeId) -> None:
         host = self._host

@@ -14,5 +14,8 @@ The rule is the same for every state machine of a multiplexer:
 | `stand_in` | takes the place of a stalled machine |
 | `replay` | applies a journal, and finds or skips a command that always fails |
 | `catch_up` | the attempts of one stalled service |
+| `skipping` | lets an operator skip such a command, and tells what that loses |
+| `runaway` | interrupts a batch that would exhaust the member's memory or time |
+| `offline` | loads a backup that has backlogs |
 | `supervisor` | stalls and resumes the services of a member |
 """

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -24,6 +24,7 @@ from comitia.service.stalls import journal
 from comitia.service.stalls.backlog import BASE, DATA, FILE, JOURNAL, Backlog
 from comitia.service.stalls.journal import Entry, Event, Skip
 from comitia.service.stalls.replay import Replay
+from comitia.service.stalls.runaway import Runaway, TookTooLong
 from comitia.system import gc, time
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
@@ -32,8 +33,6 @@ if TYPE_CHECKING:
     from comitia.node.host import Host
     from comitia.service.stalls.supervisor import Supervisor
 
-BACKLOG_LEVEL = 4
-"""The feature level from which members can read a backlog."""
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 10.0
 """The pause before an attempt doubles from the first of these to the second."""
 SLICE_S, POLL_S = 0.01, 0.005
@@ -41,12 +40,19 @@ LAST_EVENTS, LAST_BYTES = 500, 4 << 20
 """With this little left, the replay ends in one step, so that new batches cannot outrun it."""
 READ_BYTES = 4 << 20
 JOURNAL_BYTES = 256 << 20
-"""A journal that exceeds both this and its base is replaced by the data of a majority, if any."""
+"""A journal that exceeds both this and its base is replaced by the data of a majority.  Without
+one, all members refuse the service's writes.
+"""
 REST_FACTOR = 3
 """A failed attempt that took long is followed by a pause of this multiple of its processor time."""
 GARBAGE_S = 0.25
 """The states that attempts have built are freed once building them has taken this long."""
+RUNAWAY_PAUSE_S = 3600.0
+HOLD_S = 30.0
+"""How long a member suspends its attempts, so that an operator can skip the failing command."""
 REASON_LENGTH = 2000
+
+T = TypeVar("T")
 
 log = Logger("comitia.stalls")
 
@@ -99,6 +105,9 @@ class StalledService:
         self._garbage_s = GARBAGE_S  # the failed state may have any size
         self._effort = CpuTimer()
         self._is_too_long = False
+        self._runaway: type[Runaway] | None = None
+        self._searched: Slot = 0
+        self._hold, self._hold_s = 0, 0.0  # the slot of the request, and its end
         machine = self._machine = supervisor.multiplexer.machine(name)
         self._file_bytes = machine.file_bytes if isinstance(machine, FileOwner) else 0
 
@@ -112,8 +121,27 @@ class StalledService:
     def retry(self) -> None:
         """Begin a new attempt soon, because the backlog has changed."""
         self.fail(_Interrupted())
-        self._update(command="")
+        self._update(command="", held_at=0, overgrown=False)
+        self._hold_s, self._runaway, self._searched = 0.0, None, 0
         self._suspects, self._retry_s, self._is_too_long = range(0), 0.0, False
+
+    def hold(self, slot: Slot) -> None:
+        """Begin no attempt for a while.  The running one ends first, since it may succeed."""
+        self._hold, self._hold_s = slot, time.monotonic() + HOLD_S
+
+    def ran_away(self, error: Runaway, slot: Slot) -> None:
+        """Make few further attempts; the first searches `slot` for the command."""
+        self._runaway, self._garbage_s = type(error), GARBAGE_S
+        self._suspects = range(0) if slot == self._searched else range(slot, slot + 1)
+        self._searched = slot
+
+    async def read_journal(self, read: Callable[[Iterator[Entry]], T]) -> T:
+        """Pass the whole journal to `read`, in a thread."""
+        base, recent = self._supervisor.base, self._entries(self._supervisor.history.after(0))
+        with self._host.compaction.keeping(base):
+            return await self._thread.run_async(
+                lambda: read(chain.from_iterable(chain(self._open(base).entries(0), recent)))
+            )
 
     # -- attempts --
 
@@ -123,7 +151,7 @@ class StalledService:
             if sound_at is None:
                 self._close_files()
                 await self._wait()
-            self._update(catching_up=True, attempts=self.report.attempts + 1)
+            self._update(catching_up=True, held_at=0, attempts=self.report.attempts + 1)
             replay = self._supervisor.replay(self.name)
             replay.suspects, self._suspects = self._suspects, range(0)
             try:
@@ -154,28 +182,44 @@ class StalledService:
         cost_s, self._effort = self._effort.spent_s, CpuTimer()
         self._garbage_s += cost_s
         pause_s = FIRST_PAUSE_S if self._suspects else max(self.pause_s, REST_FACTOR * cost_s)
+        if self._runaway and not self._suspects:
+            pause_s = RUNAWAY_PAUSE_S
         self._retry_s = time.monotonic() + pause_s
         self.pause_s = min(2 * self.pause_s, LONGEST_PAUSE_S)
         while (
-            time.monotonic() < self._retry_s
-            or host.compaction.running
+            time.monotonic() < max(self._retry_s, self._hold_s)
+            or host.compaction.reads_state
             or host.repair.record.replacement
             or service in host.repair.damaged
         ):
-            if self._is_too_long and self._supervisor.majority_serves(service):
+            if self._runaway and not host.compaction.reads_state:
+                self._free_state()
+            if time.monotonic() < self._hold_s and self.report.held_at != self._hold:
+                self._update(held_at=self._hold)
+                host.links.send_report()
+            self._update(overgrown=self._is_too_long)
+            gives_up = self._is_too_long or self._runaway is TookTooLong
+            if gives_up and self._supervisor.majority_serves(service):
                 host.repair.report(service, f"it has been stalled too long: {self.report.reason}")
             await asyncio.sleep(FIRST_PAUSE_S)
-        self._failure, self._is_open = None, True
+        self._failure, self._runaway, self._is_open = None, None, True
 
     def _note_failure(self, replay: Replay, error: Exception) -> None:
-        command = self.report.command
-        if replay.suspects or int(command.partition(".")[0] or 0) not in replay.unsettled:
+        command, reason = self.report.command, describe(error)
+        repeats = reason == self.report.reason and self._failing_slot in replay.unsettled
+        if replay.suspects or not repeats:
             command = replay.command
             if not replay.suspects and self.report.attempts > 1:
                 self._suspects = replay.unsettled
-        if (reason := describe(error), command) != (self.report.reason, self.report.command):
+        if isinstance(error, Runaway):
+            self.ran_away(error, replay.slot)
+        if (reason, command) != (self.report.reason, self.report.command):
             self._update(reason=reason, command=command)
             log_failure("still stalled", self.report, error)
+
+    @property
+    def _failing_slot(self) -> Slot:
+        return int(self.report.command.partition(".")[0] or 0)
 
     async def _attempt(self, replay: Replay, slot: Slot | None) -> None:
         supervisor = self._supervisor
@@ -205,6 +249,8 @@ class StalledService:
         while (entries := await self._thread.run_async(partial(next, chunks, None))) is not None:
             await self._drive(chain(replay.apply(entries), replay.settle()))
             self._update(replayed=replay.slot)
+            if replay.slot >= self._failing_slot:  # it must no longer be skipped
+                self._update(command="")
             if replay.suspects and replay.slot >= replay.suspects.stop:
                 break
         self._check()
@@ -228,7 +274,8 @@ class StalledService:
 
     def _free_state(self) -> None:
         """Empty a machine in memory, because two of its states may not fit."""
-        if self._garbage_s >= GARBAGE_S:
+        in_memory = self._supervisor.replay(self.name).working_directory is None
+        if in_memory and self._garbage_s >= GARBAGE_S:
             self._machine.restore(self._supervisor.multiplexer.initial(self.name))
             gc.collect_discarded_state()
             self._garbage_s = 0.0
@@ -264,25 +311,27 @@ class StalledService:
     # -- snapshots --
 
     def save(self, directory: str | None) -> Iterator[bytes]:
-        """Return the backlog, for a checkpoint in `directory` or for a peer.  Raises OSError."""
-        host, supervisor = self._host, self._supervisor
-        if directory is None and max(host.known, host.application.level) < BACKLOG_LEVEL:
-            raise OSError(f"{self.report.service} is stalled, which older members cannot take over")
+        """Return the backlog, for a checkpoint in `directory` or else with its files."""
+        supervisor = self._supervisor
+        supervisor.backlog_in_snapshot = True
         shared = b"" if self.shared is None else self.shared.save()
         chunks = self._chunks(supervisor.base, supervisor.history.after(0), shared, directory)
         mark("stall.backlog-saved")
         copies = directory is None and bool(supervisor.replay(self.name).working_directory)
         if copies:
             self.fail(_Interrupted())
-        return self._in_background(chunks, copies)
+        return self._in_background(chunks, self.report.attempts if copies else None)
 
-    def _in_background(self, chunks: Iterator[bytes], copies_files: bool) -> Iterator[bytes]:
-        while copies_files and self._is_open:
+    def _in_background(self, chunks: Iterator[bytes], attempt: int | None) -> Iterator[bytes]:
+        """Read `chunks` in a thread.  If they copy the files, do so after the given `attempt`."""
+        while attempt == self.report.attempts and self._is_open:
             yield b""
         while True:
             job = self._host.compaction.io_thread.submit(partial(_read_some, chunks))
             while not job.wait(0):
                 yield b""
+            if attempt not in (None, self.report.attempts):
+                raise OSError(f"the files of {self.report.service} have changed during the copy")
             if isinstance(job.error, snapshots.SnapshotError):
                 self._host.repair.report(self.report.service, str(job.error))
             if not job.result():

@@ -17,6 +17,8 @@ from comitia.machines.multiplexer import Multiplexer
 CHUNK_BYTES, CHUNK_ENTRIES = 1 << 20, 1000
 SKIP_TAG: Final = b"\xc1skip "
 """Begins a `Skip` in the log.  It is no batch, so it is independent of every state machine."""
+HOLD_TAG: Final = b"\xc1hold "
+"""Begins the value that precedes it: see `skipping`."""
 
 
 class Calls(msgspec.Struct, array_like=True, tag=0):

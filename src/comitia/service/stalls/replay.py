@@ -16,6 +16,7 @@ from comitia.machines.state_machine import Command, CommandSkipper
 from comitia.node.storage import datadir
 from comitia.service.stalls.backlog import BASE, Backlog
 from comitia.service.stalls.journal import Calls, Entry, Forget
+from comitia.service.stalls.runaway import MemoryGuard
 
 SKIPPED = Failure("ERR an operator has skipped this command")
 
@@ -109,9 +110,11 @@ class Replay:
     ) -> Iterator[bool]:
         self._machine.apply((), calls.time_ms, calls.batch[0])  # no command is to blame for this
         yield from self.settle()
+        memory = MemoryGuard()
         for index, command in enumerate(commands, first):
             self.command = f"{calls.slot}.{index}"
             self._apply_run(calls, index, [command])
+            memory.check()
             yield from self.settle()
             self.command = ""
             yield False

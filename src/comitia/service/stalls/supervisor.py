@@ -6,26 +6,28 @@ import asyncio
 import contextlib
 import math
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING
 
 import msgspec
 
-from comitia.kernel import DecodeError, Slot
+from comitia.kernel import NodeId, Slot
 from comitia.kernel.coverage_marks import mark
 from comitia.machines import quota_baseline
 from comitia.machines.cluster_state import SharedState, SharedStateOwner, UnsupportedLevel
 from comitia.machines.file_owner import FileError
 from comitia.machines.multiplexer import Multiplexer, Supervision, services_of
+from comitia.machines.state_machine import Command
 from comitia.node.clocks import wall_ms
 from comitia.node.stall_report import Stall
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.service.contents.tasks import Tasks
 from comitia.service.stalls.backlog import MAGIC, Backlog
 from comitia.service.stalls.catch_up import StalledService, describe, log_failure
-from comitia.service.stalls.journal import SKIP_TAG, Forget, History, Skip
+from comitia.service.stalls.journal import HOLD_TAG, SKIP_TAG, Forget, History, Skip
 from comitia.service.stalls.replay import Replay
+from comitia.service.stalls.runaway import Runaway
 from comitia.service.stalls.stand_in import StandIn
 from comitia.system import time
 from comitia.system.logging import Logger
@@ -38,7 +40,9 @@ LONGEST_DELAY_S = 2.0
 """A slow machine may pause the delivery to all for this long; then it falls behind alone."""
 RELAPSE_S = 10.0
 """A machine that fails again within this time continues with its earlier pause."""
-SKIP_TIMEOUT_S, POLL_S = 10.0, 0.05
+BACKLOG_LEVEL = 4
+"""The feature level from which members can read a backlog."""
+OVERGROWN = "{} takes no writes: it is stalled at n{}, which holds too many unapplied commands"
 UNAVAILABLE = "{} is stalled at this member; try again, or ask another member"
 
 log = Logger("comitia.stalls")
@@ -49,7 +53,7 @@ class Behind(FileError):
 
 
 class Supervisor(Supervision):
-    """Supervises a multiplexer.  Without `attach`, as in a rescue, every failure is raised."""
+    """Supervises a multiplexer.  Without `attach`, every failure is raised."""
 
     def __init__(self, service: ReplicatedService, multiplexer: Multiplexer) -> None:
         self._service, self.multiplexer, self.files = service, multiplexer, service.files
@@ -60,6 +64,9 @@ class Supervisor(Supervision):
         self.history = History()
         self.base: Slot = 0
         """The slot of the newest snapshot, after which the `history` begins."""
+        self.backlog_in_snapshot = False
+        """Whether a backlog was written or read since the last `rebase`."""
+        self._with_backlog: set[Slot] = set()
         self._host: Host | None = None
         self._until_start: list[Callable[[], object]] | None = []  # a thread loads the state
         self._resumed: dict[bytes, tuple[float, float]] = {}  # when, and after which pause
@@ -114,6 +121,15 @@ class Supervisor(Supervision):
         """Stall `service` between two batches.  Any thread may call this."""
         self._call_soon(lambda: self._stall(self._names[service], error))
 
+    def reply_failed(self, commands: Sequence[Command], error: Exception) -> None:
+        """Stall the service whose front end has failed to handle the replies to `commands`."""
+        if not commands:
+            raise error
+        service = self._service.gate.service_of(commands[0])
+        # At once, or the client would take the next reply for this one.
+        self._service.gate.add("stall", service, UNAVAILABLE.format(service))
+        self.stall_soon(service, error)
+
     def _stall(
         self, name: bytes, error: BaseException, sound_at: Slot | None = None
     ) -> StalledService:
@@ -129,6 +145,8 @@ class Supervisor(Supervision):
         if time.monotonic() < resumed_s + RELAPSE_S:
             new.pause_s = pause_s
         self.stalled = {**self.stalled, service: new}
+        if sound_at is None:
+            self.host.compaction.abort_copy()
         self.multiplexer.route(name, StandIn(new.shared, new.save))
         if self._until_start is None:
             self._announce()
@@ -179,17 +197,40 @@ class Supervisor(Supervision):
 
     def majority_serves(self, service: str) -> bool:
         """Return whether a majority has the results of all commands in this member's snapshot."""
+        return self._is_served(service, self.base)
+
+    def _is_served(self, service: str, slot: Slot) -> bool:
         host, voters = self.host, self.host.view.voters
         reports = [host.links.reports[id] for id in voters if id in host.reachable]
-        sound = [each for each in reports if each.serves(service) and each.committed >= self.base]
-        return len(sound) > len(voters) // 2
+        sound = [each for each in reports if each.serves(service) and each.committed >= slot]
+        here = host.id in voters and service not in self._service.gate.closed
+        return len(sound) + here > len(voters) // 2
+
+    def overgrown(self) -> dict[str, str]:
+        """Return the services whose writes would fill the disks of stalled peers, with reasons."""
+        host, found = self.host, {}
+        for id, report in host.links.reports.items():
+            for stall in report.stalled:
+                name = stall.service
+                if stall.overgrown and id in host.reachable and not self._is_served(name, 0):
+                    found[name] = OVERGROWN.format(name, id)
+        return found
+
+    def may_send_snapshot(self, peer: NodeId) -> bool:
+        """Return False if the snapshot may have a backlog, which `peer` cannot read."""
+        report = self.host.links.reports.get(peer)
+        if report is not None and report.knows >= BACKLOG_LEVEL:
+            return True
+        return self.host.snapshot_slot not in self._with_backlog
 
     # -- see `Supervision` --
 
     def failed(self, name: bytes, error: Exception) -> None:
         if self._host is None or isinstance(error, UnsupportedLevel) or self._service.is_replying:
             raise error
-        self._stall(name, error)
+        stalled = self._stall(name, error)
+        if isinstance(error, Runaway):
+            stalled.ran_away(error, self._service.slot)
 
     def failed_aside(self, name: bytes, error: Exception) -> None:
         if self._host is None:
@@ -209,11 +250,9 @@ class Supervisor(Supervision):
         first = shared = next(chunks, b"")
         chunks = chain((first,), chunks) if first else chunks
         stalled = self.stalled.get(self._services[name])
-        if first.startswith(MAGIC):
+        if first.startswith(MAGIC) and self._host is not None:
             backlog = Backlog(chunks, directory)
-            if self._host is None:
-                self._replay_now(name, backlog)
-                return
+            self.backlog_in_snapshot = True
             mark("stall.backlog-restored")
             shared = backlog.header.shared
             stalled = stalled or self._stall(name, Behind("its snapshot has unapplied commands"))
@@ -221,7 +260,7 @@ class Supervisor(Supervision):
             try:
                 super().restore(multiplexer, name, chunks, directory)
                 return
-            except (DecodeError, SnapshotError, UnsupportedLevel):
+            except (SnapshotError, UnsupportedLevel):
                 raise  # they concern the snapshot, and so all services
             except Exception as error:
                 if self._host is None:
@@ -232,39 +271,25 @@ class Supervisor(Supervision):
         if stalled.shared is not None:
             stalled.shared.load(shared)
 
-    def _replay_now(self, name: bytes, backlog: Backlog) -> None:
-        replay = self.replay(name)
-        replay.skipped = backlog.header.skipped
-        replay.restore(backlog)
-        for entries in backlog.entries(0):
-            for waits in chain(replay.apply(entries), replay.settle()):
-                if waits:
-                    time.sleep(POLL_S)
-
     def rebase(self, slot: Slot) -> None:
         """Note that the snapshot of `slot` is the newest on disk."""
         self.base = slot
         self.history.drop(slot)
+        self._with_backlog = {s for s in self._with_backlog if self.host.snapshot_slot <= s < slot}
+        if self.backlog_in_snapshot:
+            self.backlog_in_snapshot = False
+            self._with_backlog.add(slot)
+            if not self.stalled:
+                self.host.file_snapshots.request_checkpoint()
 
     # -- skipping a command --
 
-    async def skip(self, service: str, command: str, propose: Callable[[bytes], None]) -> None:
-        """See `Application.skip_command`."""
-        host, view = self.host, self.host.view
-        reports = {id: host.links.reports[id] for id in host.reachable} | {host.id: host.report()}
-        for id in (host.id, *view.voters, *view.learners):
-            if id not in reports:
-                raise ValueError(f"n{id} does not answer, and may have executed the command")
-            failing = [each.command for each in reports[id].stalled if each.service == service]
-            if not command or failing != [command]:
-                raise ValueError(f"{service} does not fail at command {command} at n{id}")
-        if view.leader != host.id:
-            raise ValueError("only the leader can propose that a command is skipped")
-        name, stalled = self._names[service], self.stalled[service]
-        propose(SKIP_TAG + msgspec.msgpack.encode((name, command)))
-        async with asyncio.timeout(SKIP_TIMEOUT_S):
-            while stalled.last_skipped != command:
-                await asyncio.sleep(POLL_S)
+    def apply_hold(self, slot: Slot, value: bytes) -> None:
+        """Handle a decided value that begins with `HOLD_TAG`."""
+        name, command = msgspec.msgpack.decode(value[len(HOLD_TAG) :], type=tuple[bytes, str])
+        stalled = self.stalled.get(self._services[name])
+        if stalled is not None and stalled.report.command == command:
+            stalled.hold(slot)
 
     def apply_skip(self, slot: Slot, value: bytes) -> None:
         """Handle a decided value that begins with `SKIP_TAG`."""

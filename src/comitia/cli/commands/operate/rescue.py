@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from comitia.cli.support.backup_report import print_next_steps, print_plan
+from comitia.cli.support.backup_report import print_next_steps, print_plan, without_option
 from comitia.cli.support.confirm import confirm, yes_option
 from comitia.cli.support.logs import log_errors_only
 from comitia.cli.support.object_loader import protocol_named
@@ -32,9 +32,15 @@ from comitia.cli.support.object_loader import protocol_named
     help="The number of nodes of the new cluster.  [default: as in the old one]",
 )
 @click.option("--cluster", help="The new cluster's name, to which a random suffix is added.")
+@without_option
 @yes_option
 def command(
-    folders: tuple[Path, ...], data: Path, nodes: int | None, cluster: str | None, yes: bool
+    folders: tuple[Path, ...],
+    data: Path,
+    nodes: int | None,
+    cluster: str | None,
+    without: tuple[str, ...],
+    yes: bool,
 ) -> None:
     """Rebuild a cluster that lost a majority of its disks.
 
@@ -53,7 +59,7 @@ def command(
     with read_surviving_data(folders, data.absolute().parent, protocol_named) as surviving:
         click.echo("\n".join(surviving.lines()))
         old, size = surviving.identity.cluster, nodes or len(surviving.voters)
-        new = new_cluster(cluster or old, surviving.protocol, size, data)
+        new = new_cluster(cluster or old, surviving.protocol, size, data)._replace(without=without)
         print_plan(new, old, lost=True)
         confirm(yes)
         surviving.rebuild(new)

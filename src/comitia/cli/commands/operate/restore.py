@@ -7,7 +7,12 @@ from typing import Literal
 
 import click
 
-from comitia.cli.support.backup_report import print_next_steps, print_plan, print_summary
+from comitia.cli.support.backup_report import (
+    print_next_steps,
+    print_plan,
+    print_summary,
+    without_option,
+)
 from comitia.cli.support.confirm import confirm, yes_option
 from comitia.cli.support.logs import log_errors_only
 from comitia.cli.support.node_options import output_option
@@ -44,6 +49,7 @@ from comitia.cli.support.store_options import STORES, check_store
     help="Abandon the old cluster: its nodes stop serving when they reach the new one.",
 )  # fmt: skip
 @click.option("--dry-run", is_flag=True, help="Only verify FILE, and show what it contains.")
+@without_option
 @yes_option
 @output_option
 def command(
@@ -54,6 +60,7 @@ def command(
     protocol: str | None,
     store: Literal["memory", "disk"] | None,
     lost: bool,
+    without: tuple[str, ...],
     dry_run: bool,
     yes: bool,
     output: str,
@@ -81,6 +88,7 @@ def command(
             return
         size = nodes or len(header.voters)
         new = restore.new_cluster(cluster or header.cluster, chosen, size, data, store)
+        new = new._replace(without=without)
         click.echo("\n".join(summary.lines()), err=output == "json")
         print_plan(new, header.cluster, lost=lost, err=True)
         confirm(yes, err=True)

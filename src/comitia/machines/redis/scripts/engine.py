@@ -361,7 +361,7 @@ class LuaEngine:
         except CommandError as refusal:
             reply = refusal.failure
         except BaseException as error:  # keep it for `_finish`: the script could catch it
-            self._host_error = error
+            self._host_error, self._budget = error, 0
             raise
         if type(reply) is int or (type(reply) is bytes and len(reply) < SMALL):
             return reply
