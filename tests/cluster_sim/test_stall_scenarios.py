@@ -503,6 +503,8 @@ def test_only_a_peer_that_can_read_a_backlog_gets_one(simulated):
             await reboot(cluster, 1)
             await asyncio.sleep(2)
             assert receivers() == [2]
+            host_of(cluster, 1).compaction._is_needed = lambda: True  # as for a peer that lags
+            await call(cluster, REDIS, [1], "put", KEY, RIGHT)
         await until(lambda: receivers() == [2, 3])
 
     run(simulated, scenario)

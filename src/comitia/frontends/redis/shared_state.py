@@ -173,9 +173,9 @@ class ServerState(Listener[ClientState]):
         return ReplicationView(self._cluster, here)
 
     def refuse_more(self, tight: bool) -> None:
-        """Record whether memory is full (`tight`).
+        """Record whether memory is full (`tight`), and whether a member lacks Lua.
 
-        While it is full, commands that need more memory are rejected with an OOM error.
+        While memory is full, commands that need more memory are rejected with an OOM error.
         """
         no_scripts = self._lua_refusal()
         if (tight, no_scripts) != (self.out_of_memory, self.no_scripts):

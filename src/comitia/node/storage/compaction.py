@@ -261,6 +261,11 @@ class Compaction:
         elif host.applied > host.snapshot_slot and time.monotonic() >= self._not_before_s:
             self.begin(brisk=early or (self.early and not self.taken))
 
+    def cut_now(self) -> None:
+        """Keep no log before the newest snapshot: a lagging member cannot use the older one."""
+        if self._taken is not None:
+            self._cut(self._taken)
+
     def _cut(self, request: Compact) -> None:
         """Let the node drop the log before the snapshot that was taken last."""
         self._host.request(request)

@@ -221,7 +221,11 @@ class Supervisor(Supervision):
         report = self.host.links.reports.get(peer)
         if report is not None and report.knows >= BACKLOG_LEVEL:
             return True
-        return self.host.snapshot_slot not in self._with_backlog
+        if self.host.snapshot_slot not in self._with_backlog:
+            return True
+        if self.base not in self._with_backlog:
+            self._call_soon(self.host.compaction.cut_now)
+        return False
 
     # -- see `Supervision` --
 
