@@ -10,7 +10,8 @@ from comitia.service.stalls import runaway
 if __name__ == "__main__":
     for table in machine._BOUNDS:
         table[b"INCRBYFLOAT"] = lambda db, args: 1 / 0, 3, 3
-    runaway.LONGEST_S, runaway.memory_limit = 1.0, lambda: 300 << 20
+    runaway.LONGEST_S = float(os.environ.get("LONGEST_S", runaway.LONGEST_S))
+    runaway.memory_limit = lambda: 300 << 20
     if "NO_CHECKPOINTS" in os.environ:
         FileSnapshots.request_checkpoint = lambda self: None
     main()

@@ -1,6 +1,8 @@
 """An operator follows the alarm past a command that fails at every real member."""
 
 import contextlib
+import http.client
+import json
 import re
 import socket
 import subprocess
@@ -85,10 +87,27 @@ RUNAWAYS = {
 
 
 @pytest.mark.parametrize("cause", RUNAWAYS)
-def test_a_script_that_would_end_or_block_every_member_stalls_only_redis(tmp_path, cause):
+def test_a_script_that_would_end_or_block_every_member_stalls_only_redis(
+    tmp_path, monkeypatch, cause
+):
+    if cause != "more memory":
+        monkeypatch.setenv("LONGEST_S", "1")
     with running(tmp_path, 1) as cluster:
         follow(cluster, poison(cluster, b'EVAL "%b" 0' % RUNAWAYS[cause], cause))
         assert request_at(cluster, REDIS, [1], "execute", b"DBSIZE") == 1
+
+
+def test_a_transaction_that_would_end_every_member_stalls_only_etcd(tmp_path):
+    everything = {"request_range": {"key": "AA==", "range_end": "AA=="}}
+    body = {"success": [{"request_put": {"key": "YQ=="}}, *[everything] * 120]}
+    with running(tmp_path, 1) as cluster:
+        for key in range(10):
+            request_at(cluster, ETCD, [1], "put", b"%d" % key, bytes(900_000))
+        client = http.client.HTTPConnection("127.0.0.1", cluster.door("etcd", 1))
+        with contextlib.closing(client):
+            client.request("POST", "/v3/kv/txn", json.dumps(body))
+            wait(lambda: "comitia skip etcd" in str(cluster.status(1)), "the alarm")
+        assert request_at(cluster, REDIS, [1], "get", KEY) == RIGHT
 
 
 def test_a_rescue_passes_a_failing_command_only_as_the_operator_has_decided(tmp_path, monkeypatch):

@@ -20,8 +20,8 @@ LONGEST_S = 60.0
 HARMLESS_BYTES = 64 << 20
 """Beyond this, a batch may take two thirds of the memory that was free before it."""
 
-_COMMANDS = "comitia.machines.redis.commands."
-"""No caller of these hides an exception.  Other services bound the work of each request."""
+_COMMANDS = "comitia.machines.redis.commands.", "comitia.machines.etcd.transactions"
+"""These let a request multiply its work, and none of their callers hides an exception."""
 _LUA = "comitia.machines.redis.scripts."
 _CALLERS = "comitia.machines.multiplexer", "comitia.service.stalls.replay"
 
