@@ -201,3 +201,43 @@ def test_wrong_passwords_lock_an_address_out_of_one_service_only(simulated):
         assert await first_line(cluster, "redis", 1, b"AUTH ops secret\r\n") == b"+OK\r\n"
 
     simulated(scenario, seeds=1)
+
+
+def test_sentinel_names_no_member_whose_redis_is_unavailable(simulated):
+    async def scenario(cluster):
+        leader, *others = await roles(cluster)
+        await close(cluster, leader, "redis")
+        for id in others:  # so the leader stays
+            await close(cluster, id, "sql")
+        await asyncio.sleep(2)
+        address = cluster.address("redis", min(others))
+        for id in others:
+            ask = redis_at(cluster, id).execute
+            master = await ask(b"SENTINEL", b"get-master-addr-by-name", b"mymaster")
+            assert master == [address.host.encode(), b"%d" % address.port]
+            assert len(await ask(b"SENTINEL", b"replicas", b"mymaster")) == 1
+        for id in cluster.ids:
+            await close(cluster, id)
+
+    simulated(scenario, seeds=1)
+
+
+def test_a_member_that_is_cut_off_creates_no_watch_with_revoked_permissions(simulated):
+    async def scenario(cluster):
+        leader, id, _ = await roles(cluster)
+        root, user = etcd_at(cluster, leader), etcd_at(cluster, id)
+        await root.call("auth/role/add", name="root")
+        for name in ("root", "user"):
+            await root.call("auth/user/add", name=name, password="secret")
+            await root.call("auth/user/grant", user=name, role="root")
+        await root.call("auth/enable")
+        for name, client in {"root": root, "user": user}.items():
+            reply = await client.call("auth/authenticate", name=name, password="secret")
+            client.token = reply["token"]
+        with cluster.isolate(id):
+            await root.call("auth/user/revoke", name="user", role="root")
+            with pytest.raises(RequestRefused, match="no connection available"):
+                await anext(user.stream("watch", 60, create_request={"key": "AA=="}))
+        await root.call("auth/disable")
+
+    simulated(scenario, seeds=1)

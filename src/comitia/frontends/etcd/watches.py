@@ -20,6 +20,7 @@ from itertools import chain, islice
 from operator import attrgetter, itemgetter
 
 from comitia.frontends.etcd.call import RpcCall, Spawn
+from comitia.frontends.etcd.command_submission import NOT_SENT
 from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.frontends.etcd.watch_events import EventBatch, EventsByGroup, Watch, WatchIndex
 from comitia.kernel.coverage_marks import mark
@@ -32,6 +33,7 @@ from comitia.machines.etcd.users import READ
 from comitia.machines.varints import delimited, number
 from comitia.service.change_stream import ChangeStream
 from comitia.service.machine_backend import MachineBackend
+from comitia.service.outcome import FailedOutcomes
 from comitia.system import time
 from comitia.wire.etcd.protobuf import Values
 
@@ -86,10 +88,12 @@ class WatchStream:
         call.keep_open(self._close)
         if call.credentials:  # this member may not know the user, or its permissions, yet
             self._held = []
-            watches.backend.sync(lambda _: self._release())
+            watches.backend.sync(self._release)
 
-    def _release(self) -> None:
+    def _release(self, synced: object) -> None:
         held, self._held = self._held or [], None
+        if type(synced) is FailedOutcomes:  # the permissions here may be outdated
+            self.call.end(NOT_SENT)
         for request in held:
             self._handle(request)
 
