@@ -71,6 +71,20 @@ def test_a_job_may_wait_for_an_older_one_but_later_reads_hide_no_hang(monitor, b
         assert monitor.check().blocked_checks
 
 
+def test_a_chain_of_overlapping_reads_hides_no_hang(monitor, begin):
+    reads, _ = [begin(essential=False)], begin()
+
+    def next_read_overlaps():
+        reads.append(begin(essential=False))
+        for _ in range(3):
+            for step in reads[-2:]:
+                step()
+            standstill = monitor.check()
+        return standstill.blocked_checks
+
+    assert any(next_read_overlaps() > 5 for _ in range(50))
+
+
 def test_a_read_may_wait_for_its_client(monitor, begin):
     begin(essential=False)
     assert {monitor.check() for _ in range(30)} == {Standstill()}

@@ -75,6 +75,7 @@ class MemberConnection:
         if self._engine is not None:
             before_s = time.thread_time()
             self._engine.check_files()
+            self._engine.check_memory()
             pause_s = CHECK_PART * (time.thread_time() - before_s)
             self._busy_pause_s = min(max(pause_s, BUSY_CHECK_S), CHECK_S)
             if self._checked_s >= self._heartbeat_s + CHECK_S:  # each one counts as that long

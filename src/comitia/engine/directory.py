@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import os
 import re
@@ -19,11 +20,36 @@ COPIED_SUFFIXES = SUFFIX, WAL_SUFFIX, SUFFIX + CHECKSUMS, f"{SUFFIX}{JOURNAL}1"
 DATABASE_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
 """Names have no capitals, because some file systems would take two of them for one file."""
 LOCK_TIMEOUT_S = 30.0
+RESERVE_FILE = "reserve"
 
 
 def reserve_bytes(directory: Path) -> int:
     """Return the free space below which a disk is low."""
-    return disk.reserve_of(disk.total_bytes(directory))
+    least, usual = _reserve_range(directory)
+    if least == usual:
+        return usual
+    try:
+        recorded = int((directory / RESERVE_FILE).read_bytes())
+    except (OSError, ValueError):
+        recorded = least if database_files(directory) else usual
+    return min(max(recorded, least), usual)
+
+
+def record_reserve(directory: Path) -> None:
+    """Raise the reserve of a small disk toward the usual one, but to at most half of what is free.
+
+    Earlier versions let databases fill all but a twentieth of it, and those must stay writable.
+    """
+    least, usual = _reserve_range(directory)
+    if least < usual:
+        reserve = max(reserve_bytes(directory), min(disk.free_bytes(directory) // 2, usual))
+        with contextlib.suppress(OSError):  # a full disk is low by any reserve
+            (directory / RESERVE_FILE).write_text(str(reserve))
+
+
+def _reserve_range(directory: Path) -> tuple[int, int]:
+    usual = disk.reserve_of(total := disk.total_bytes(directory))
+    return min(total // disk.RESERVE_PART, usual), usual
 
 
 def lock(directory: Path) -> int:

@@ -70,6 +70,11 @@ class BaseExecutor:
         """Open the database, and return its executor."""
         raise NotImplementedError
 
+    @classmethod
+    def max_resident_bytes(cls) -> int:
+        """Return the memory beyond which the engine's process ends, or 0 for no limit."""
+        return 0
+
     def apply(self, commands: Sequence[EngineCommand]) -> list[Any]:
         """Advance the database to the last of `commands`, and return a result for each."""
         raise NotImplementedError

@@ -45,6 +45,8 @@ from comitia.engine.scheduler import Job, Pool, Scheduler
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileDamaged, FileError
 from comitia.system import disk
+from comitia.system.memory_limit import trim_heap
+from comitia.system.process_usage import resident_bytes
 from comitia.system.watchdog import JobMonitor
 
 READER_THREADS = 32
@@ -77,6 +79,8 @@ class Engine:
     def _start(self, executor: str) -> None:
         self.executor_class: type[BaseExecutor] = pkgutil.resolve_name(executor)
         self._lock_fd = directory.lock(self.directory)
+        self._max_resident_bytes = self.executor_class.max_resident_bytes()
+        directory.record_reserve(self.directory)
 
     def pool(self, size: int, path: Path, essential: bool = True) -> Callable[[Job], object]:
         """Return a function that runs jobs about `path` on up to `size` threads, oldest first.
@@ -132,6 +136,18 @@ class Engine:
         else:
             assert isinstance(message, Open), message
             self._writers[message.database] = DatabaseWriter(self, message)
+
+    def check_memory(self) -> None:
+        """Stop if the engine's own process exceeds its limit, although requests have a budget.
+
+        The kernel would act later, and in a container it may kill the member as well.
+        """
+        limit = 0 if self._failed else self._max_resident_bytes
+        if limit and resident_bytes(os.getpid()) > limit:
+            trim_heap()
+            if resident_bytes(os.getpid()) > limit:
+                cause = f"the engine has exceeded its {limit >> 20} MiB of memory"
+                self.fail(self.directory, OSError(cause))
 
     def check_files(self) -> None:
         """Report the size of the files if it has changed, and stop if one was removed."""

@@ -15,6 +15,7 @@ from comitia.system import seams
 
 MIN_RESERVE, MAX_RESERVE = 128 << 20, 256 << 20
 """The first covers the log's growth between two snapshots, its next segment, and a journal."""
+RESERVE_PART = 20
 SIMULATED_BYTES = 100 << 30
 
 
@@ -55,7 +56,7 @@ def total_bytes(directory: Path) -> int:
 
 def reserve_of(total: int) -> int:
     """Return the space that clients must leave free on a disk of `total` bytes, for the log."""
-    return min(max(total // 20, MIN_RESERVE), MAX_RESERVE, total // 3)
+    return min(max(total // RESERVE_PART, MIN_RESERVE), MAX_RESERVE, total // 3)
 
 
 def drop_cached(path: Path) -> None:

@@ -45,7 +45,8 @@ class _Sample:
     io: bytes | None = None
     processor_at_io_ns: int = 0
     checks: int = 0
-    blocked_checks: int = 0
+    idle_checks: int = 0
+    blocked_checks: int = 0  # the idle checks that no other job explains
 
 
 class JobMonitor:
@@ -66,12 +67,11 @@ class JobMonitor:
         running = self.running.copy()
         self._samples = {id: self._sample(id, entry) for id, entry in running.items()}
         # A job may wait for a lock, but only for one of a job that ran when the wait began.
-        advancing = [each.checks for each in self._samples.values() if not each.blocked_checks]
+        advancing = [each.checks for each in self._samples.values() if not each.idle_checks]
         oldest = max(advancing, default=0)
         essential = [self._samples[id] for id, entry in running.items() if entry[1]]
         for each in essential:
-            if each.blocked_checks < oldest:
-                each.blocked_checks = 0
+            each.blocked_checks = 0 if each.idle_checks < oldest else each.blocked_checks + 1
         return Standstill(
             max((each.blocked_checks for each in essential), default=0),
             max((e.processor_ns - e.processor_at_io_ns for e in essential), default=0) / 1e9,
@@ -83,7 +83,7 @@ class JobMonitor:
             sample = _Sample(job)
         used_ns, io = _thread_time_ns(thread), _thread_io(thread) if job[1] else None
         sample.checks += 1
-        sample.blocked_checks = sample.blocked_checks + 1 if used_ns == sample.processor_ns else 0
+        sample.idle_checks = sample.idle_checks + 1 if used_ns == sample.processor_ns else 0
         if io is None or io != sample.io:
             sample.io, sample.processor_at_io_ns = io, used_ns
         sample.processor_ns = used_ns
@@ -93,7 +93,8 @@ class JobMonitor:
 class Watchdog:
     """Decides whether a child process hangs.  One watchdog serves all successors of that child."""
 
-    def __init__(self) -> None:
+    def __init__(self, expects_heartbeats: bool = True) -> None:
+        self._expects_heartbeats = expects_heartbeats
         self._factor, self._good_checks = 1, 0
         self.watch(0)
 
@@ -116,7 +117,7 @@ class Watchdog:
             hang = f"it has made no progress for {blocked * CHECK_S:.0f} s"
         elif self.standstill.spinning_s >= self._factor * SPINNING_S:
             hang = f"it has computed for {self.standstill.spinning_s:.0f} s without progress"
-        elif self.silent_checks >= self._factor * SILENT_CHECKS:
+        elif self._expects_heartbeats and self.silent_checks >= self._factor * SILENT_CHECKS:
             hang = f"it has not answered for {self.silent_checks * CHECK_S:.0f} s"
         else:
             advances = not any(self.standstill) and self.silent_checks < BLOCKED_CHECKS

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -115,3 +116,16 @@ def test_the_functions_of_many_databases_share_the_memory_of_a_sandbox() -> None
             assert resident_bytes(process._process.pid) < sandbox.PROCESS_BYTES
     finally:
         process.close()
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has the counters")
+@pytest.mark.parametrize("size", [1, 5_000_000])
+def test_a_sandbox_that_hangs_is_killed(monkeypatch: pytest.MonkeyPatch, size: int) -> None:
+    monkeypatch.setattr(sandbox, "CHECK_S", 0.01)
+    monkeypatch.setattr(sandbox, "SEND_S", 1)
+    process = sandbox.Sandbox()
+    process._process.send_signal(signal.SIGSTOP)
+    with pytest.raises(sandbox.CouchError, match="try again"):
+        process.run(sandbox.Task("select", b"{}", [bytes(size)]))
+    assert process._process.returncode == -signal.SIGKILL

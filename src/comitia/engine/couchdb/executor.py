@@ -12,6 +12,7 @@ from comitia.engine.checksummed_database import ChecksummedDatabase
 from comitia.engine.couchdb import blobs
 from comitia.engine.couchdb import messages as m
 from comitia.engine.couchdb.machine import NO_JAVASCRIPT
+from comitia.engine.couchdb.read_budget import ReadBudget
 from comitia.engine.couchdb.reads import answer
 from comitia.engine.couchdb.sandbox import has_javascript
 from comitia.engine.couchdb.snapshot_reader import SnapshotReader
@@ -21,6 +22,7 @@ from comitia.engine.couchdb.validation import validators
 from comitia.engine.database import Database
 from comitia.engine.executor import Call, Executor
 from comitia.engine.messages import EngineCommand
+from comitia.system.memory_limit import engine_share, memory_limit
 from comitia.wire.couchdb.documents import DESIGN, USERS
 from comitia.wire.couchdb.errors import CouchError, ErrorFields
 
@@ -30,6 +32,8 @@ SWEEP_PAGES: Final = 2000
 ABANDONED_MS: Final = 3_600_000
 """A sweep removes an upload that has not grown for this long."""
 EPOCH_DIGITS: Final = 12
+READ_SHARES, PROCESS_SHARES = 3, 5
+"""The memory of all reads and of the whole engine, in units of `engine_share`."""
 
 _decode_command = msgspec.msgpack.Decoder(m.AnyCommand).decode
 _decode_read = msgspec.msgpack.Decoder(m.AnyRead).decode
@@ -43,7 +47,8 @@ class CouchExecutor(Executor):
         self._sql = database.writer.execute
         if not database.writer.table_exists("main", "dbs"):
             self._sql(f"BEGIN; {SCHEMA} COMMIT")
-        self._reader = SnapshotReader(database)
+        budget = ReadBudget(READ_SHARES * engine_share(memory_limit()))
+        self._reader = SnapshotReader(database, budget)
         self._swept = False
         self._unvalidated: set[int] = set()  # the databases whose validation cannot run here
         self._changed_designs: set[int] = set()
@@ -64,6 +69,10 @@ class CouchExecutor(Executor):
     def alarms(self) -> dict[str, str]:
         advice = "writes that validate_doc_update must check are refused: pip install 'comitia[js]'"
         return {NO_JAVASCRIPT: advice} if self._unvalidated else {}
+
+    @classmethod
+    def max_resident_bytes(cls) -> int:
+        return PROCESS_SHARES * engine_share(memory_limit())
 
     @classmethod
     def open_database(cls, directory: Path, name: str, options: dict[str, Any]) -> Database:
@@ -91,12 +100,16 @@ class CouchExecutor(Executor):
         return None, result
 
     def read(self, request: Any, call: Call) -> Iterator[Any]:
-        items = answer(self._reader.for_call(call), _decode_read(request))
+        reader = self._reader.for_call(call)
+        items = answer(reader, _decode_read(request))
         try:
             yield None, next(items)
         except CouchError as error:
             yield error.args, None
-        yield from items
+        else:
+            yield from items
+        finally:
+            reader.release()
 
     def close(self) -> None:
         self._reader.sandboxes.close()

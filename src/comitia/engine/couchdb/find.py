@@ -11,6 +11,7 @@ from typing import Annotated, Any, Final, Literal, NamedTuple
 import msgspec
 
 from comitia.engine.couchdb.messages import Find, IdRange, Options
+from comitia.engine.couchdb.read_budget import parsed_bytes
 from comitia.engine.couchdb.rendering import render, render_leaf
 from comitia.engine.couchdb.snapshot_reader import SnapshotReader
 from comitia.engine.couchdb.tables import PAGE_ROWS, Entry
@@ -21,6 +22,8 @@ from comitia.wire.couchdb.json_text import parse_json, to_json
 from comitia.wire.couchdb.selectors import ABSENT, field_path, field_value, sort_key
 
 MAX_SORTED: Final = 100_000
+MATCH_BYTES: Final = 600
+"""The memory of a `Match` in a sort, besides its position."""
 Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 53)]
 
 
@@ -62,7 +65,7 @@ def find(reader: SnapshotReader, read: Find) -> Iterator[bytes]:
     ids, options = _id_range(query.selector, descending), Options(conflicts=query.conflicts)
     matches = _scan(reader, read.db, query, ids, mark[-1] if mark and not paths else None, paths)
     if paths:
-        matches = _sorted(matches, mark, query.skip + query.limit, descending)
+        matches = _sorted(reader, matches, mark, query.skip + query.limit, descending)
     separator = b""
     for match in islice(matches, query.skip, query.skip + query.limit):
         if (text := match.text) is None:
@@ -127,7 +130,7 @@ def _scan(
 
 
 def _sorted(
-    matches: Iterator[Match], mark: list[Any], count: int, descending: bool
+    reader: SnapshotReader, matches: Iterator[Match], mark: list[Any], count: int, descending: bool
 ) -> Iterator[Match]:
     def key(match: Match) -> tuple[Any, ...]:
         return sort_key(match.position)
@@ -136,10 +139,22 @@ def _sorted(
         last = sort_key(mark)
         matches = (m for m in matches if (key(m) < last if descending else key(m) > last))
     choose = heapq.nlargest if descending else heapq.nsmallest
-    chosen = choose(min(count, MAX_SORTED + 1), matches, key=key)
+    count = min(count, MAX_SORTED + 1)
+    chosen = choose(count, _reserving(reader, matches, count), key=key)
     if len(chosen) > MAX_SORTED:
         raise bad_request(f"a sorted query may skip and return {MAX_SORTED:,} documents")
     return iter(chosen)
+
+
+def _reserving(reader: SnapshotReader, matches: Iterator[Match], count: int) -> Iterator[Match]:
+    """Yield `matches`, and reserve the memory for keeping any `count` of them."""
+    largest: list[int] = []
+    total = 0
+    for match in matches:
+        heapq.heappush(largest, size := MATCH_BYTES + parsed_bytes(to_json(match.position)))
+        total += size - (heapq.heappop(largest) if len(largest) > count else 0)
+        reader.reserve(total)
+        yield match
 
 
 def _project(text: bytes, fields: list[str] | str) -> bytes:

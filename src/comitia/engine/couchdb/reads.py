@@ -11,6 +11,7 @@ import msgspec
 from comitia.engine.couchdb import listings, validation
 from comitia.engine.couchdb import messages as m
 from comitia.engine.couchdb.find import find
+from comitia.engine.couchdb.read_budget import COPIES
 from comitia.engine.couchdb.rendering import JSON, as_mime, render, render_local, resolve
 from comitia.engine.couchdb.snapshot_reader import SnapshotReader
 from comitia.engine.couchdb.tables import Entry, Sql, Tables
@@ -184,6 +185,8 @@ def _bulk_get_row(tables: Tables, text: bytes, options: m.Options) -> bytes:
             docs.append(b'{"ok":%b}' % found.json if found else failure(not_found(), str(revision)))
             if (size := size + len(docs[-1])) > MAX_ROW_BYTES:
                 raise too_large(f"the revisions of {id} within one row", MAX_ROW_BYTES)
+            if len(docs) > 1:
+                tables.reserve(COPIES * size)
     except CouchError as error:
         if error.status != 400:  # a replicating client would skip the document for good
             raise

@@ -8,6 +8,7 @@ from urllib.parse import quote
 
 from comitia.engine.couchdb import blobs
 from comitia.engine.couchdb.messages import PIECE_BYTES, Options
+from comitia.engine.couchdb.read_budget import COPIES
 from comitia.engine.couchdb.snapshot_reader import SnapshotReader
 from comitia.engine.couchdb.tables import Entry, Tables
 from comitia.wire.couchdb.documents import Attachment, Revision
@@ -53,8 +54,10 @@ def render(
     if options.attachments or options.atts_since:
         known = max((each[0] for each in dict(history).keys() & options.atts_since), default=0)
         sent = {name: each for name, each in content.attachments.items() if each.revpos > known}
-    if not multipart and sum(each.length for each in sent.values()) > MAX_INLINE_BYTES:
+    inline_bytes = 0 if multipart else sum(each.length for each in sent.values())
+    if inline_bytes > MAX_INLINE_BYTES:
         raise too_large("the attachments within one JSON document", MAX_INLINE_BYTES)
+    tables.reserve(COPIES * (len(content.body) + inline_bytes))
     for name, each in content.attachments.items():
         fields = special.setdefault("_attachments", {})[name] = describe(each)
         if name not in sent:
@@ -88,6 +91,7 @@ def render_local(tables: Tables, id: str) -> bytes:
     row = tables.sql("SELECT number, body FROM locals WHERE db = ? AND id = ?", (tables.db, id)).get
     if row is None:
         raise not_found()
+    tables.reserve(COPIES * len(row[1]))
     return join_objects(to_json({"_id": id, "_rev": f"0-{row[0]}"}), row[1])
 
 

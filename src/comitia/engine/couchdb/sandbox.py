@@ -6,7 +6,9 @@ Either may never end, and a regular expression would hold the engine's interpret
 from __future__ import annotations
 
 import os
+import select
 import socket
+import struct
 import subprocess
 import sys
 import threading
@@ -20,6 +22,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from comitia.system.memory_limit import engine_share, memory_limit
+from comitia.system.watchdog import CHECK_S, Watchdog
 from comitia.wire.couchdb.errors import CouchError, unavailable
 from comitia.wire.couchdb.selectors import compile_selector
 
@@ -30,6 +33,8 @@ MAX_WAITING: Final = 16
 """Fewer than the engine's reader threads, so that reads without users' code always find one."""
 LIMIT_S: Final = 1.0
 """The processor time of one call."""
+SEND_S = 30
+"""A process hangs if it reads nothing of a large task for this long."""
 
 
 class Task(msgspec.Struct, array_like=True):
@@ -63,12 +68,16 @@ class Sandbox:
                 stdin=theirs.fileno(),
                 env={"TZ": "UTC", "PYTHONPATH": os.pathsep.join(sys.path)},
             )
+            ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", SEND_S, 0))
             self._connection = Connection(ours.detach())
+        self._readable = select.poll()
+        self._readable.register(self._connection, select.POLLIN)
 
     def run(self, task: Task) -> Any:
         """Return the process's answer.  Raises CouchError if the process has ended."""
         try:
             self._connection.send_bytes(msgspec.msgpack.encode(task))
+            self._await_answer()
             return msgspec.msgpack.decode(self._connection.recv_bytes())
         except (EOFError, OSError):
             self.close()
@@ -77,9 +86,18 @@ class Sandbox:
             raise CouchError(500, "timeout", reason)
         raise unavailable("the process for JavaScript and $regex has ended; try again")
 
+    def _await_answer(self) -> None:
+        """Kill the process if it stands still: its own limit counts only processor time."""
+        watchdog = Watchdog(expects_heartbeats=False)
+        watchdog.watch(self._process.pid)
+        while not self._readable.poll(CHECK_S * 1000):
+            if watchdog.check() is not None:
+                self._process.kill()
+
     def close(self) -> None:
         """End the process."""
         self._connection.close()
+        self._process.kill()
         self._process.wait()
 
 

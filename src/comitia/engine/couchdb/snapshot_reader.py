@@ -13,6 +13,7 @@ from typing import TypeVar
 
 from comitia.engine.couchdb import blobs
 from comitia.engine.couchdb.messages import PIECE_BYTES
+from comitia.engine.couchdb.read_budget import ReadBudget
 from comitia.engine.couchdb.sandbox import Sandboxes
 from comitia.engine.couchdb.tables import Sql, Tables
 from comitia.engine.database import Database
@@ -25,10 +26,10 @@ T = TypeVar("T")
 
 
 class SnapshotReader:
-    """What a read may use: transactions on the file, and processes for users' code."""
+    """What a read may use: transactions on the file, memory, and processes for users' code."""
 
-    def __init__(self, database: Database) -> None:
-        self._database = database
+    def __init__(self, database: Database, budget: ReadBudget) -> None:
+        self._database, self._budget = database, budget
         self._call: Call | None = None
         self.sandboxes = Sandboxes()
 
@@ -37,6 +38,14 @@ class SnapshotReader:
         reader = copy.copy(self)
         reader._call = call
         return reader
+
+    def reserve(self, size: int) -> None:
+        """Let the read hold `size` bytes in all, until `release`.  Raises CouchError."""
+        self._budget.reserve(self, size)
+
+    def release(self) -> None:
+        """Return the memory of the read, which has ended."""
+        self._budget.release(self)
 
     @contextmanager
     def transaction(self) -> Iterator[Sql]:
@@ -56,7 +65,7 @@ class SnapshotReader:
     def tables(self, db: int) -> Iterator[Tables]:
         """Lend one state of a database.  Raises CouchError if it was dropped."""
         with self.transaction() as sql:
-            yield Tables(sql, db)
+            yield Tables(sql, db, self.reserve)
 
     def rendered(
         self, db: int, items: Iterable[T], render: Callable[[Tables, T], bytes]

@@ -83,9 +83,11 @@ class Content(NamedTuple):
 class Tables:
     """One database, as a transaction sees it."""
 
-    def __init__(self, sql: Sql, db: int) -> None:
+    def __init__(self, sql: Sql, db: int, reserve: Callable[[int], None] = lambda _: None) -> None:
         """Raises CouchError if the database was dropped."""
         self.sql, self.db = sql, db
+        self.reserve = reserve
+        """`SnapshotReader.reserve` for a read; no budget may fail a command."""
         columns = "name, epoch, security, revs_limit, seq, living, deleted, bytes, compacted"
         row = sql(f"SELECT {columns} FROM dbs WHERE db = ?", (db,)).fetchone()
         if row is None or row[0] is None:

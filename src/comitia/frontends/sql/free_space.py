@@ -38,7 +38,8 @@ def own_free_space(backend: MachineBackend) -> FreeSpace:
 
 def reserve(backend: MachineBackend) -> int:
     """Return the bytes that a write must leave free on a disk like this member's."""
-    return reserve_bytes(Path(backend.settings.data))
+    directory = Path(backend.settings.data, Sql.directory_name)
+    return reserve_bytes(directory if directory.exists() else directory.parent)
 
 
 def disk_full(cause: str) -> HranaError:
