@@ -215,6 +215,12 @@ class NodeState:
         told = [reports[id].memory for id in (*view.voters, *view.learners) if id in reports]
         return [each for each in told if each is not None]
 
+    def voters_with_low_disk(self, service: str) -> int:
+        """Return how many other voters have last reported too little space for `service`."""
+        reports = self.links.reports
+        memories = (reports[id].memory for id in self.view.voters if id in reports)
+        return sum(each is not None and service in each.disk_low for each in memories)
+
     @property
     def cluster_name(self) -> str:
         """The cluster's name."""

@@ -142,7 +142,7 @@ class DiskQuota(Quota):
         self.is_low: Callable[[], bool] = lambda: owner.disk_low
         """Returns whether this member's disk is nearly full."""
         self.majority_low = False
-        """Whether the members with room are no majority.  A minority must not stop the service."""
+        """Whether the voters with room are no majority.  A minority must not stop the service."""
         self.alarmed = lambda: self.majority_low or self.is_low()
 
     @property
@@ -267,8 +267,10 @@ class QuotaManager:
         sharing = max(len(self.on_disk.keys() & (used | expected)), 1)
         smallest = min((each.disk_bytes for each in members if each.disk_bytes), default=0)
         share = (smallest - disk.reserve_of(smallest)) // (sharing + SPARE_COPIES)
+        host = self._service.host
         for name, quota in self.on_disk.items():
-            quota.majority_low = 2 * sum(name in each.disk_low for each in members) > len(members)
+            low = host.voters_with_low_disk(name)
+            quota.majority_low = low > 0 and 2 * low >= len(host.view.voters)
             self._set_limit(quota, members, share, name in used)
             self._usage_changed(quota)
         if used:

@@ -16,7 +16,16 @@ class OutcomeUnknown(sqlite3.OperationalError, embedded.OutcomeUnknown):
     """
 
 
+class OutOfMemory(sqlite3.OperationalError, MemoryError):
+    """The member lacks the memory for a statement.
+
+    `sqlite3` raises MemoryError then.  But this process has memory left, so a program that handles
+    only `sqlite3.Error` can go on as well.
+    """
+
+
 _CLASSES: dict[int, type[sqlite3.Error]] = {
+    sqlite3.SQLITE_NOMEM: OutOfMemory,
     sqlite3.SQLITE_INTERNAL: sqlite3.InternalError,
     sqlite3.SQLITE_NOTFOUND: sqlite3.InternalError,
     sqlite3.SQLITE_TOOBIG: sqlite3.DataError,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import resource
+import sqlite3
 import sys
 from pathlib import Path
 
@@ -10,9 +11,10 @@ import pytest
 from node_cluster import eventually
 from sql_cluster import SqlCluster, sql_cluster
 
-from comitia.engine.pages import scratch_budget
+from comitia.engine.pages import scratch_budget, store
 from comitia.frontends.sql import transaction
 from comitia.service.quota import DiskQuota
+from comitia.sqlite.errors import exception_for
 from comitia.system import disk
 from comitia.system.process_usage import open_files
 from comitia.wire.hrana import Execute, HranaError, Stmt
@@ -124,6 +126,27 @@ async def test_clients_of_one_member_do_not_fill_the_disks_of_a_majority(
         await db.execute("DELETE FROM t")
 
 
+async def test_half_of_the_voters_with_low_disks_are_too_many(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(disk, "free_bytes", lambda at: 0 if at == tmp_path / "n2/sql" else 1 << 40)
+    async with sql_cluster(tmp_path, 2) as cluster:
+        await cluster.client().execute("CREATE TABLE t (x)")
+        await eventually(lambda: alarm(cluster))
+        assert (await cluster.client().fails(INSERT, 9000)).code == "SQLITE_FULL"
+
+
+async def test_vacuum_returns_the_space_of_a_database_that_is_never_idle(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(store, "IDLE_S", 1e9)
+    async with sql_cluster(tmp_path, 1) as cluster:
+        await cluster.client().script("CREATE TABLE t AS SELECT zeroblob(5e6); DELETE FROM t")
+        await eventually(lambda: cluster.listener().machine.file_bytes > 5e6)
+        await cluster.client().execute("VACUUM")
+        await eventually(lambda: cluster.listener().machine.file_bytes < 100_000)
+
+
 async def test_a_sort_leaves_the_reserve_of_the_disk_alone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -146,8 +169,10 @@ async def test_a_statement_that_needs_too_much_memory_fails_alone(tmp_path: Path
         for sql in (f"SELECT {columns} FROM ({ROWS})", "SELECT zeroblob(20000000)"):
             assert (await db.fails(sql)).code == "SQLITE_NOMEM"
         ends_page = "SELECT randomblob(300000), zeroblob(value) FROM json_each('[20000000, 1]')"
-        with pytest.raises(HranaError, match="out of memory"):
+        with pytest.raises(HranaError, match="out of memory") as refusal:
             await db.handle(Execute(Stmt(ends_page), paged=True))
+        raised = exception_for(refusal.value.error)
+        assert isinstance(raised, MemoryError) and isinstance(raised, sqlite3.OperationalError)
         await other.execute("COMMIT")
         assert (await db.fails("UPDATE t SET x = randomblob(2e7)")).code == "SQLITE_NOMEM"
         assert await db.rows("SELECT * FROM t") == [(1,)]

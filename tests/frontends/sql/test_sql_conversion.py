@@ -11,8 +11,9 @@ from node_cluster import eventually
 from page_replicas import fill, legacy_write, shrink_thresholds
 from sql_cluster import SqlCluster, sql_cluster
 
+from comitia.engine.sql import copies
 from comitia.engine.sql.commands import Vote
-from comitia.frontends.sql import conversion
+from comitia.frontends.sql import conversion, free_space
 from comitia.service.engine_backend import EngineBackend
 
 COUNT = "SELECT count(*) FROM t"
@@ -114,3 +115,45 @@ async def test_another_member_sends_its_file_if_the_first_stops_half_way(
         await cluster.start(senders[2])
         await assert_converted(cluster)
         assert not [*tmp_path.glob("n*/sql/diverged")]
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
+@pytest.mark.usefixtures("patience")
+async def test_a_deletion_makes_room_for_the_conversion_even_beyond_the_quota(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    space = free_space.FreeSpace(1, 400_000, 0)
+    monkeypatch.setattr(free_space, "own_free_space", lambda backend: space)
+    monkeypatch.setattr(conversion, "PAGES_LEVEL", 99)
+    async with sql_cluster(tmp_path, 1) as cluster:
+        await create_legacy_database(cluster)
+        listener, backend = cluster.listener(), cluster.listener().backend
+        backend.settings.sql_quota_bytes = 1000
+        monkeypatch.setattr(conversion, "PAGES_LEVEL", 4)
+        await eventually(lambda: {"CONVERSION", "NOSPACE"} <= listener.summary().alarms.keys())
+        deletion = legacy_write("DELETE FROM t WHERE rowid NOT IN (7, 1900)")
+        await EngineBackend(backend, listener.machine).execute(deletion, frees_space=True)
+        await eventually(lambda: "main" in listener.machine.pages.versions)
+        assert await cluster.client().rows("SELECT rowid FROM t") == [(7,), (1900,)]
+        assert await cluster.client().value("PRAGMA page_count") < 10
+
+
+@pytest.mark.parametrize(
+    ("schema", "shrinks"),
+    [
+        ("CREATE TABLE t (a INTEGER PRIMARY KEY AUTOINCREMENT, b UNIQUE); ANALYZE", True),
+        ("CREATE VIRTUAL TABLE t USING fts5(a)", True),
+        ("CREATE TABLE t (a COLLATE own)", False),
+        ("CREATE TABLE t (a); CREATE INDEX i ON t (own(a))", False),
+    ],
+)
+def test_free_pages_count_only_if_vacuum_needs_the_programs_functions(
+    tmp_path: Path, schema: str, shrinks: bool
+) -> None:
+    with contextlib.closing(apsw.Connection(str(tmp_path / "file"))) as db:
+        db.create_collation("own", lambda first, second: 0)
+        db.create_scalar_function("own", abs, deterministic=True)
+        db.execute(f"{schema}; CREATE TABLE big AS SELECT zeroblob(200000); DROP TABLE big")
+    with contextlib.closing(apsw.Connection(str(tmp_path / "file"))) as db:
+        assert (copies.size_of_copy(db) < 100_000) == shrinks

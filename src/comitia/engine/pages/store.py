@@ -27,6 +27,8 @@ from comitia.system import fsync, time
 
 JOURNAL_BYTES = 32 << 20
 """A journal of this size is written back."""
+SHRINK_BYTES: Final = 4 << 20
+"""So is one whose last entry frees this much of the disk, as VACUUM does."""
 MAX_JOURNALS: Final = 8
 """With this many, further entries wait for the write-back."""
 IDLE_S = 2.0
@@ -120,14 +122,15 @@ class PageStore:
         if len(self._journals) >= MAX_JOURNALS:
             self._write_back()
         with self._appending:
-            journals = len(self._journals)
+            journals, old_size = len(self._journals), self.state.version.size
             if header.index == 0:
                 self._begin_entry()
             self._append(position, header, changes)
             if header.last:
                 self._match_main_file()
                 self._publish(header.replaces)
-                if self._journals[-1].end >= JOURNAL_BYTES:
+                shrinks = old_size - header.size >= SHRINK_BYTES
+                if shrinks or self._journals[-1].end >= JOURNAL_BYTES:
                     self._begin_journal()
             rotated = len(self._journals) > max(journals, 1)
         if rotated:

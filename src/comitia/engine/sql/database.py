@@ -178,7 +178,7 @@ class SqlDatabase:
             one, other = (legacy.file.connect(readonly=True) for _ in range(2))
         with closing(one), closing(other):
             if request == commands.MEASURE:
-                yield one.pragma("page_count") * one.pragma("page_size")
+                yield copies.size_of_copy(one)
             else:
                 yield commands.Vote(legacy.digest(one), legacy.is_sound(other))
         if request == commands.CONVERT:
@@ -245,7 +245,8 @@ class SqlDatabase:
     def live_bytes(self) -> int:
         with suppress(PageError):  # any damage is reported already
             self._live_bytes = view.live_bytes(self.overlay.decided)
-        return self._live_bytes or self._legacy_bytes
+        legacy = self._legacy
+        return self._live_bytes or (legacy.file.live_bytes() if legacy else 0)
 
     def close(self) -> None:
         self._vfs.unregister()

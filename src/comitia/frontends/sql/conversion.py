@@ -19,7 +19,7 @@ from typing import Any, Final
 from comitia.engine.sql import commands
 from comitia.engine.sql.commands import Vote
 from comitia.engine.sql.machine import OK, PAGES_LEVEL, Sql, UnfinishedEntry
-from comitia.frontends.sql.free_space import require_everywhere
+from comitia.frontends.sql.free_space import require_everywhere, reserve
 from comitia.kernel import NodeId
 from comitia.service.cluster_info import ClusterInfo
 from comitia.service.engine_backend import EngineBackend
@@ -109,7 +109,8 @@ class Converter:
                 await self._vote_or_send(database)
         elif self._backend.leads:
             size = await self._ask(database, commands.MEASURE)
-            await require_everywhere(self._backend, "it", 2 * size)
+            log_bytes = min(size, reserve(self._backend))
+            await require_everywhere(self._backend, "it", 2 * size + log_bytes)
             await self._write(b"freeze", database)
             log.info("converting a database", database=database, bytes=size)
 
@@ -144,7 +145,9 @@ class Converter:
         log.info("database converted", database=database)
 
     async def _write(self, verb: bytes, database: str, *arguments: bytes) -> None:
-        if (reply := await self._engine.execute([verb, database.encode(), *arguments])) != OK:
+        # No quota may interrupt a conversion: a frozen database accepts no deletion.
+        command = [verb, database.encode(), *arguments]
+        if (reply := await self._engine.execute(command, frees_space=True)) != OK:
             raise Postponed(f"the log has not accepted a command: {reply}")
 
     async def _ask(self, database: str, request: str) -> Any:

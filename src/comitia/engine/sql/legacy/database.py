@@ -47,6 +47,7 @@ class LegacyDatabase:
         """Execute and commit `commands`, and return the encoded `Outcome` of each wanted one."""
         self._digest = self._is_sound = None
         pairs = zip(commands, self._writer.execute(commands), strict=True)
+        self.file.measure()
         return [encode(outcome) if command.wanted else None for command, outcome in pairs]
 
     @property
