@@ -16,7 +16,7 @@ from couch_cluster import Client, CouchCluster, couch_cluster
 from timeouts import wait
 
 from comitia.engine.couchdb import executor, tables
-from comitia.frontends.couchdb import call
+from comitia.frontends.couchdb import call, hub
 from comitia.service import client_budget
 from comitia.system import disk
 from comitia.wire.couchdb import json_text
@@ -166,7 +166,7 @@ def test_a_full_disk_refuses_writes_until_a_deletion_has_shrunk_the_file(
             return cluster.listener().summary().alarms
 
         wait(lambda: "NOSPACE" in alarms(), "the alarm")
-        assert kept("PUT", "/e", {}).error == (507, "insufficient_storage")
+        assert kept("PUT", "/e", {}).error == (503, "service_unavailable")
         dropped.ok("DELETE")
         wait(lambda: not alarms(), "the file to shrink")
         kept.put("e")
@@ -188,3 +188,20 @@ def test_the_quota_ends_with_a_compaction_and_keeps_no_refused_upload(tmp_path: 
         assert db("PUT", "/e/a", bytes(4_000_000)).error == (507, "insufficient_storage")
         wait(lambda: backend.quota.size < 500_000, "the removal of the upload")
         db.put("e")
+
+
+@pytest.mark.slow
+def test_a_refusal_resumes_the_removal_that_a_stopped_member_has_left(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with couch_cluster(tmp_path) as cluster:
+        kept, dropped = cluster.client().new_database(), cluster.client().new_database()
+        dropped.ok("PUT", "/d/a", bytes(1_000_000))
+        backend = cluster.listener().backend
+        backend.settings.couchdb_quota_bytes = 500_000
+        wait(lambda: backend.quota.full, "the quota")
+        cluster.client().ok("PUT", "/_node/_local/_config/chttpd/require_valid_user", b'"true"')
+        with monkeypatch.context() as patch:
+            patch.setattr(hub.Hub, "sweep", lambda self: None)
+            dropped.ok("DELETE")
+        wait(lambda: kept("PUT", "/e", {}).status == 201, "the space")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
@@ -20,7 +21,7 @@ from comitia.service.engine_backend import EngineBackend
 from comitia.service.http import HttpRequest, HttpResponse, gathered
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import NotExecuted, Reason, Unknown
-from comitia.system import random
+from comitia.system import random, time
 from comitia.wire.couchdb.documents import USERS
 from comitia.wire.couchdb.errors import MAY_HAVE_HAPPENED, CouchError, no_database, unavailable
 
@@ -30,6 +31,8 @@ SETTINGS_KEY: Final = b""
 CACHED_RULES: Final = 10_000
 SWEEP_S: Final = 3600
 """How often a member that has had a request looks for abandoned uploads and unfinished sweeps."""
+FULL_SWEEP_S: Final = 30
+"""How often it does so while it refuses writes for lack of space."""
 SANDBOX_READS: Final = 8
 """The reads that may run users' code at once; the engine would refuse many more."""
 SANDBOX_WAIT_S: Final = 30
@@ -55,7 +58,8 @@ def _is_exempt_from_quota(command: m.AnyCommand) -> bool:
             each.deleted and each.history and each.body == b"{}" and not each.attachments
             for each in command.documents
         )
-    return isinstance(command, m.Drop | m.Compact | m.Sweep | m.Abandon | m.Alter)
+    # An administrator must also be able to lock out the client that fills the disk.
+    return isinstance(command, m.Drop | m.Compact | m.Sweep | m.Abandon | m.Alter | m.Configure)
 
 
 class Group(msgspec.Struct):
@@ -96,6 +100,7 @@ class Hub:
         self._shared: dict[tuple[int, bytes], asyncio.Task[Any]] = {}
         self._sweeper: asyncio.Task[None] | None = None
         self._sweep_due = asyncio.Event()
+        self._swept_s = -math.inf
         self._sandbox_turns = asyncio.Semaphore(SANDBOX_READS)
 
     async def barrier(self) -> None:
@@ -130,6 +135,10 @@ class Hub:
                 if uploads and self._engine.backend.usable >= ABANDON_LEVEL:
                     await self.execute(m.Abandon([*uploads]))
                     self.sweep()
+                elif time.monotonic() > self._swept_s + FULL_SWEEP_S:
+                    self.sweep()  # a member may have stopped in the middle of one
+                if self.machine.disk_low:  # another member may have room
+                    raise unavailable(text)
                 raise CouchError(507, "insufficient_storage", text)
             case NotExecuted(text=text):
                 raise unavailable(text)
@@ -267,6 +276,7 @@ class Hub:
 
         The work is noted in the file, so any later sweep finishes what a failed member has begun.
         """
+        self._swept_s = time.monotonic()
         self._sweep_due.set()
 
     async def _keep_sweeping(self) -> None:
