@@ -110,12 +110,21 @@ spec:
             - {name: couchdb, containerPort: 7601}
             - {name: peer, containerPort: 7101}
             - {name: http, containerPort: 7201}
+          # Set a limit: without one, the quotas follow the whole machine's memory.  At the limit, Kubernetes kills all
+          # processes of the container, and not only one engine, unless the kubelet has singleProcessOOMKill.
+          # resources: {limits: {memory: 4Gi}}
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: HTTPS}
             periodSeconds: 2
+            timeoutSeconds: 5  # a long command delays all members together
+          startupProbe:  # large data may take an hour to load, and a restart begins again
+            httpGet: {path: /livez, port: http, scheme: HTTPS}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 1800
           livenessProbe:
             httpGet: {path: /livez, port: http, scheme: HTTPS}
-            initialDelaySeconds: 60
+            timeoutSeconds: 10
             failureThreshold: 6
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           volumeMounts:

@@ -113,6 +113,14 @@ def test_any_service_is_shown_with_its_figures_alarms_keys_and_locks(
     playwright.expect(tab.locator(".service dl")).to_contain_text("客户端6")
 
 
+def test_an_unavailable_service_is_shown_with_its_members_and_the_cause(tab: Any) -> None:
+    sql = Summary(alarms={"UNAVAILABLE": "the engine hangs"})
+    tab.goto(painted(services={"sql": sql}), wait_until="domcontentloaded")
+    expected = "sql has the alarm UNAVAILABLE: at n1, n2, n3: the engine hangs"
+    playwright.expect(tab.locator(".verdict.care")).to_contain_text(expected)
+    playwright.expect(tab.locator(".service .alarm")).to_have_text("UNAVAILABLE")
+
+
 def test_only_a_process_that_does_not_answer_can_be_let_go_on(tab: Any) -> None:
     chaos = dict.fromkeys(("kill", "pause", "resume"), print)
     tab.goto(painted({3: "timed out"}, chaos=chaos), wait_until="domcontentloaded")

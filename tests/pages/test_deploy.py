@@ -118,3 +118,12 @@ def test_the_image_has_all_that_is_installed_and_nothing_else() -> None:
     page = settings["tool"]["hatch"]["metadata"]["hooks"]["fancy-pypi-readme"]["fragments"]
     read = {*settings["project"]["license-files"], *(each["path"] for each in page)}
     assert {"pyproject.toml", "hatch_build.py", "src", *read} == {*names}
+
+
+def test_kubernetes_restarts_no_member_that_is_loading_or_merely_busy() -> None:
+    *_, stateful = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
+    (container,) = stateful["spec"]["template"]["spec"]["containers"]
+    startup, liveness = container["startupProbe"], container["livenessProbe"]
+    assert startup["periodSeconds"] * startup["failureThreshold"] >= 3600
+    for probe in (startup, liveness):
+        assert probe["httpGet"]["path"] == "/livez" and probe["timeoutSeconds"] >= 5

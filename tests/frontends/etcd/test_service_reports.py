@@ -160,6 +160,14 @@ def test_status_names_an_alarm_and_fails_until_it_is_disarmed(stage, client):
     until(lambda: "no more: etcd has the alarm NOSPACE" in events(stage))
 
 
+def test_a_rolling_restart_passes_an_unavailable_service_only_if_it_is_named(stage):
+    stage.members[1].host.application.reporters["zookeeper"].unavailable = "a library is missing"
+    result = status(stage, "--ignore-alarms", "--ignore-service", "etcd")
+    assert result.exit_code == 1 and "--ignore-service zookeeper" in result.output
+    result = status(stage, "--ignore-alarms", "--ignore-service", "zookeeper")
+    assert result.exit_code == 0 and "a library is missing" in result.output
+
+
 def test_a_service_that_waits_for_an_upgrade_has_an_alarm_if_its_port_is_open(
     tmp_path, monkeypatch
 ):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import sys
 
@@ -17,7 +18,7 @@ from comitia.ops.setting_differences import (
     describe_software,
     setting_differences,
 )
-from comitia.system.operator_statistics import OUTDATED
+from comitia.system.operator_statistics import OUTDATED, UNAVAILABLE
 
 
 @click.command(epilog="Example: comitia status -o json")
@@ -28,7 +29,18 @@ from comitia.system.operator_statistics import OUTDATED
     is_flag=True,
     help="Ignore all alarms but UNAVAILABLE for the exit code, as rolling restarts should.",
 )
-def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) -> None:
+@click.option(
+    "--ignore-service",
+    multiple=True,
+    metavar="NAME",
+    help="Ignore every alarm of this service for the exit code, as restarts that repair it must.",
+)
+def command(
+    nodes: tuple[str, ...],
+    output: str,
+    ignore_alarms: bool = False,
+    ignore_service: tuple[str, ...] = (),
+) -> None:
     """Show every node and service, and how many more nodes may fail.
 
     The exit code is 0 if the cluster serves, no service has an alarm, no data are known to differ,
@@ -54,6 +66,13 @@ def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) ->
         click.echo(msgspec.json.encode(report))
     else:
         _table(health, found, failed)
+    counted = [each for each in health.services if each.name not in ignore_service]
+    health = dataclasses.replace(health, services=counted)
+    for service in counted if ignore_alarms else ():
+        if UNAVAILABLE in service.alarms:
+            click.echo(
+                f"to go on without {service.name}: --ignore-service {service.name}", err=True
+            )
     # A rolling upgrade waits for exit code 0, so the alarm that only it can clear must not count.
     alarmed = health.alarms - {OUTDATED} and not ignore_alarms
     sys.exit(0 if health.healthy and not alarmed else 1)
