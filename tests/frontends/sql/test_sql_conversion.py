@@ -123,7 +123,8 @@ async def test_another_member_sends_its_file_if_the_first_stops_half_way(
 async def test_a_deletion_makes_room_for_the_conversion_even_beyond_the_quota(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    space = free_space.FreeSpace(1, 400_000, 0)
+    space = free_space.FreeSpace(1, 1_500_000, 0)  # for two copies, but not for the log
+    monkeypatch.setattr(conversion, "reserve", lambda backend: 0)
     monkeypatch.setattr(free_space, "own_free_space", lambda backend: space)
     monkeypatch.setattr(conversion, "PAGES_LEVEL", 99)
     async with sql_cluster(tmp_path, 1) as cluster:

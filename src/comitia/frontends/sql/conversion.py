@@ -25,6 +25,7 @@ from comitia.service.cluster_info import ClusterInfo
 from comitia.service.engine_backend import EngineBackend
 from comitia.service.machine_backend import MachineBackend
 from comitia.system import time
+from comitia.system.disk import MAX_RESERVE
 from comitia.system.logging import Logger
 from comitia.wire.hrana import HranaError
 
@@ -109,8 +110,9 @@ class Converter:
                 await self._vote_or_send(database)
         elif self._backend.leads:
             size = await self._ask(database, commands.MEASURE)
-            log_bytes = min(size, reserve(self._backend))
-            await require_everywhere(self._backend, "it", 2 * size + log_bytes)
+            # The log carries a third copy, and allocates its segments ahead.
+            margin = min(4 * size, MAX_RESERVE) + reserve(self._backend) // 2
+            await require_everywhere(self._backend, "it", 2 * size + margin)
             await self._write(b"freeze", database)
             log.info("converting a database", database=database, bytes=size)
 
@@ -145,7 +147,9 @@ class Converter:
         log.info("database converted", database=database)
 
     async def _write(self, verb: bytes, database: str, *arguments: bytes) -> None:
-        # No quota may interrupt a conversion: a frozen database accepts no deletion.
+        # A frozen database accepts no deletion, so no quota applies.  But the log needs its room.
+        if self._machine.usage and self._machine.usage.disk_critical:
+            raise Postponed("this member's disk is nearly full")
         command = [verb, database.encode(), *arguments]
         if (reply := await self._engine.execute(command, frees_space=True)) != OK:
             raise Postponed(f"the log has not accepted a command: {reply}")
