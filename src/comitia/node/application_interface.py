@@ -245,6 +245,9 @@ class HostAPI(Protocol):
     def members_without(self, library: str) -> Sequence[NodeId]:
         """Return the other members that have reported that `library` is not installed."""
 
+    def voters_with_low_disk(self, service: str) -> int:
+        """Return how many other voters have last reported too little space for `service`."""
+
     @property
     def memories(self) -> Sequence[MemoryReport]:
         """Return the memory limits and storage quotas that the other members have last reported."""
