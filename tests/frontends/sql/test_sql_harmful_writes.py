@@ -69,7 +69,7 @@ async def test_a_write_that_would_fill_the_disk_fails_at_one_member(
     with monkeypatch.context() as patch:
         free_bytes = disk.free_bytes
         patch.setattr(
-            disk, "free_bytes", lambda at: 6 << 20 if at.name == "sql" else free_bytes(at)
+            disk, "free_bytes", lambda at: 6 << 20 if at.match("n1/sql") else free_bytes(at)
         )
         assert (await db.fails("UPDATE t SET x = zeroblob(500000)")).code == "SQLITE_FULL"
     await db.execute("SELECT 1")
