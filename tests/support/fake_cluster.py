@@ -67,6 +67,9 @@ class FakeHost:
 
     leader_impaired = False
 
+    def voters_with_low_disk(self, service: str) -> int:
+        return 0
+
     def unavailable_at(self, peer: NodeId) -> tuple[str, ...]:
         return ()
 
