@@ -11,6 +11,7 @@ from pathlib import Path
 
 from comitia.cli import main
 from comitia.machines.redis import stored_machine
+from comitia.node import effect_queue
 from comitia.node.storage import compaction, file_snapshots
 from comitia.system import disk
 from comitia.system.rocksdb import checkpoints
@@ -35,4 +36,5 @@ if __name__ == "__main__":
     stored_machine.CHECKPOINT_ROWS = 3000
     compaction.LOG_BYTES = 1 << 20
     file_snapshots.UNUSED_S = 1.0
+    effect_queue.STUCK_S = 60.0  # a handover would look like an election
     main()

@@ -24,6 +24,7 @@ class RecordingHost:
         self.failures: list[BaseException] = []
         self.damage: set[str] = set()
         self.pauses: list[bool] = []
+        self.has_others = False
         self.checkpoint_requests = self.notifications = 0
 
     def fail(self, error: BaseException) -> None:
@@ -40,6 +41,9 @@ class RecordingHost:
 
     def at_work(self) -> None:
         self.notifications += 1
+
+    def delays_others(self) -> bool:
+        return self.has_others
 
 
 class LocalDatabase(Database):
@@ -77,9 +81,13 @@ class SortedStore:
         self.read_bytes += sum(len(self.rows.get(key, b"")) for key in keys)
         return [self.rows.get(key) for key in keys]
 
-    try_get = get
+    def read_ahead(self, is_urgent):
+        return SortedReadAhead(self)
 
-    def warm(self, keys, ranges) -> None:
+    def use(self, reader) -> None:
+        pass
+
+    def check(self) -> None:
         pass
 
     def write(self, changes) -> None:
@@ -116,6 +124,23 @@ class SortedStore:
 
     def close(self) -> None:
         self.closed = True
+
+
+class SortedReadAhead:
+    """A `ReadAhead` that yields before each result."""
+
+    has_yielded = True
+
+    def __init__(self, store: SortedStore) -> None:
+        self._store = store
+
+    def get(self, keys):
+        yield lambda: True
+        return self._store.get(keys)
+
+    def load(self, begin, end, count):
+        yield lambda: True
+        return 0
 
 
 class SortedDisk:

@@ -30,6 +30,7 @@ from timeouts import wait
 
 from comitia.machines.file_owner import FileDamaged, FileError
 from comitia.machines.store import Checkpoint, StoreFailed
+from comitia.system.memory_limit import shared_limit
 from comitia.system.rocksdb import checkpoints, database, process, space, waiting
 from comitia.system.rocksdb import store as rocks_store
 from comitia.system.rocksdb.database import Database
@@ -181,6 +182,33 @@ def test_a_read_that_hangs_ends_the_store_and_the_next_gets_longer(bench, child,
     assert (store._waiter.read_s, store._waiter.background_s) == (60, 720)
 
 
+def test_other_services_do_not_wait_for_the_timeout_of_a_read(bench, child, monkeypatch) -> None:
+    store, bench.host.has_others = bench.open(), True
+    monkeypatch.setattr(waiting, "BLOCKING_S", 0.01)
+    suspend(store)
+    with pytest.raises(StoreFailed, match="could not be read ahead"):
+        store.get([b"k"])
+
+
+def test_a_member_that_was_suspended_does_not_blame_its_disk(bench) -> None:
+    store = bench.open()
+    store._awake_s = store._checked_s = store._began_s[store._writer] = time.monotonic() - 999
+    store.check()
+    store._awake_s -= 999
+    with pytest.raises(StoreFailed, match="has not answered"):
+        store.check()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces the limit")
+def test_rocksdb_has_a_memory_limit_and_names_it(bench, child) -> None:
+    store = bench.open()
+    limit, _ = resource.prlimit(store.pid, resource.RLIMIT_DATA, (1 << 20, 1 << 20))
+    assert limit == max(shared_limit() // 2, 512 << 20)
+    store.write({b"k": bytes(8 << 20)})
+    with pytest.raises(StoreFailed, match="out of memory"):
+        store.drain()
+
+
 def test_writes_views_and_checkpoints_do_not_wait_for_rocksdb(bench, child) -> None:
     store = bench.open()
     suspend(store)
@@ -200,9 +228,9 @@ def test_a_prefetch_does_not_wait_for_rocksdb_and_its_hang_is_noticed(tmp_path, 
     machine.apply([[b"SET", b"k", bytes(5000)]])
     suspend(machine)
     commands = [each.split() for each in (b"GET k", b"scan 0 COUNT 5", b"1 KEYS *", b"STRLEN k")]
-    loads = [machine.prefetch([command]) for command in commands]
-    assert not any(is_loaded() for is_loaded in loads)
-    assert machine.prefetch([[b"DBSIZE"], [b"SCAN", b"nonsense"]]) is None
+    loads = [next(machine.prefetch([command], 0)) for command in commands]
+    assert not any(may_continue() for may_continue in loads)
+    assert not [*machine.prefetch([[b"DBSIZE"], [b"SCAN", b"nonsense"]], 0)]
     os.kill(machine.pid, signal.SIGCONT)
     wait(loads[-1], "the prefetches")
     assert machine.read(commands) == [bytes(5000), [b"0", [b"k"]], [], 5000]

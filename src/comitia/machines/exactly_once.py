@@ -207,6 +207,7 @@ class SessionTable:
         self.machine = machine
         self._sessions: dict[int, MemberSession] = {}
         self._proposed: tuple[bytes, Batch | None] = (b"", None)  # the newest value and its batch
+        self._decoded: tuple[bytes, Batch | None] = (b"", None)
 
     def encode(self, batch: Batch) -> bytes:
         """Encode `batch`, which this member proposes, as a log entry.
@@ -219,6 +220,14 @@ class SessionTable:
         value = encode_batch(batch)
         self._proposed = (value, batch)
         return value
+
+    def decode(self, value: bytes) -> Batch | None:
+        """Return the batch in the log entry `value`, if any, and keep it for `judge`."""
+        if value is self._proposed[0]:
+            return self._proposed[1]
+        if value is not self._decoded[0]:
+            self._decoded = value, decode_batch(value)
+        return self._decoded[1]
 
     def apply(self, value: bytes) -> tuple[Batch | None, BatchStatus, Sequence[Reply]]:
         """Execute the batch in the log entry `value`, unless it is a duplicate or out of order.
@@ -238,9 +247,7 @@ class SessionTable:
 
         If the status is `NEXT`, call `execute` before you judge another batch.
         """
-        proposed, batch = self._proposed
-        if value is not proposed:
-            batch = decode_batch(value)
+        batch, self._decoded = self.decode(value), (b"", None)
         if batch is None:
             if value == RESTORED:
                 raise StateMissing(

@@ -7,11 +7,15 @@ compact its log, a member takes a *checkpoint*, which only refers to files on it
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Protocol, cast
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from typing import Protocol, TypeVar, cast
 
 from comitia.errors import Error
 from comitia.machines.state_machine import Command, StateMachine
+
+T = TypeVar("T")
+Loading = Generator[Callable[[], bool], None, T]
+"""Work that, instead of waiting for a disk, yields a function that says whether it can continue."""
 
 
 class FileError(Error):
@@ -62,6 +66,9 @@ class FileHost(Protocol):
     def at_work(self) -> None:
         """Tell the peers that this member is alive, while `apply` or `read` waits for the disk."""
 
+    def delays_others(self) -> bool:
+        """Return whether other services of the member would wait while this machine does."""
+
     def report_damage(self, reason: str) -> None:
         """Report that this member's copy is damaged, or differs from that of the other members.
 
@@ -86,12 +93,22 @@ class FileOwner:
     def close_files(self) -> None:
         """Release all files, threads and processes: a restore may follow, or another call."""
 
-    def prefetch(self, commands: Sequence[Command]) -> Callable[[], bool] | None:
-        """Begin to load what `read` needs for `commands`; only the primary machine is asked.
+    @property
+    def prefetches(self) -> bool:
+        """Whether `apply` and `read` may wait for the disk; only the primary machine may.
 
-        If the disk is slow, return a function that says whether `read` can now do without it.
+        The member then calls `prefetch` before them, and lets the machine catch up in a thread.
         """
-        return None
+        return False
+
+    def prefetch(
+        self, commands: Sequence[Command], time_ms: int, origin: int | None = None
+    ) -> Loading[None]:
+        """Load what `apply` needs for these arguments, or `read` if there is no `origin`.
+
+        This changes no replicated state.  Other calls may come between its steps.
+        """
+        yield from ()
 
     def is_settled(self) -> bool:
         """Return whether no applied command is still being executed.  Raises FileError."""

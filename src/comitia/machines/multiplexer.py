@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from hashlib import blake2b
 from itertools import chain, groupby
 from operator import itemgetter
@@ -21,7 +22,7 @@ from comitia.extension import Packed
 from comitia.kernel import DecodeError
 from comitia.machines.cluster_state import ClusterState, ClusterStateStore
 from comitia.machines.exactly_once import DEFERRED
-from comitia.machines.file_owner import FileError, FileOwner, checkpoint_of, restore_from
+from comitia.machines.file_owner import FileError, FileOwner, Loading, checkpoint_of, restore_from
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import (
     Command,
@@ -229,17 +230,29 @@ class Multiplexer(FileOwner):
         """Return whether `command` goes to the primary machine."""
         return command[0] not in self._names
 
-    def prefetch(self, commands: Sequence[Command]) -> Callable[[], bool] | None:
-        """Let the primary machine prefetch for its share of `commands`."""
-        if not isinstance(primary := self._routes[b""], FileOwner) or not primary.uses_files:
-            return None
+    @property
+    def prefetches(self) -> bool:
+        """Whether the primary machine prefetches, and is not stalled."""
+        return isinstance(primary := self._routes[b""], FileOwner) and primary.prefetches
+
+    def prefetch(
+        self, commands: Sequence[Command], time_ms: Millis, origin: int | None = None
+    ) -> Loading[None]:
+        """Let the primary machine prefetch for its share of `commands`, until it is stalled."""
+        if not isinstance(primary := self._routes[b""], FileOwner):
+            return
         if not self._all_for_primary(commands):
             commands = [*filter(self.is_for_primary, commands)]
         try:
-            return primary.prefetch(commands)
+            for awaited in primary.prefetch(commands, time_ms, origin):
+                yield partial(self._may_continue, awaited)
+                if self.is_stalled(b""):  # a thread may be using it
+                    return
         except Exception as error:  # noqa: BLE001 - see `Supervision`
             self.supervision.failed_aside(b"", error)
-            return None
+
+    def _may_continue(self, awaited: Callable[[], bool]) -> bool:
+        return self.is_stalled(b"") or awaited()
 
     def read(
         self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None

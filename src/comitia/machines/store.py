@@ -9,15 +9,13 @@ key as missing that it could not read.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol
 
-from comitia.machines.file_owner import FileError
+from comitia.machines.file_owner import FileError, Loading
 
 Changes = Mapping[bytes, bytes | None]
 """New values by key; None deletes the key."""
-Range = tuple[bytes, bytes, int]
-"""The beginning and the end of a scan, and the most rows that it needs."""
 END: Final = b"\xff" * 8
 """Comes after every key of a store."""
 
@@ -53,6 +51,20 @@ class View(Protocol):
         """
 
 
+class ReadAhead(Protocol):
+    """Reads for one batch of commands without waiting for a slow disk; writes may go on."""
+
+    @property
+    def has_yielded(self) -> bool:
+        """Whether the disk has been slow."""
+
+    def get(self, keys: Sequence[bytes]) -> Loading[list[bytes | None]]:
+        """Return what `Store.get` would return at the end."""
+
+    def load(self, begin: bytes, end: bytes, count: int) -> Loading[int]:
+        """Keep the first `count` rows of a range for `Store.use`; return about how many it has."""
+
+
 class Store(Protocol):
     """Ordered keys with their values; a read sees all earlier writes."""
 
@@ -63,14 +75,14 @@ class Store(Protocol):
     def get(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the value of each of `keys`, or None; many at once are cheaper than one by one."""
 
-    def try_get(self, keys: Sequence[bytes]) -> list[bytes | None] | None:
-        """Do what `get` does; but if the disk is slow, return None and go on as `warm` does."""
+    def read_ahead(self, is_urgent: bool) -> ReadAhead:
+        """Return a new reader; an urgent one does not queue behind the others."""
 
-    def warm(self, keys: Sequence[bytes], ranges: Sequence[Range]) -> Callable[[], bool] | None:
-        """Read rows in the background, so that the next read finds them in a cache.
+    def use(self, reader: ReadAhead | None) -> None:
+        """Let `get` and `scan` take what they can from `reader`, until the next call."""
 
-        Return None if that took only a moment, or else a function that says whether it has ended.
-        """
+    def check(self) -> None:
+        """Raise the store's failure if it has one, or if its work in the background hangs."""
 
     def write(self, changes: Changes) -> None:
         """Put and delete keys, without waiting for the disk.

@@ -93,6 +93,10 @@ class Application:
         """
         return ()
 
+    def prepare(self, slot: Slot, value: bytes) -> bool:
+        """Return whether `apply` may follow now.  If not, pause the delivery until it may."""
+        return True
+
     def apply(self, slot: Slot, value: bytes) -> None:
         """Apply `value`, which is decided at `slot`; called once for each slot, in order."""
 

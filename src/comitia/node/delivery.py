@@ -80,6 +80,14 @@ class Delivery(NodeState):
         except (snapshots.SnapshotError, OSError) as error:
             log.error("cannot send a snapshot", node=to, error=str(error))
 
+    def deliver(self, slot: Slot, value: bytes) -> None:
+        """Apply a decided value, or put it back if the application must first read its disk."""
+        if self.application.prepare(slot, value):
+            self.backlog.value_bytes -= len(value)
+            self.apply(slot, value)
+        else:
+            self.backlog.appendleft((self.deliver, (slot, value)))
+
     def apply(self, slot: Slot, value: bytes) -> None:
         """Hand a decided value to the application."""
         assert slot > self.applied, f"slot {slot} delivered after {self.applied}"

@@ -28,6 +28,8 @@ class EffectQueue(deque[Effect]):
 
     paused = False
     """Whether the application has asked for a pause, because its files are behind."""
+    value_bytes = 0
+    """The size of the decided values that are not applied yet."""
     _waiting_since_s: float | None = None
 
     @property

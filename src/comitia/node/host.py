@@ -246,6 +246,7 @@ class Host(Delivery):
         if not self.backlog.paused:
             return len(self.backlog) > BACKLOG
         grown = self.storage.written_bytes - self._paused_at_bytes
+        grown = max(grown, self.backlog.value_bytes // 2)  # one pause may follow the other
         return len(self.backlog) > PAUSED_BACKLOG or grown > self.compaction.room / 4
 
     def _snapshot_files(self) -> list[Path]:

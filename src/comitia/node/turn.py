@@ -101,12 +101,13 @@ class Turn(Out):
         self._held.append((self._host.compaction.keep, (slot,)))
 
     def deliver(self, slot: Slot, value: bytes) -> None:
-        self._held.append((self._host.apply, (slot, value)))
+        self._host.backlog.value_bytes += len(value)
+        self._held.append((self._host.deliver, (slot, value)))
 
     def deliver_early(self, slot: Slot, value: bytes) -> None:
         if self._early == len(self._held) and self._host.application.applies_early:
             self._early += 1
-        self._held.append((self._host.apply, (slot, value)))
+        self.deliver(slot, value)
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
         self._held.append((self._host.execute_tentatively, (slot, value, vote)))

@@ -28,6 +28,7 @@ class MemberFiles(NamedTuple):
     at_work: Callable[[], None]
     report_damage: Callable[[str], None] = _raise_damage
     suggest_checkpoint: Callable[[], None] = lambda: None
+    delays_others: Callable[[], bool] = lambda: False
 
 
 def _raise(error: BaseException) -> None:
@@ -62,6 +63,9 @@ class MachineFiles(ApplicationFiles):
         """Stalls a service; without it, the failure of one stops the host."""
         self.on_pause: Callable[[str], None] = lambda service: None
         """Called, from any thread, when a service joins or leaves `pausing`."""
+        self.delays_others: Callable[[str], bool] = lambda service: False
+        """See `FileHost.delays_others`."""
+        self._holders: set[str] = set()
         self._lock = threading.Lock()
 
     def open(self, data: Path, controls: HostControls) -> None:
@@ -72,8 +76,14 @@ class MachineFiles(ApplicationFiles):
             fail = controls.fail if self.on_failure is None else partial(self.on_failure, service)
             directory = str(data.absolute() / name)
             report = partial(self._report_damage, controls, name)
-            shared = controls._replace(fail=fail, pause_delivery=pause)[:4]
-            owner.open_files(MemberFiles(directory, *shared, report, controls.suggest_checkpoint))
+            at_work = partial(self._at_work, service)
+            shared = controls._replace(fail=fail, pause_delivery=pause, at_work=at_work)[:4]
+            further = report, controls.suggest_checkpoint, partial(self.delays_others, service)
+            owner.open_files(MemberFiles(directory, *shared, *further))
+
+    def _at_work(self, service: str) -> None:
+        if service not in self._stalled:  # that one waits in a thread
+            self._controls.at_work()
 
     def _report_damage(self, controls: HostControls, name: str, reason: str) -> None:
         if controls.report_damage is None:
@@ -91,6 +101,12 @@ class MachineFiles(ApplicationFiles):
                 self._update_pause()
                 self.on_pause(service)
 
+    def hold(self, holder: str, holds: bool) -> None:
+        """Begin or end a pause of the delivery whose length `holder` limits by itself."""
+        with self._lock:
+            (self._holders.add if holds else self._holders.discard)(holder)
+            self._update_pause()
+
     def set_stalled(self, services: Collection[str]) -> None:
         """Declare the services whose files are neither checked nor waited for."""
         with self._lock:
@@ -98,7 +114,7 @@ class MachineFiles(ApplicationFiles):
             self._update_pause()
 
     def _update_pause(self) -> None:
-        if self._paused != bool(self.pausing.difference(self._stalled)):
+        if self._paused != bool(self._holders or self.pausing.difference(self._stalled)):
             self._paused = not self._paused
             self._controls.pause_delivery(self._paused)
 

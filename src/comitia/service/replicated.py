@@ -42,7 +42,6 @@ from comitia.service.availability import ServiceGate, refuse_later
 from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.pending import MAX_BATCH, RESEND_MS, PendingBatch
-from comitia.service.cold_reads import ColdReads
 from comitia.service.command_stats import TimedBatch
 from comitia.service.contents import messages as content_messages
 from comitia.service.contents.check import ContentCheck
@@ -50,6 +49,7 @@ from comitia.service.key_expiry import KeyExpiry
 from comitia.service.machine_files import MachineFiles
 from comitia.service.outcome import NotExecuted, Reason, ReplyCallback, Unknown
 from comitia.service.peer_queries import PeerQueries
+from comitia.service.prefetching import ColdReads
 from comitia.service.proposals import ProposalQueue
 from comitia.service.stalls.journal import HOLD_TAG, SKIP_TAG, History
 from comitia.service.stalls.skipping import skip
@@ -573,7 +573,7 @@ class ReplicatedService(BaseService):
 
     def _execute(self, reads: PendingBatch, prefetched: bool = False) -> None:
         if self._cold is not None and not prefetched:
-            self._cold.set_aside(reads)
+            self._cold.set_aside(reads, self.host.now_ms)
         if not reads.commands:
             self._reply_callback(reads)(())
             return
@@ -621,6 +621,9 @@ class ReplicatedService(BaseService):
         reads = self._read_requests.pop(request.token, None)
         if reads is not None:  # otherwise the request was repeated, or has timed out
             self._confirmed.append((result, reads))
+
+    def prepare(self, slot: Slot, value: bytes) -> bool:
+        return self.stalls is None or self.stalls.cold_entries.is_loaded(slot, value)
 
     def apply(self, slot: Slot, value: bytes) -> None:
         """Execute a decided batch and, if it came from this member, answer its clients."""

@@ -117,6 +117,7 @@ def simulated_by(replacement: Simulator, rng: Random) -> Iterator[None]:
     time.monotonic_ns = time.since_boot_ns = lambda: int(replacement.since_boot_s() * 1e9)
     time.time, time.time_ns = replacement.wall_s, lambda: int(replacement.wall_s() * 1e9)
     time.thread_time, time.sleep = replacement.processor_s, replacement.sleep
+    time.process_time = replacement.processor_s
     random.jitter = random.secure = rng
     simulator = replacement
     try:

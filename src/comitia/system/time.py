@@ -16,6 +16,7 @@ from functools import partial
 monotonic: Callable[[], float] = _real.monotonic
 monotonic_ns: Callable[[], int] = _real.monotonic_ns
 perf_counter: Callable[[], float] = _real.perf_counter
+process_time: Callable[[], float] = _real.process_time
 thread_time: Callable[[], float] = _real.thread_time
 time: Callable[[], float] = _real.time
 time_ns: Callable[[], int] = _real.time_ns

@@ -86,6 +86,7 @@ def assert_members_agree(kind: str, count: int, seed: int) -> None:
         if len(keyed := rng.choice(batch)) > 1:
             batch.append([b"PEXPIRE", keyed[1], b"%d" % rng.randrange(1, 9)])
         expected = reference.apply(batch, time_ms)
+        list(members[1].prefetch(batch + ORDERED, time_ms, 0))
         found = [member.apply(batch + ORDERED, time_ms) for member in members]
         assert len(set(map(pack_replies, found))) == 1, batch
         for args, got, want in zip(batch, found[0], expected, strict=False):
@@ -93,7 +94,7 @@ def assert_members_agree(kind: str, count: int, seed: int) -> None:
                 got, want = sorted(got), sorted(want)
             assert pack_replies([got]) == pack_replies([want]), args
         reads = [args for args in batch if in_memory.only_reads(args)]
-        members[1].prefetch(reads)
+        list(members[1].prefetch(reads, time_ms))
         members[1].read([args for args in reads if args[0].decode() not in PICKS])
         if rng.random() < 0.2:
             assert len(set(map(whole_digest, members))) == 1

@@ -15,10 +15,12 @@ from collections.abc import Callable, Sequence
 from typing import Final, cast
 
 from comitia.frontends.redis.local_replica_access import databases_of
+from comitia.machines.file_owner import FileOwner
 from comitia.machines.redis.keyspace import GROUPS
 from comitia.machines.reply import Reply
 from comitia.service.backend import ignore_replies
 from comitia.service.outcome import FailedOutcomes
+from comitia.service.prefetching import POLL_S, Prefetch
 from comitia.service.quota import QuotaManager
 from comitia.service.replicated import ReplicatedService
 from comitia.system import random, time
@@ -59,7 +61,8 @@ class MemoryLimiter:
         # The bytes and keys of each group of keys, when it was last measured.
         self._sizes: dict[int, tuple[int, int]] = {}
         self._next = 0
-        self._removing = False
+        self._removing, self._has_victims = False, True
+        self._loading: asyncio.TimerHandle | None = None  # while the disk reads candidates
         self._spare = 0  # the bytes that the data may still take, at the last check
         self._check_timer = PeriodicTimer(self._pause_s, self.check)
         self.low_memory = False
@@ -82,6 +85,8 @@ class MemoryLimiter:
     def stop(self) -> None:
         """Stop the periodic memory checks."""
         self._check_timer.stop()
+        if self._loading is not None:
+            self._loading.cancel()
 
     @property
     def limit(self) -> tuple[int, str]:
@@ -187,19 +192,31 @@ class MemoryLimiter:
     def _remove(self, count: int) -> bool:
         """Choose about `count` keys to evict, and return whether any evictable key was found.
 
-        If this member is the leader, also propose the eviction of these keys.
+        If this member is the leader, also propose the eviction of these keys.  While a slow disk
+        reads the candidates, the answer is that of the last choice.
         """
-        spot = random.randrange(1 << 32)
-        asked = [b"VICTIMS", b"%d" % min(count + 1, MAX_EVICTIONS), b"%d" % spot]
+        if self._loading is None:
+            spot, machine = random.randrange(1 << 32), self._service.machine
+            asked = [b"VICTIMS", b"%d" % min(count + 1, MAX_EVICTIONS), b"%d" % spot]
+            loading = machine.prefetch([asked], 0) if isinstance(machine, FileOwner) else None
+            self._evict(asked, None if loading is None else Prefetch(loading))
+        return self._has_victims
+
+    def _evict(self, asked: list[bytes], prefetch: Prefetch | None) -> None:
+        self._loading = None
+        if prefetch is not None and not prefetch.advance():
+            loop = asyncio.get_running_loop()
+            self._loading = loop.call_later(POLL_S, self._evict, asked, prefetch)
+            return
         commands = cast(list[list[bytes]], self._service.read_local(asked))
         if type(commands) is not list:  # the store has just failed
-            return False
+            commands = []
         facts = self._service.facts()
         if commands and not self._removing and facts["leader"] == facts["member"]:
             self._removing = True
             size = sum(sum(map(len, command)) for command in commands)
             self._service.write(commands, size, self._removed)
-        return bool(commands)
+        self._has_victims = bool(commands)
 
     def _removed(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         self._removing = False

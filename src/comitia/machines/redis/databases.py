@@ -117,6 +117,8 @@ class Databases:
         self.rng = self._replicated_rng = DeterministicRng()
         """The generator for random picks: the replicated one for writes, a local one for reads."""
         self._read_rng = DeterministicRng()
+        self.loaded_spot = 0
+        """Where RANDOMKEY finds prefetched keys; always 0 for the commands of the log."""
         self.scripts = ScriptCache()
         """The script cache and the function libraries."""
         self.coordination = LockMachine()
@@ -160,7 +162,7 @@ class Databases:
     def advance(self, time_ms: int) -> None:
         """Move time forward, never back, and remove keys whose deadline has passed."""
         self.cluster.advance(time_ms)
-        self.rng = self._replicated_rng
+        self.rng, self.loaded_spot = self._replicated_rng, 0
         self.rng.time_ms = self.cluster.time_ms
         most = REMOVALS
         for db in self._used.values():

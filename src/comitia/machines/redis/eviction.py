@@ -77,7 +77,7 @@ def victims(db: Keyspace, args: Args) -> Reply:
     count, spot, policy = max(integer(args[1]), 0), integer(args[2]), db.databases.limit[1]
     commands: list[list[bytes]] = []
     for each in db.databases:
-        share = -(-count * len(each) // max(sum(map(len, db.databases)), 1))
+        share = share_of(each, count)
         if policy == "volatile-ttl":
             keys = each.soonest(share)
         else:
@@ -89,6 +89,11 @@ def victims(db: Keyspace, args: Args) -> Reply:
         for key in keys:
             commands.append(with_database(each.number, [b"PEXPIREAT", key, b"1", b"XX"]))
     return commands
+
+
+def share_of(db: Keyspace, count: int) -> int:
+    """Return how many of `count` victims come from `db`."""
+    return -(-count * len(db) // max(sum(map(len, db.databases)), 1))
 
 
 def _pick_victims(db: Keyspace, spot: int, volatile: bool, count: int) -> list[bytes]:

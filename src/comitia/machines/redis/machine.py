@@ -98,6 +98,7 @@ class Redis:
         self._on_users: Callable[[Users], None] | None = None
         self._on_publish: Callable[[Sequence[Publication] | None], None] | None = None
         self._on_invalidation: Callable[[ChangedKeys], None] | None = None
+        self._postponed: dict[str, Callable[[], None]] | None = None  # listeners, while stalled
         self.calls = ScriptCallStats()
         """The commands that scripts of this member's clients have executed."""
 
@@ -128,10 +129,24 @@ class Redis:
         cluster, on_users = self._databases.cluster, self._on_users or (lambda users: None)
         self.store_cluster_state(ClusterState())
         self._on_users = None
+        # A thread may replay the commands, and must call no front end.
+        postponed: dict[str, Callable[[], None]] = {
+            "listen": partial(self.listen, self._on_events),
+            "subscribe": partial(self.subscribe, self._on_publish),
+            "track": partial(self.track, self._on_invalidation),
+        }
+        self.listen(None)
+        self.subscribe(None)
+        self.track(None)
+        self._postponed = postponed
 
         def attach() -> None:
             self._databases.cluster = cluster
             self.admit(on_users)
+            self._postponed = None
+            for register in postponed.values():
+                register()
+            self._report_gap()
 
         # Not the users of `_databases`: the stand-in repeats the whole call that has failed.
         return RedisSharedState(cluster, self._users, on_users, attach)
@@ -157,7 +172,7 @@ class Redis:
             if told is not None:
                 told(replies)
         if databases.lru is not None:
-            for place in self._keys_of(commands, writes=False):
+            for place in self._keys_of(commands):
                 databases.lru.on_touch(place)
         if databases.users is not self._users:
             self._users_changed()
@@ -176,21 +191,18 @@ class Redis:
         self._databases.prepare_reads(now_ms)
         self._databases.calls = self.calls if told is not None else None
         if self._databases.lru is not None:
-            self._databases.lru.read(self._keys_of(commands, writes=False))
+            self._databases.lru.read(self._keys_of(commands))
         return self._run(commands, told)
 
-    def _keys_of(self, commands: Iterable[Sequence[bytes]], writes: bool) -> Iterator[DatabaseKey]:
-        """Yield (database number, key) for each key that `commands` name.
-
-        Commands that write count only if `writes` is true.
-        """
+    def _keys_of(self, commands: Iterable[Sequence[bytes]]) -> Iterator[DatabaseKey]:
+        """Yield (database number, key) for each key that the reads among `commands` name."""
         for args in commands:
             db, rest = split_database(self._db, without_restrictions(args))
             if rest[0] == b"EXEC":
-                yield from self._keys_of(decode_exec(rest) or (), writes)
+                yield from self._keys_of(decode_exec(rest) or ())
                 continue
             command = DATA.find(rest)
-            if isinstance(command, Command) and (writes or "write" not in command.flags):
+            if isinstance(command, Command) and "write" not in command.flags:
                 for key in command.keys_of(rest):
                     yield db.number, key
 
@@ -364,6 +376,9 @@ class Redis:
 
     def listen(self, hear: Callable[[BatchEvents], None] | None) -> None:
         """Register a callback that receives each batch's `BatchEvents`; None removes it."""
+        if self._postponed is not None:
+            self._postponed["listen"] = partial(self.listen, hear)
+            return
         databases, self._on_events = self._databases, hear
         if databases.batch_events is not None:
             databases.listeners.remove(databases.batch_events)
@@ -378,6 +393,9 @@ class Redis:
         The callback is called with None when a snapshot has replaced the state.  That means that
         messages were skipped, and are lost.
         """
+        if self._postponed is not None:
+            self._postponed["subscribe"] = partial(self.subscribe, deliver)
+            return
         self._on_publish = deliver
         self._databases.published = None if deliver is None else []
         self._databases.update_notifier()
@@ -387,6 +405,9 @@ class Redis:
 
         It receives the keys that each batch has changed, before the batch's replies are delivered.
         """
+        if self._postponed is not None:
+            self._postponed["track"] = partial(self.track, warn)
+            return
         databases, self._on_invalidation = self._databases, warn
         if databases.changes is not None:
             databases.listeners.remove(databases.changes)
@@ -491,6 +512,9 @@ class Redis:
         self._databases.coordination.timed = self._timed
         self._db = self._databases[0]
         self._users_changed()
+        self._report_gap()
+
+    def _report_gap(self) -> None:
         if self._on_events is not None:
             self.listen(self._on_events)
             assert self._databases.batch_events is not None

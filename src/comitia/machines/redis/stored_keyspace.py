@@ -20,6 +20,7 @@ import msgspec
 from sortedcontainers import SortedList
 
 from comitia.machines.contents import ContentQuery, Contents
+from comitia.machines.file_owner import FileDamaged, Loading
 from comitia.machines.redis import snapshot_chunks, value_cache
 from comitia.machines.redis import store_layout as layout
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
@@ -30,7 +31,7 @@ from comitia.machines.redis.stored_contents import stored_contents
 from comitia.machines.redis.types.value_base import Container, Value
 from comitia.machines.redis.value_cache import Entry, ValueCache
 from comitia.machines.snapshot_chunks import as_chunk
-from comitia.machines.store import View
+from comitia.machines.store import ReadAhead, View
 
 if TYPE_CHECKING:
     from comitia.machines.redis.databases import Databases
@@ -144,12 +145,39 @@ class StoredKeyspace(Keyspace):
         return found[:count]
 
     def soonest(self, count: int) -> list[bytes]:
-        if self.next_deadline() == math.inf:
-            return []
-        return [key for _, key in self._indexed(self._queue[0], count)]
+        return [key for _, key in self._indexed(self._first, count)] if self._volatile else []
 
     def weigh(self, group: int) -> tuple[int, int]:
         return self._cache.weights[self.prefix], self._count
+
+    # -- reading ahead: each method loads what the one of the same name reads --
+
+    def load_scan(self, reader: ReadAhead, cursor: int, count: int) -> Loading[int]:
+        """Load `count` keys from `cursor` on, and return about how many there are."""
+        self._cache.write_back()
+        return (yield from reader.load(*layout.key_range(self.prefix, cursor % CURSORS), count))
+
+    def load_around(self, reader: ReadAhead, spot: int, count: int = CANDIDATES) -> Loading[None]:
+        """Load `count` keys in a circle that begins at `spot`."""
+        if count and (found := (yield from self.load_scan(reader, spot, count))) < 2 * count:
+            yield from self.load_scan(reader, 0, max(count - found, 0))
+
+    def load_soonest(self, reader: ReadAhead, count: int) -> Loading[None]:
+        """Load the first `count` deadlines."""
+        if self._volatile:
+            self._cache.write_back()
+            yield from reader.load(*layout.index_range(self.prefix, *self._first), count)
+
+    def load_advance(self, reader: ReadAhead, time_ms: int, most: int) -> Loading[int]:
+        """Load up to `most` keys that expire by `time_ms`, and return their number."""
+        while len(self._queue) < most and self._horizon and self._horizon[0] <= time_ms:
+            self._cache.write_back()
+            yield from reader.load(*layout.index_range(self.prefix, *self._horizon), WINDOW)
+            self._cache.store.use(reader)
+            self._move_horizon()
+        due = [address_of(self.prefix, key) for key in self._due(time_ms, most)]
+        yield from self._cache.prefetch(reader, self._cache.missing(due))
+        return len(due)
 
     # -- writing --
 
@@ -245,6 +273,8 @@ class StoredKeyspace(Keyspace):
     def _requeue(self, key: bytes, old: int | None, new: int | None) -> None:
         self._volatile += (new is not None) - (old is not None)
         queue, horizon = self._queue, self._horizon
+        if not self._volatile:
+            self._horizon = None
         if old is not None and (horizon is None or (old, key) <= horizon):
             queue.remove((old, key))
         if new is not None and (horizon is None or (new, key) <= horizon):
@@ -259,19 +289,33 @@ class StoredKeyspace(Keyspace):
         rows = self._cache.store.scan(*layout.index_range(self.prefix, *start))
         return [layout.indexed(name) for name, _ in islice(rows, count)]
 
-    def next_deadline(self) -> float:
-        if not self._queue and self._horizon is not None:
-            found = self._indexed(self._horizon, WINDOW)
+    def _move_horizon(self) -> None:
+        if (horizon := self._horizon) is not None:
+            found = self._indexed((horizon[0], horizon[1] + b"\0"), WINDOW)
             self._queue.update(found)
             self._horizon = found[-1] if len(found) == WINDOW else None
-        return self._queue[0][0] if self._queue else math.inf
+
+    @property
+    def _first(self) -> tuple[int, bytes]:
+        return self._queue[0] if self._queue else self._horizon or (EARLIEST, b"")
+
+    def next_deadline(self) -> float:
+        """It reads nothing, so it may be too early; an `advance` to that time corrects it."""
+        return self._first[0] if self._volatile else math.inf
+
+    def _due(self, time_ms: int, most: int) -> list[bytes]:
+        return [key for deadline, key in self._queue[:most] if deadline <= time_ms]
 
     def advance(self, time_ms: int, most: int) -> int:
         self.time_ms = self.now_ms = time_ms
         removed = 0
         # The queue may end before `most` keys, and at another key on each member.
         while removed < most and self.next_deadline() <= time_ms:
-            due = [key for deadline, key in self._queue[: most - removed] if deadline <= time_ms]
+            if not self._queue:
+                if self._horizon is None:
+                    raise FileDamaged("the store of Redis keys lacks a deadline in its index")
+                self._move_horizon()
+            due = self._due(time_ms, most - removed)
             self._cache.expect([address_of(self.prefix, key) for key in due])
             for key in due:
                 self.remove(key)
@@ -325,12 +369,14 @@ class StoredKeyspace(Keyspace):
                 value.settle()
             self._cache.add(address_of(self.prefix, key), value, deadline)
             self._count += 1
-            self._volatile += deadline is not None
+            if deadline is not None:
+                self._volatile += 1
+                before = deadline - 1, b""
+                self._horizon = min(self._horizon or before, before)
 
     def restored(self) -> None:
         self._add_arrived()
         self._cache.trim()
-        self._horizon = (EARLIEST, b"") if self._volatile else None
 
     def digest(self) -> bytes:
         """Only the counters: a fork may compute this, where RocksDB's threads do not exist."""

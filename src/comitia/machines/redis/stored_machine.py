@@ -15,7 +15,7 @@ If the store fails, the member stalls Redis, and later restores a checkpoint: se
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from hashlib import blake2b
 from itertools import chain
 from typing import cast
@@ -23,19 +23,22 @@ from typing import cast
 import msgspec
 
 from comitia.kernel.coverage_marks import mark
-from comitia.machines.file_owner import FileDamaged, FileError, FileHost, FileOwner
-from comitia.machines.redis import scan_arguments
-from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.databases import Databases, SnapshotHeader, read_header, split_database
+from comitia.machines.file_owner import FileDamaged, FileError, FileHost, FileOwner, Loading
+from comitia.machines.redis.commands.keys import random_spot
+from comitia.machines.redis.databases import (
+    REMOVALS,
+    Databases,
+    SnapshotHeader,
+    read_header,
+)
 from comitia.machines.redis.machine import Redis, flush_interval
-from comitia.machines.redis.store_layout import CURSORS, address_of, key_range
+from comitia.machines.redis.read_plan import ReadPlan
 from comitia.machines.redis.stored_keyspace import Counters, StoredKeyspace
-from comitia.machines.redis.transactions import without_restrictions
 from comitia.machines.redis.value_cache import ValueCache
 from comitia.machines.reply import Reply
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.state_machine import Command, OnReplies
-from comitia.machines.store import Checkpoint, Disk, DiskSpace, Range
+from comitia.machines.store import Checkpoint, Disk, DiskSpace
 
 TRIM_EVERY = 32
 """The cache is trimmed after at most this many commands."""
@@ -99,30 +102,53 @@ class StoredRedis(Redis, FileOwner):
         except FileDamaged as error:
             self._report(error)
             raise
+        finally:
+            if self._cache is not None:
+                self._cache.store.use(None)
+                self._databases.loaded_spot = 0
 
-    def prefetch(self, commands: Sequence[Command]) -> Callable[[], bool] | None:
+    @property
+    def prefetches(self) -> bool:
+        return self._cache is not None
+
+    def prefetch(
+        self, commands: Sequence[Command], time_ms: int, origin: int | None = None
+    ) -> Loading[None]:
         if (cache := self._cache) is None:
-            return None
-        commands = [*commands]
+            return
+        misses = cache.misses
         try:
-            return cache.prefetch(self._addresses(commands), [*self._ranges(commands)])
+            for awaited in self._prefetch(cache, commands, max(time_ms, self.time_ms), origin):
+                yield awaited
+                if self._cache is not cache:  # a snapshot has replaced the store
+                    return
         except FileDamaged as error:
             self._report(error)
             raise
+        if origin is not None:
+            self._replay_misses += cache.misses - misses
 
-    def _ranges(self, commands: Sequence[Command]) -> Iterator[Range]:
-        """Yield the rows that each SCAN and KEYS among `commands` will read."""
-        for args in commands:
-            if args[0] == b"GET":
-                continue
-            db, rest = split_database(self._db, without_restrictions(args))
-            name, prefix = rest[0].upper(), cast(StoredKeyspace, db).prefix
-            if name == b"KEYS":
-                yield *key_range(prefix), len(db) + 1
-            elif name == b"SCAN" and len(rest) > 1:
-                with suppress(CommandError):  # the command reports it
-                    count = min(scan_arguments.options(rest[2:], keys=True)[1], len(db))
-                    yield *key_range(prefix, scan_arguments.cursor_of(rest[1]) % CURSORS), count + 1
+    def _prefetch(
+        self, cache: ValueCache, commands: Sequence[Command], time_ms: int, origin: int | None
+    ) -> Loading[None]:
+        plan = ReadPlan(self._databases, origin or 0)
+        missing = cache.missing(plan.addresses(commands))
+        expires = origin is not None and self.due(time_ms)
+        if not (missing or plan.scans or expires):
+            return
+        reader, most = cache.store.read_ahead(is_urgent=origin is not None), REMOVALS
+        yield from cache.prefetch(reader, missing)
+        for db in self._keyspaces() if expires else ():
+            most -= yield from db.load_advance(reader, time_ms, most)
+        if plan.scans:
+            yield from plan.load_scans(reader, spot := random_spot(time_ms))
+            cache.store.use(reader)
+            self._databases.loaded_spot = spot
+
+    def is_settled(self) -> bool:
+        if self._cache is not None:
+            self._cache.store.check()
+        return True
 
     def _report(self, error: FileDamaged) -> None:
         """Ask for a repair; the store itself knows nothing of rows that cannot be decoded."""
@@ -139,6 +165,7 @@ class StoredRedis(Redis, FileOwner):
     ) -> list[Reply]:
         misses, cache.level = cache.misses, self.level
         replies = super().apply(commands, time_ms, origin, told)
+        cache.store.use(None)
         cache.trim()  # expiry and listeners have used the cache, too
         self._replay_misses += cache.misses - misses
         if self._replay_misses + cache.writes > self._checkpoint_due:
@@ -178,17 +205,7 @@ class StoredRedis(Redis, FileOwner):
         return super()._run_singly(commands)
 
     def _addresses(self, commands: Sequence[Command]) -> Iterator[bytes]:
-        """Yield the addresses of the keys that `commands` name."""
-        first = cast(StoredKeyspace, self._db)
-        for args in commands:
-            if len(args) > 1 and args[0] in (b"GET", b"SET"):
-                yield address_of(first.prefix, args[1])
-                continue
-            last = None
-            for number, key in self._keys_of([args], writes=True):
-                if number != last:
-                    last, db = number, cast(StoredKeyspace, self._databases[number])
-                yield address_of(db.prefix, key)
+        return ReadPlan(self._databases, self._databases.origin).addresses(commands)
 
     # -- files --
 
@@ -198,7 +215,7 @@ class StoredRedis(Redis, FileOwner):
 
     def close_files(self) -> None:
         if self._cache is not None:
-            self._cache.store.close()
+            self._cache.close()
 
     @property
     def uses_files(self) -> bool:

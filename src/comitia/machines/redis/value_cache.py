@@ -21,19 +21,19 @@ reads.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from typing import Final, NamedTuple
 
 import msgspec
 
-from comitia.machines.file_owner import FileDamaged
+from comitia.machines.file_owner import FileDamaged, Loading
 from comitia.machines.redis import store_layout as layout
 from comitia.machines.redis.keyspace import memory_of
 from comitia.machines.redis.store_layout import KEY_AT, PREFIX
 from comitia.machines.redis.types.value_base import Container, Value, type_of
 from comitia.machines.snapshot_chunks import as_chunk
-from comitia.machines.store import DiskSpace, Range, Store
+from comitia.machines.store import DiskSpace, ReadAhead, Store
 
 LARGE_BYTES = 1 << 20
 """A container that takes more than this, in memory or encoded, stays in memory."""
@@ -50,7 +50,7 @@ MAX_DIRTY, MAX_DIRTY_BYTES = 4096, 32 << 20
 WRITE_STEP: Final = 256
 """How many entries are written back together."""
 MAX_PREFETCH, PREFETCH_BYTES = 256, 8 << 20
-"""The limits on the further keys that a miss reads for the commands that follow."""
+"""The limits on one read of the store.  A prefetch may exceed the cache by as many bytes."""
 EXCESS_BYTES = 16 << 20
 """Whenever one command has grown the cache this far beyond its limit, it drops clean strings."""
 ENTRY_BYTES: Final = 160
@@ -130,6 +130,7 @@ class ValueCache:
         """The approximate bytes of all entries, without the large containers."""
         self.lookups = self.misses = self.writes = 0
         """How many keys were looked up, read from the store, and written to it."""
+        self._drops = 0
         self.next_prefix = 0
 
     def new_prefix(self) -> bytes:
@@ -140,7 +141,7 @@ class ValueCache:
     @property
     def large_bytes(self) -> int:
         """The approximate memory of the large containers."""
-        return sum([entry.weight for entry in self.large.values()])
+        return sum([entry.weight for entry in self.large.copy().values()])  # in any thread
 
     @property
     def resident_bytes(self) -> int:
@@ -166,6 +167,11 @@ class ValueCache:
         sizes = self.store.size, self.size, self.limit, len(self.large), self.large_bytes
         counts = max(self.lookups - self.misses, 0), self.misses, self.writes
         return StoreStatistics(*sizes, *counts, int(self.store.is_compacting))
+
+    def close(self) -> None:
+        """Close the store and empty the cache, so that a command in another thread fails soon."""
+        self.store.close()
+        self._young, self._old = [{} for _ in self._young], [{} for _ in self._old]
 
     # -- reading --
 
@@ -206,7 +212,9 @@ class ValueCache:
             self._evict(keep_containers=True)
             self._ceiling = max(self.size, self.limit) + EXCESS_BYTES
         others = islice(self._uncached(self._expected), self._prefetch_room)
-        self._fetch([*dict.fromkeys((address, *others))], self.store.get)
+        addresses = [*dict.fromkeys((address, *others))]
+        if long := self._admit(addresses, self.store.get(addresses)):
+            self._admit_long(long[0], self.store.get(_with_values(long[0])))
         return self._young[address[KEY_AT - 1] & self._mask][address]
 
     @property
@@ -221,48 +229,78 @@ class ValueCache:
             if each not in young[shard := each[KEY_AT - 1] & mask] and each not in old[shard]
         )
 
-    def prefetch(
-        self, addresses: Iterable[bytes], ranges: list[Range]
-    ) -> Callable[[], bool] | None:
-        """Prepare reads between two commands, without waiting for a slow disk: see `Store.warm`."""
-        missing = [*dict.fromkeys(self._uncached(addresses))]
-        most = min(self.size, self.limit) + min(PREFETCH_BYTES, self.limit // 4)
-        while missing and self.size <= most:  # beyond that, the disk has shown that it is fast
-            count = 1 + self._prefetch_room
-            if not self._fetch(missing[:count], self.store.try_get):
-                return self.store.warm([*missing[count:], *map(layout.value_name, missing)], ranges)
-            del missing[:count]
-        return self.store.warm((), ranges) if ranges else None
+    def missing(self, addresses: Iterable[bytes]) -> list[bytes]:
+        """Return the `addresses` that are not cached, and mark the others as recently used."""
+        young, old, mask, found = self._young, self._old, self._mask, []
+        for address in addresses:
+            if address not in young[shard := address[KEY_AT - 1] & mask]:
+                if address in old[shard]:
+                    young[shard][address] = old[shard].pop(address)
+                else:
+                    found.append(address)
+        return [*dict.fromkeys(found)]
 
-    def _fetch(
-        self, addresses: list[bytes], get: Callable[[list[bytes]], list[bytes | None] | None]
-    ) -> bool:
-        """Cache the entries at `addresses`; return False, and cache none, if `get` returns None."""
-        if (rows := get(addresses)) is None:
-            return False
-        found, long = [], []
+    def prefetch(self, reader: ReadAhead, missing: list[bytes]) -> Loading[None]:
+        """Cache the entries at the addresses `missing`; commands may run between the steps.
+
+        What does not fit only reaches the operating system's cache, and only if the disk is slow.
+        """
+        drops, rest = self._drops, iter(missing)
+        while (self._has_room or reader.has_yielded) and (
+            addresses := [*islice(rest, 1 + self._prefetch_room)]
+        ):
+            rows = yield from reader.get(addresses)
+            if self._drops != drops:  # the rows of a flushed database no longer fit together
+                return
+            for long in self._admit(addresses, rows, self._has_room):
+                rows = yield from reader.get(_with_values(long))
+                if self._drops == drops and self._has_room:
+                    self._admit_long(long, rows)
+
+    @property
+    def _has_room(self) -> bool:
+        return self.size <= self.limit + PREFETCH_BYTES
+
+    def _admit(
+        self, addresses: list[bytes], rows: list[bytes | None], keeps: bool = True
+    ) -> list[list[bytes]]:
+        """Cache the `rows` that hold their values; return the other addresses, in groups."""
+        young, old, mask = self._young, self._old, self._mask
+        heaviest, room = max(self._recent_weight // 4, ENTRY_BYTES), 0
+        long: list[list[bytes]] = []
         for address, data in zip(addresses, rows, strict=True):
+            if address in young[shard := address[KEY_AT - 1] & mask] or address in old[shard]:
+                continue  # a command has loaded it meanwhile, and may have changed it
             if data is None:
-                found.append((address, Entry(None, None, None, 0, ENTRY_BYTES + len(address))))
-            elif (row := layout.decode(layout.ROWS, data)).kind:
-                long.append((address, row, len(address) + len(data)))
+                entry = Entry(None, None, None, 0, ENTRY_BYTES + len(address))
             else:
-                found.append((address, _entry_of(row, len(address) + len(data))))
-        if long:
-            if (values := get([layout.value_name(address) for address, _, _ in long])) is None:
-                return False
-            for (address, row, size), data in zip(long, values, strict=True):
-                row.value = layout.packed_in(data, row.kind)
-                found.append((address, _entry_of(row, size + len(address) + len(data or b""))))
-        self.misses += len(found)
-        heaviest = max(self._recent_weight // 4, ENTRY_BYTES)
-        for address, entry in found:
-            if entry.weight > heaviest:
-                heaviest = entry.weight
+                if (row := layout.decode(layout.ROWS, data)).weight > heaviest:
+                    heaviest = row.weight
+                if row.kind:
+                    if (room := room - row.weight) <= 0:
+                        long.append([])
+                        room = PREFETCH_BYTES - row.weight
+                    long[-1].append(address)
+                    continue
+                entry = _entry_of(row, len(address) + len(data))
+            if keeps:
+                young[shard][address] = entry
+                self.size += entry.charge
+                self.misses += 1
+        self._recent_weight = heaviest
+        return long
+
+    def _admit_long(self, addresses: list[bytes], found: list[bytes | None]) -> None:
+        """Cache entries from the rows that were `found` for `_with_values(addresses)`."""
+        rows = dict(zip(_with_values(addresses), found, strict=True))
+        for address in chain(*self._admit(addresses, found[: len(addresses)])):
+            data, value = rows[address] or b"", rows[layout.value_name(address)]
+            row = layout.decode(layout.ROWS, data)
+            row.value = layout.packed_in(value, row.kind)
+            entry = _entry_of(row, 2 * len(address) + len(data) + len(value or b""))
             self._young[address[KEY_AT - 1] & self._mask][address] = entry
             self.size += entry.charge
-        self._recent_weight = heaviest
-        return True
+            self.misses += 1
 
     # -- writing --
 
@@ -337,6 +375,7 @@ class ValueCache:
         for address in [each for each in self._deferred if each.startswith(prefix)]:
             self._count_deferred(-self._deferred[address].weight)
             self._deferred.pop(address).value = None
+        self._drops += 1
         self.weights.pop(prefix, None)
         self.expect(())  # they may lie under the prefix
         if self.row_bytes.pop(prefix, 0):
@@ -474,6 +513,11 @@ class ValueCache:
                 else:
                     self.size -= entry.charge
             self._old[shard], self._young[shard] = kept, {}
+
+
+def _with_values(addresses: list[bytes]) -> list[bytes]:
+    """Return the names of both rows of long values, which must be read at the same moment."""
+    return [*addresses, *map(layout.value_name, addresses)]
 
 
 def _entry_of(row: layout.Row, row_bytes: int) -> Entry:

@@ -13,6 +13,7 @@ The rule is the same for every state machine of a multiplexer:
 | `backlog` | reads and writes a backlog as a part of a snapshot |
 | `stand_in` | takes the place of a stalled machine |
 | `replay` | applies a journal, and finds or skips a command that always fails |
+| `replay_thread` | runs the replay of a machine that waits for its disk |
 | `catch_up` | the attempts of one stalled service |
 | `skipping` | lets an operator skip such a command, and tells what that loses |
 | `runaway` | interrupts a batch that would exhaust the member's memory or time |

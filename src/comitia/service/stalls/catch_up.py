@@ -24,6 +24,7 @@ from comitia.service.stalls import journal
 from comitia.service.stalls.backlog import BASE, DATA, FILE, JOURNAL, Backlog
 from comitia.service.stalls.journal import Entry, Event, Skip
 from comitia.service.stalls.replay import Replay
+from comitia.service.stalls.replay_thread import run_slice
 from comitia.service.stalls.runaway import Runaway, TookTooLong
 from comitia.system import gc, time
 from comitia.system.io_thread import IOThread
@@ -38,6 +39,8 @@ FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 10.0
 SLICE_S, POLL_S = 0.01, 0.005
 LAST_EVENTS, LAST_BYTES = 500, 4 << 20
 """With this little left, the replay ends in one step, so that new batches cannot outrun it."""
+LAST_STEP_S = 0.25
+"""The delivery pauses at most this long for a last step in a thread."""
 READ_BYTES = 4 << 20
 JOURNAL_BYTES = 256 << 20
 """A journal that exceeds both this and its base is replaced by the data of a majority.  Without
@@ -228,10 +231,28 @@ class StalledService:
             events = supervisor.history.after(slot)
             size = sum(len(event) for _, event in events if isinstance(event, bytes))
             if supervisor.base <= slot and len(events) <= LAST_EVENTS and size <= LAST_BYTES:
-                break
+                if not (events and self._needs_thread):
+                    break
+                slot = await self._replay_during_pause(replay, slot)
+                if supervisor.base <= slot and not supervisor.history.after(slot):
+                    return
         for entries in self._entries(events):
             for _ in replay.apply(entries):
                 pass
+
+    async def _replay_during_pause(self, replay: Replay, slot: Slot) -> Slot:
+        pause = partial(self._supervisor.files.hold, "last step")
+        pause(True)
+        timer = asyncio.get_running_loop().call_later(LAST_STEP_S, pause, False)
+        try:
+            return await self._replay_after(replay, slot)
+        finally:
+            timer.cancel()
+            pause(False)
+
+    @property
+    def _needs_thread(self) -> bool:
+        return isinstance(self._machine, FileOwner) and self._machine.prefetches
 
     async def _replay_after(self, replay: Replay, slot: Slot | None) -> Slot:
         """Replay from `slot`, or else from the base, to the present slot, and return that."""
@@ -245,9 +266,9 @@ class StalledService:
                     replay.skipped = {*backlog.header.skipped, *self._skipped(events)}
                     await self._restore(replay, backlog, base)
             chunks = chain(backlog.entries(slot or 0), chunks)
-        await self._drive(replay.settle())
+        await self._drive(replay, replay.settle())
         while (entries := await self._thread.run_async(partial(next, chunks, None))) is not None:
-            await self._drive(chain(replay.apply(entries), replay.settle()))
+            await self._drive(replay, chain(replay.apply(entries), replay.settle()))
             self._update(replayed=replay.slot)
             if replay.slot >= self._failing_slot:  # it must no longer be skipped
                 self._update(command="")
@@ -280,14 +301,25 @@ class StalledService:
             gc.collect_discarded_state()
             self._garbage_s = 0.0
 
-    async def _drive(self, steps: Iterator[bool]) -> None:
+    async def _drive(self, replay: Replay, steps: Iterator[bool]) -> None:
         self._check()
         until_s = time.monotonic() + SLICE_S
-        while (waits := self._effort.of(next, steps, None)) is not None:
+        while (waits := await self._step(replay, steps)) is not None:
             while waits or self._is_paused or time.monotonic() > until_s:
                 await asyncio.sleep(POLL_S if waits or self._is_paused else 0)
                 self._check()
+                if self._needs_thread and isinstance(self._machine, FileOwner):
+                    self._machine.is_settled()  # it notices a disk that hangs during a pause
                 waits, until_s = False, time.monotonic() + SLICE_S
+
+    async def _step(self, replay: Replay, steps: Iterator[bool]) -> bool | None:
+        replay.in_thread = self._needs_thread
+        if not replay.in_thread:
+            return self._effort.of(lambda: next(steps, None))
+        waits = await run_slice(self._thread, steps, self._effort, self._close_files)
+        self._check()
+        replay.store_replies()
+        return waits
 
     @property
     def _is_paused(self) -> bool:

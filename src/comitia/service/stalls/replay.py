@@ -32,6 +32,9 @@ class Replay:
     ) -> None:
         self._multiplexer, self._name, self._sessions = multiplexer, name, sessions
         self._machine, self._data = multiplexer.machine(name), data
+        self.in_thread = False
+        """Whether `apply` runs beside the event loop, which must then call `store_replies`."""
+        self._replies: list[tuple[int, int, int, int, list[Reply]]] = []
         self.skipped: Collection[str] = ()
         self.suspects = range(0)
         """The slots in which to search for a failing command, by applying one command at a time.
@@ -79,7 +82,9 @@ class Replay:
                         yield from self._apply_singly(entry, first, commands)
                     else:
                         replies = self._apply_run(entry, first, commands)
-                        self._sessions.complete(*entry.batch, first, replies)
+                        self._replies.append((*entry.batch, first, replies))
+                        if not self.in_thread:
+                            self.store_replies()
                 if self._name and machine.due(entry.time_ms):
                     machine.apply((), entry.time_ms, entry.batch[0])
             elif isinstance(entry, Forget):
@@ -87,6 +92,11 @@ class Replay:
             elif isinstance(machine, CommandSkipper):
                 machine.end_skip(entry.command)
             yield False
+
+    def store_replies(self) -> None:
+        """Give the sessions the replies so far."""
+        while self._replies:
+            self._sessions.complete(*self._replies.pop())
 
     def settle(self) -> Iterator[bool]:
         """Wait until the machine has executed all that it was given."""

@@ -7,6 +7,7 @@ import contextlib
 import math
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING
 
@@ -23,6 +24,7 @@ from comitia.node.clocks import wall_ms
 from comitia.node.stall_report import Stall
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.service.contents.tasks import Tasks
+from comitia.service.prefetching import ColdEntries
 from comitia.service.stalls.backlog import MAGIC, Backlog
 from comitia.service.stalls.catch_up import StalledService, describe, log_failure
 from comitia.service.stalls.journal import HOLD_TAG, SKIP_TAG, Forget, History, Skip
@@ -38,6 +40,8 @@ if TYPE_CHECKING:
 
 LONGEST_DELAY_S = 2.0
 """A slow machine may pause the delivery to all for this long; then it falls behind alone."""
+LONGEST_PREFETCH_S = 1.0
+"""The same for reads of a disk, which any command may need: a session of 2 s must survive them."""
 RELAPSE_S = 10.0
 """A machine that fails again within this time continues with its earlier pause."""
 BACKLOG_LEVEL = 4
@@ -72,6 +76,8 @@ class Supervisor(Supervision):
         self._resumed: dict[bytes, tuple[float, float]] = {}  # when, and after which pause
         self._delays: dict[str, asyncio.TimerHandle] = {}
         self._closed = False
+        pause = partial(self.files.hold, "prefetch")
+        self.cold_entries = ColdEntries(multiplexer, service.sessions, pause, self._delayed)
         multiplexer.supervision = self
 
     @property
@@ -85,6 +91,7 @@ class Supervisor(Supervision):
         self._host, self._loop, self._tasks = host, asyncio.get_running_loop(), Tasks(host.fail)
         self.multiplexer.initial(b"")
         self.files.on_failure = self.stall_soon
+        self.files.delays_others = self._delays_others
         self.files.on_pause = lambda service: self._call_soon(lambda: self._time_delay(service))
 
     def start(self) -> None:
@@ -96,6 +103,7 @@ class Supervisor(Supervision):
     async def close(self) -> None:
         """End all attempts."""
         self._closed = True
+        self.cold_entries.stop()
         for timer in self._delays.values():
             timer.cancel()
         await self._tasks.close()
@@ -185,15 +193,26 @@ class Supervisor(Supervision):
         if (timer := self._delays.pop(service, None)) is not None:
             timer.cancel()
         if service in self.files.pausing:
-            self._delays[service] = self._loop.call_later(LONGEST_DELAY_S, self._overtake, service)
+            self._delays[service] = self._loop.call_later(LONGEST_DELAY_S, self._paused, service)
+
+    def _paused(self, service: str) -> None:
+        if service in self.files.pausing:
+            self._overtake(service)
+
+    def _delayed(self, delay_s: float) -> None:
+        if delay_s > LONGEST_PREFETCH_S:
+            self._overtake(self._services[b""])
+
+    def _delays_others(self, service: str) -> bool:
+        if self._until_start is not None or self._closed or service in self.stalled:
+            return False
+        return bool(self._names[service] or self.multiplexer.used - {quota_baseline.NAME})
 
     def _overtake(self, service: str) -> None:
         """Let the other services go on without a slow one, whose work is not interrupted."""
-        name = self._names[service]
-        delays_others = name or self.multiplexer.used - {quota_baseline.NAME}
-        if service in self.files.pausing and service not in self.stalled and delays_others:
+        if self._delays_others(service):
             error = Behind("it applies its commands more slowly than they arrive")
-            self._stall(name, error, sound_at=self.host.applied)
+            self._stall(self._names[service], error, sound_at=self.host.applied)
 
     def majority_serves(self, service: str) -> bool:
         """Return whether a majority has the results of all commands in this member's snapshot."""

@@ -15,11 +15,15 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from comitia.machines.file_owner import FileDamaged, FileError
-from comitia.system.memory_limit import volunteer_for_oom_killer
-from comitia.system.rocksdb.messages import MISSING, Reply, receive, send
+from comitia.system.memory_limit import share_heap, shared_limit, volunteer_for_oom_killer
+from comitia.system.rocksdb.messages import MISSING, OUT_OF_MEMORY, Reply, receive, send
 
 SWITCH_S = 0.0005
 """How long a read of the member waits for another thread of this process, such as a scan."""
+MEMORY_PART, LEAST_BYTES = 2, 512 << 20
+"""The process may map this part of the member's memory.  It needs a few copies of the longest
+value, and a tighter limit would fail for a value that the members have accepted.
+"""
 
 
 class Server:
@@ -32,6 +36,8 @@ class Server:
                 send(channel, self._answer(*receive(channel)))
         except ConnectionError:
             os._exit(0)  # nobody opens a working directory twice, so it needs no flush
+        except MemoryError:
+            os._exit(OUT_OF_MEMORY)
         except BaseException:  # noqa: BLE001 - the member must not wait for a thread that is gone
             traceback.print_exc()
         finally:
@@ -52,9 +58,18 @@ class Server:
         self._database = Database(Path(directory), create, readonly)
 
 
+def _limit_memory() -> None:
+    share_heap()  # the limit counts stacks and arenas, whether they are used or not
+    soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
+    limit = max(shared_limit() // MEMORY_PART, LEAST_BYTES)
+    if sys.platform == "linux" and not 0 <= soft <= limit:  # other systems do not enforce it
+        resource.setrlimit(resource.RLIMIT_DATA, (limit, hard))
+
+
 def main() -> None:
     """Serve the member whose process id and sockets are the arguments."""
     volunteer_for_oom_killer()
+    _limit_memory()
     parent, *descriptors = map(int, sys.argv[1:])
     # systemd signals all processes of a service at once, and a stopping member still applies.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):

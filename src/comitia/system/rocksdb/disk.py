@@ -46,7 +46,7 @@ class RocksDisk:
         if self._late is not None and not self._late.wait(0):
             raise StoreFailed(f"{self._host.directory}: the disk still has not answered")
         job = self._opener.submit(partial(self._open, checkpoint))
-        if not self._waiter.wait(job, within_s := self._waiter.background_s):
+        if not self._waiter.wait(job, within_s := self._waiter.restore_s):
             if (database := self._opening) is not None:
                 database.kill()
             self._late = self._opener.submit(lambda: job.result().close())

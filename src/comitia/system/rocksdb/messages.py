@@ -11,6 +11,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 MISSING: Final = "Redis keys on disk need RocksDB: pip install 'comitia[store]'"
+OUT_OF_MEMORY: Final = 12
+"""The exit status of a process that has reached its limit."""
 PRESENT: Final = 0
 """The number of the view that always shows the present contents."""
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -20,7 +21,7 @@ from typing import Any, Final, cast
 from comitia.machines.file_owner import FileDamaged
 from comitia.machines.store import Changes, StoreFailed
 from comitia.system.io_thread import CLOSING_S
-from comitia.system.rocksdb.messages import Page, Reply, Usage, receive, send
+from comitia.system.rocksdb.messages import OUT_OF_MEMORY, Page, Reply, Usage, receive, send
 
 CHANNELS: Final = 6
 """One for each thread: reads, prefetches, writes, views, compactions and measurements."""
@@ -78,6 +79,10 @@ class DatabaseProcess:
             code = self._process.wait(CLOSING_S)
         except subprocess.TimeoutExpired:
             return "RocksDB's process hangs"
+        if code == OUT_OF_MEMORY:
+            return "RocksDB's process is out of memory"
+        if code == -signal.SIGABRT:
+            return "RocksDB's process has aborted, as it does when it is out of memory"
         how = f"by signal {-code}" if code < 0 else f"with status {code}"
         return f"RocksDB's process has ended {how}"
 

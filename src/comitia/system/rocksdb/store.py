@@ -2,9 +2,9 @@
 
 Only threads call the database.
 
-A command's *reads* must end before the next command begins, so the event loop waits for them: see
-`waiting.py`.  It does not wait for a *prefetch*, which precedes the read-only commands of clients,
-nor for a *view*, which serves snapshots and comparisons.
+A member reads the rows of a batch *ahead*, and goes on meanwhile: see `read_ahead.py`.  Nor does it
+wait for a *view*, which serves snapshots and comparisons.  Only a read that nobody has foreseen
+must end before its command can continue: see `waiting.py`.
 
 *Writes* queue up for their thread, and until that is idle again, reads find them in the *backlog*.
 If the backlog grows too large, the member applies no further commands until it is written.
@@ -19,10 +19,8 @@ import contextlib
 import shutil
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from heapq import merge
-from itertools import islice
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -30,12 +28,13 @@ from sortedcontainers import SortedDict
 
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileDamaged, FileError, FileHost
-from comitia.machines.store import Changes, DiskSpace, Range, StoreFailed, View
+from comitia.machines.store import Changes, DiskSpace, ReadAhead, StoreFailed, View
 from comitia.system import time
 from comitia.system.io_thread import WAIT_TIMEOUT_S, IOJob, IOThread
 from comitia.system.rocksdb import checkpoints, verification
 from comitia.system.rocksdb.messages import PRESENT, Page
 from comitia.system.rocksdb.process import DatabaseProcess
+from comitia.system.rocksdb.read_ahead import ROW_BYTES, RocksReadAhead, overlaid
 from comitia.system.rocksdb.space import SpaceKeeper
 from comitia.system.rocksdb.waiting import DiskWaiter
 
@@ -43,16 +42,14 @@ T = TypeVar("T")
 
 BACKLOG_BYTES = 16 << 20
 """The size of the backlog at which the delivery of commands pauses."""
-ROW_BYTES: Final = 150
-"""What a row in the backlog takes beyond its key and value."""
 RETRY_S: Final = 0.02
 """The pause before a refused write is tried again."""
 FIRST_ROWS, MOST_ROWS = 24, 4096
 """The pages of a scan grow from the first of these sizes to the second."""
-PREFETCH_S = 0.02
-"""A prefetch that takes longer goes on in the background."""
 WATCH_S: Final = 1.0
 """How often a store that has paused the delivery checks whether its disk hangs."""
+SUSPENDED_S: Final = 3.0
+"""After so long without a check for hangs, the member itself may have been suspended."""
 YIELD_S: Final = 0.0002
 """A view waits this long for a page, or a caller that polls would keep the interpreter lock."""
 
@@ -70,6 +67,9 @@ class RocksStore:
         self._backlog_bytes = 0
         self._last_job: IOJob[Any] | None = None  # of the writer, until the backlog is cleared
         self._began_s: dict[IOThread, float] = {}  # of each running call that nobody waits for
+        self._checked_s = self._awake_s = time.monotonic()
+        self._readers: weakref.WeakSet[RocksReadAhead] = weakref.WeakSet()
+        self._loaded: RocksReadAhead | None = None
         self._last_view = PRESENT
         self._freed_views: deque[int] = deque()
         self._closed = False
@@ -83,52 +83,51 @@ class RocksStore:
 
     def get(self, keys: Sequence[bytes]) -> list[bytes | None]:
         self._check()
+        if self._loaded is not None and (loaded := self._loaded.loaded_values(keys)) is not None:
+            return loaded
         values, backlog = self._read(self._database.get, keys), self._backlog
+        self._waiter.credit(values)
         return [*map(backlog.get, keys, values)] if backlog else values
 
     def _read(self, work: Callable[..., T], *arguments: object) -> T:
         job = self._reader.submit(partial(self._guarded, work, *arguments))
-        if not self._waiter.wait(job, within_s := self._waiter.read_s):
-            raise self._fail(self._waiter.timed_out(within_s))
+        if (timeout := self._waiter.await_read(job)) is not None:
+            raise self._fail(timeout)
         return job.result()
-
-    def try_get(self, keys: Sequence[bytes]) -> list[bytes | None] | None:
-        job = self._prefetch(partial(self._timed, self._prefetcher, self._database.get, keys))
-        if not job.wait(0):
-            return None
-        return [*map(self._backlog.get, keys, job.result())] if self._backlog else job.result()
-
-    def warm(self, keys: Sequence[bytes], ranges: Sequence[Range]) -> Callable[[], bool] | None:
-        job = self._prefetch(partial(self._warm, keys, ranges))
-        return None if job.wait(0) else partial(job.wait, 0)
-
-    def _prefetch(self, work: Callable[[], T]) -> IOJob[T]:
-        self._check()
-        is_idle, job = self._prefetcher.drain(0), self._prefetcher.submit(work)
-        if is_idle:
-            job.wait(PREFETCH_S)
-        return job
-
-    def _warm(self, keys: Sequence[bytes], ranges: Sequence[Range]) -> None:
-        thread, database = self._prefetcher, self._database
-        for first in range(0, len(keys), FIRST_ROWS):
-            self._timed(thread, database.get, keys[first : first + FIRST_ROWS])
-        for begin, end, count in ranges:
-            rows = self._stored(partial(self._timed, thread), begin, end)
-            deque(islice(rows, count), maxlen=0)
 
     def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         self._check()
-        return iter(_overlaid(self._stored(self._read, begin, end), self._backlog, begin, end))
-
-    def _stored(
-        self, call: Callable[..., Page], begin: bytes | None, end: bytes
-    ) -> Iterator[tuple[bytes, bytes]]:
         count = FIRST_ROWS
-        while begin is not None:
-            rows, begin = call(self._database.read, PRESENT, begin, end, count)
-            yield from rows.items()
-            count = min(2 * count, MOST_ROWS)
+        while begin < end:
+            if self._loaded is not None and (loaded := self._loaded.loaded_rows(begin, end)):
+                rows, begin = loaded
+            else:
+                page, following = self._read(self._database.read, PRESENT, begin, end, count)
+                self._waiter.credit(page.values())
+                rows = overlaid(page.items(), self._backlog, begin, following or end)
+                begin, count = following or end, min(2 * count, MOST_ROWS)
+            yield from rows
+
+    def read_ahead(self, is_urgent: bool) -> ReadAhead:
+        self._check()
+        thread = self._reader if is_urgent else self._prefetcher
+        submit = partial(self._submit, thread)
+        reader = RocksReadAhead(self._database, submit, self._has_ended, self._backlog)
+        if not thread.drain(0):
+            reader.patience_s = 0
+        self._readers.add(reader)
+        return reader
+
+    def _submit(self, thread: IOThread, work: Callable[..., T], *arguments: object) -> IOJob[T]:
+        return thread.submit(partial(self._timed, thread, work, *arguments))
+
+    def _has_ended(self, job: IOJob[Any]) -> bool:
+        self._notice_hang()
+        return job.wait(0)
+
+    def use(self, reader: ReadAhead | None) -> None:
+        assert reader is None or isinstance(reader, RocksReadAhead)
+        self._loaded = reader
 
     def view(self) -> View:
         self._check()
@@ -139,8 +138,7 @@ class RocksStore:
         return view
 
     def _request_page(self, view: int, begin: bytes, end: bytes) -> IOJob[Page]:
-        read = partial(self._timed, self._scanner, self._database.read, view, begin, end, MOST_ROWS)
-        return self._scanner.submit(read)
+        return self._submit(self._scanner, self._database.read, view, begin, end, MOST_ROWS)
 
     def _close_view(self, view: int) -> None:
         """The writer calls this after `open_view`; a page may still be on its way."""
@@ -183,16 +181,16 @@ class RocksStore:
             self._space.reclaim(*dropped)
 
     def _queue(self, work: Callable[..., T], *arguments: object) -> IOJob[T]:
-        job = self._last_job = self._writer.submit(
-            partial(self._timed, self._writer, work, *arguments)
-        )
+        job = self._last_job = self._submit(self._writer, work, *arguments)
         return job
 
     def drain(self) -> None:
         while self._last_job is not None:
-            self._waiter.wait(self._last_job, self._waiter.read_s)
-            self._notice_hang()
-            self._check()
+            if not self._host.delays_others():
+                self._waiter.wait(self._last_job, WAIT_TIMEOUT_S)
+            elif not self._waiter.wait(self._last_job, within_s := self._waiter.restore_s):
+                self._fail(self._waiter.timed_out(within_s))
+            self.check()
 
     def checkpoint(self, directory: str) -> Iterator[bytes]:
         self._check()
@@ -221,8 +219,7 @@ class RocksStore:
 
     def check_space(self, data_bytes: int, live_bytes: int) -> DiskSpace:
         try:
-            self._notice_hang()
-            self._check()
+            self.check()
             while self._freed_views:
                 self._queue(self._close_view, self._freed_views.popleft())
             return self._space.check(data_bytes, live_bytes, self._last_job)
@@ -261,6 +258,10 @@ class RocksStore:
 
     # -- failures --
 
+    def check(self) -> None:
+        self._notice_hang()
+        self._check()
+
     def _check(self) -> None:
         """Clear the backlog if all of it is written; raise the store's failure if it has one."""
         written = self._last_job is not None and self._last_job.wait(0)
@@ -268,6 +269,8 @@ class RocksStore:
             raise self._failure
         if written:
             self._backlog, self._backlog_bytes, self._last_job = SortedDict(), 0, None
+            for reader in self._readers:
+                reader.backlogs.append(self._backlog)
 
     def _guarded(self, work: Callable[..., T], *arguments: object) -> T:
         """Call `work`, in any thread, unless the store has failed; its failure is the store's."""
@@ -289,10 +292,17 @@ class RocksStore:
             del self._began_s[thread]
 
     def _notice_hang(self) -> None:
-        now_s, within_s = time.monotonic(), self._waiter.background_s
-        began_s = min(self._began_s.copy().values(), default=now_s)
-        if self._failure is None and max(now_s - began_s, self._space.unanswered_s) > within_s:
-            self._fail(self._waiter.timed_out(within_s))
+        now_s, waiter = time.monotonic(), self._waiter
+        if now_s > self._checked_s + SUSPENDED_S:
+            self._awake_s = now_s
+        self._checked_s = now_s
+        waits = [(self._space.unanswered_s, waiter.background_s)]
+        for thread, began_s in self._began_s.copy().items():
+            within_s = waiter.read_s if thread is self._reader else waiter.background_s
+            waits.append((now_s - began_s, within_s))
+        for waited_s, within_s in waits:
+            if self._failure is None and min(waited_s, now_s - self._awake_s) > within_s:
+                self._fail(waiter.timed_out(within_s))
 
     def _fail(self, error: FileError) -> FileError:
         """Tell the member, even if the caller, such as a timer, loses the returned error."""
@@ -323,22 +333,6 @@ class _View:
             rows, following = page.result()
             page = None if following is None else self._request(following, end)
             yield from rows.items()
-
-
-def _overlaid(
-    stored: Iterable[tuple[bytes, bytes]],
-    backlog: SortedDict[bytes, bytes | None],
-    begin: bytes,
-    end: bytes,
-) -> Iterable[tuple[bytes, bytes]]:
-    """Return the rows `stored` of a range, as they are after the changes in `backlog`."""
-    if not backlog:
-        return stored
-    changed = ((key, backlog[key]) for key in backlog.irange(begin, end, (True, False)))
-    return merge(
-        (row for row in stored if row[0] not in backlog),
-        ((key, value) for key, value in changed if value is not None),
-    )
 
 
 def _awaited(job: IOJob[bytes]) -> Iterator[bytes]:

@@ -176,4 +176,9 @@ def scan(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def randomkey(db: Keyspace, args: Args) -> Reply:
     """RANDOMKEY"""
-    return db.pick(db.now_ms * 2654435761)  # Knuth's multiplicative hash spreads the moments
+    return db.pick(db.databases.loaded_spot or random_spot(db.now_ms))
+
+
+def random_spot(time_ms: int) -> int:
+    """Return where RANDOMKEY looks at `time_ms`."""
+    return time_ms * 2654435761  # Knuth's multiplicative hash spreads the moments
