@@ -110,7 +110,7 @@ MUTANTS = [
     ),
     mutant(
         "a replica leaves the ack set before its account is locked",
-        *(Upkeep, "maintain", "member.name not in primary.admitted", "True"),
+        *(Upkeep, "_maintain_replicas", "member.name not in primary.admitted", "True"),
         requests=1,
     ),
     mutant(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import subprocess
 import threading
 import urllib.request
 
@@ -13,7 +14,13 @@ from database_servers import DOCS, NAMES, PATIENCE_S, Deployment, example
 from timeouts import wait
 
 from comitia.cli import main
-from comitia.failover.local.servers import find_program
+from comitia.failover.local.servers import APPLICATION, find_program
+from comitia.failover.machine import ServerRecord
+from comitia.failover.planning.topology import Policy
+from comitia.failover.settings import Settings
+from comitia.system.addresses import Address
+
+HOOK = DOCS.parent / "deploy/comitia-mysql-hook"
 
 
 @pytest.fixture(scope="module")
@@ -41,6 +48,14 @@ def run(db, words, code=0):
 
 def shows(db, words, text):
     return wait(lambda: text in (out := run(db, words, None)) and out, text, PATIENCE_S)
+
+
+def install_scripts(scripts, directory, monkeypatch):
+    (programs := directory / "bin").mkdir()
+    for name, script in scripts.items():
+        (programs / name).write_text(f"#!/bin/sh\n{script}\n")
+        (programs / name).chmod(0o700)
+    monkeypatch.setenv("PATH", str(programs), prepend=os.pathsep)
 
 
 def metrics(db):
@@ -147,6 +162,55 @@ def test_enabled_events_follow_the_primary_with_their_definer_and_character_set(
     runs_only_on(db.healthy()[0])
 
 
+def test_events_that_cannot_follow_raise_an_alarm_until_the_repair(db):
+    primary, name, _ = db.healthy()
+    db.sql(primary, "SET NAMES latin1", "CREATE EVENT shop.`é` ON SCHEDULE EVERY 1 DAY DO DO 0")
+    db.switch(name)
+    assert "EVENTS" in shows(db, "status", "enable it yourself")
+    db.sql(name, "SET NAMES latin1", "DROP EVENT shop.`é`")
+    db.healthy()
+
+
+def test_status_waits_for_the_first_test_write_after_a_switch(db):
+    db.switch(db.healthy()[1])
+    assert "· PROTECTED" in run(db, "status")
+
+
+@pytest.mark.campaign
+def test_an_added_server_acknowledges_only_on_the_site_of_the_primary(kind, template, tmp_path):
+    with contextlib.closing(Deployment(kind, tmp_path, template, ["--site=db1,db2"])) as db:
+        db.servers.start_all()
+        db.controllers.start_all()
+        db.healthy()
+        assert db.client.report().topology.members == ("db2",)
+        run(db, "remove db3 --yes")
+        add = f"add db3={db.servers.addresses['db3']}"
+        assert "--site-of" in run(db, add, 1)
+        run(db, f"{add} --site-of db1")
+        db.until(lambda r: r.topology.members == ("db2", "db3"), "db3 to acknowledge")
+
+
+def test_the_site_of_an_added_server_overrides_the_option():
+    servers = dict.fromkeys(NAMES, Address("127.0.0.1", 1))
+    settings = Settings("shop", servers, APPLICATION, Policy(servers=NAMES, site=("db1", "db2")))
+    records = {n: ServerRecord(address="127.0.0.1:2", in_site=n == "db3") for n in ("db2", "db3")}
+    assert settings.overridden(records).policy.site == ("db1", "db3")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("state", ["active", "deactivating", "inactive"])
+def test_the_example_hook_kills_a_server_before_it_restarts_it(tmp_path, monkeypatch, state):
+    scripts = {
+        "ssh": 'shift $(($# - 1)); exec sh -c "$1"',
+        "systemctl": f"case $1 in is-active) [ {state} = active ];; "
+        f'show) echo {0 if state == "inactive" else 77};; *) echo "$*";; esac',
+    }
+    install_scripts(scripts, tmp_path, monkeypatch)
+    calls = subprocess.check_output([HOOK, "restart", "db1", "127.0.0.1", "3306"], text=True)
+    kill = [] if state == "inactive" else ["kill --signal=KILL mariadb"]
+    assert calls.splitlines() == [*kill, "stop mariadb", "start mariadb"]
+
+
 def test_check_names_what_a_failover_does_not_protect(db):
     primary = db.healthy()[0]
     db.sql(primary, "CREATE TABLE shop.old (id INT) ENGINE = MyISAM")
@@ -195,8 +259,8 @@ def test_a_read_lock_that_is_shorter_than_stuck_causes_no_failover(db):
 @pytest.mark.peer("mariadb-backup")
 def test_the_example_hook_rebuilds_an_old_primary(tmp_path, monkeypatch):
     """Scripts stand in for ssh and systemctl; the backup and the servers are real."""
-    kind, hook = "mariadb", DOCS.parent / "deploy/comitia-mysql-hook"
-    with contextlib.closing(Deployment(kind, tmp_path, None, [f"--hook={hook}"])) as db:
+    kind = "mariadb"
+    with contextlib.closing(Deployment(kind, tmp_path, None, [f"--hook={HOOK}"])) as db:
         backup, home = find_program(kind, "mariadb-backup"), tmp_path / "db1"
         login = f"--user=admin --password={db.servers.admin.password}"
         donor = f"--host=127.0.0.1 --port={db.servers.addresses['db2'].port} {login}"
@@ -209,11 +273,7 @@ def test_the_example_hook_rebuilds_an_old_primary(tmp_path, monkeypatch):
             f'--socket=server.sock {login} "$@"',
             "mariadbd": f'exec {find_program(kind)} --defaults-file={home}/my.cnf "$@"',
         }
-        (programs := tmp_path / "bin").mkdir()
-        for name, script in scripts.items():
-            (programs / name).write_text(f"#!/bin/sh\n{script}\n")
-            (programs / name).chmod(0o700)
-        monkeypatch.setenv("PATH", str(programs), prepend=os.pathsep)
+        install_scripts(scripts, tmp_path, monkeypatch)
         monkeypatch.setenv("DATADIR", str(home / "data"))
         monkeypatch.setenv("OWNER", f"{home.owner()}:{home.group()}")
         db.servers.start_all()

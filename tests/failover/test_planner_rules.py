@@ -691,3 +691,58 @@ def test_a_restored_mariadb_that_lists_only_its_last_transaction_can_be_the_prim
     for _ in range(2):
         group.step(group.planner(observed).plan())
     assert (group.topology.primary, group.topology.members) == ("db2", ("db1", "db3"))
+
+
+def cancel_commits(group):
+    group.world = group.world.crowd("db1").kill_connections("db1")
+    assert group.world.acknowledged
+
+
+def test_a_primary_that_answers_commits_alone_is_closed_until_a_replica_acknowledges(group):
+    group.kill("db2", "db3")
+    cancel_commits(group)
+    group.settle()
+    assert group.world.server("db1").read_only and "is closed" in group.alarms()["BLOCKED"]
+    group.start("db2")
+    assert group.settle().epoch == 1 and group.world.acknowledging_primaries() == ["db1"]
+
+
+def test_a_cancelled_commit_disturbs_no_other_client_while_a_replica_acknowledges(group):
+    cancel_commits(group)
+    assert not any(group.step().actions for _ in range(3))
+
+
+def test_a_primary_whose_closing_was_interrupted_admits_applications_again(group):
+    group.change("db1", offline=True)
+    group.settle()
+    assert group.world.server("db1").writable
+
+
+@pytest.mark.parametrize("cause", ["cancelled", "turned off"])
+@pytest.mark.parametrize("during", ["pause", "demote", "fence", "drain"])
+def test_commits_without_a_replica_count_whenever_the_controllers_see_them(group, during, cause):
+    if during == "pause":
+        group.step(group.planner().pause())
+    else:
+        group.step(group.planner().begin("demote" if during == "demote" else "fence", "", "db2"))
+        while group.topology.change.stage != during:
+            group.step()
+    if cause == "cancelled":
+        cancel_commits(group)
+    else:
+        group.world = group.world.write("db1").execute("db1", ("set", "semi_sync", "off"))
+    group.step()
+    group.world = group.world.shut_down("db1")
+    group.step(group.planner().resume())
+    assert group.settle().primary == "db1"
+    group.start("db1")
+    serving = group.settle().serving
+    assert group.world.acknowledged <= set(group.world.server(serving).log)
+
+
+def test_a_failed_action_does_not_count_against_a_server_that_has_restarted(group):
+    tracker, found = Tracker(group.policy, 0), group.world.observe("db2")
+    tracker.acted("db2", "an error", 0)
+    for boot, failures in ((1, {"db2": "an error"}), (2, {})):
+        tracker.observed("db2", replace(found, boot=boot), 0)
+        assert tracker.survey(0, True, False).failures == failures

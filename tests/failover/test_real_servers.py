@@ -22,7 +22,7 @@ from comitia.explorer.dashboard import Dashboard
 from comitia.explorer.server import listen_on
 from comitia.failover.local.servers import APPLICATION, find_program, grants
 from comitia.failover.planning.actions import Admit, Evict
-from comitia.failover.servers.connection import Connection, ConnectionLost, Login
+from comitia.failover.servers.connection import Connection, ConnectionLost, Login, ServerError
 from comitia.failover.servers.inspection import check_servers, dialect_of
 from comitia.ops.errors import OperationError
 from comitia.system.addresses import Address
@@ -345,6 +345,98 @@ def test_a_cancelled_commit_that_mariadb_answers_without_a_replica_raises_the_fl
         db.healthy()
     if kind == "mariadb":
         db.until(lambda r: r.topology.floor != floor and r.topology.bypassed, "the floor")
+
+
+def test_mariadb_is_closed_after_a_cancelled_commit_until_a_replica_is_back(db, kind):
+    primary, *replicas = db.healthy()
+    for name in replicas:
+        db.servers.kill(name)
+    with db.connect() as app, ThreadPoolExecutor() as threads:
+        writing = threads.submit(app.rows, "INSERT INTO shop.t VALUES (%s)", next(numbers))
+        waiting = (
+            "SELECT id AS id FROM information_schema.processlist WHERE state LIKE '%ACK from%'"
+        )
+        session = wait(lambda: db.sql(primary, waiting), "a commit to wait")[0]["id"]
+        db.sql(primary, f"KILL QUERY {session}")
+        if kind == "mariadb":  # MySQL keeps waiting
+            db.until(lambda r: "is closed" in r.alarms.get("BLOCKED", ""), "the alarm")
+            writing.exception(PATIENCE_S)
+
+            def refuses():
+                with pytest.raises((ServerError, ConnectionLost)) as error:
+                    write(db)
+                return "read-only" in str(error.value)
+
+            wait(refuses, "read_only")
+        assert db.healthy()[0] == primary
+    assert has(db, primary, write(db))
+
+
+def test_the_next_leader_restores_a_raised_limit_and_grants_the_reserved_connection(db, kind):
+    primary, name, _ = db.healthy()
+    privilege = "CONNECTION ADMIN" if kind == "mariadb" else "CONNECTION_ADMIN"
+    with db.servers.connect(name) as admin:
+        with contextlib.ExitStack() as stack:
+            for _ in range(15):
+                stack.enter_context(Connection(db.servers.addresses[name], APPLICATION))
+            admin.run("SET GLOBAL max_connections = 16")
+            wait(lambda: admin.value("SELECT @@max_connections") > 16, "room")
+            log = db.servers.directory / "n1" / "log"
+            wait(lambda: f"{name}: 16 to 17" in log.read_text(), "the entry")
+            db.controllers.stop()
+        db.sql(primary, "SET sql_log_bin = 0", f"REVOKE {privilege} ON *.* FROM comitia_{name}")
+        db.controllers.start_all()
+        wait(lambda: admin.value("SELECT @@max_connections") == 16, "the old limit", PATIENCE_S)
+        admin.run("SET GLOBAL max_connections = 151")
+    db.healthy()
+    assert privilege in str(db.sql(primary, f"SHOW GRANTS FOR comitia_{name}"))
+
+
+@pytest.mark.campaign
+def test_a_switch_whose_promotion_fails_is_undone(db):
+    primary, target, _ = db.healthy()
+    number = write(db)
+    with db.servers.connect(target) as admin:
+        admin.run("LOCK TABLES mysql.db READ")  # no account can be changed
+        wait(lambda: not any(each.busy for each in db.client.report().servers), "idle servers")
+        db.client.request("switch", server=target)
+        undone = f"the promotion of {target} is undone"
+        wait(lambda: undone in get(db, "/events")[1], "the undo", PATIENCE_S)
+        assert replaced(db, target) == primary
+        assert has(db, primary, number) and has(db, primary, write(db))
+    db.healthy()
+
+
+@pytest.mark.campaign
+def test_writes_continue_after_statements_on_all_replicas_and_their_restart(
+    kind, template, tmp_path
+):
+    with deployed(kind, tmp_path, template) as db:
+        primary, *replicas = db.healthy()
+        opening = ["SET GLOBAL super_read_only = 0"] if kind == "mysql" else []
+        for name in replicas:
+            db.sql(name, *opening, "ANALYZE TABLE shop.t")
+            db.servers.kill(name)
+        for name in replicas:
+            db.servers.start(name)
+        assert all(has(db, primary, write(db)) for _ in range(20))
+        db.until(lambda r: "no replica may be" in r.alarms.get("NO_FAILOVER", ""), "the alarm")
+
+
+@pytest.mark.campaign
+def test_settings_of_mysql_that_would_break_a_failover_are_corrected_or_named(tmp_path):
+    with deployed("mysql", tmp_path, None) as db:
+        primary, copy, other = db.healthy()
+        db.sql(primary, "SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 2")
+        db.servers.kill(copy)
+        assert has(db, primary, write(db)) and db.client.report().topology.epoch == 1
+        db.controllers.stop()
+        shutil.copy(*(tmp_path / name / "data" / "auto.cnf" for name in (other, copy)))
+        db.servers.extra = {copy: "replica_skip_errors = 1062"}
+        db.servers.start(copy)
+        db.servers.await_server(copy)
+        found = str(check_servers(db.servers.addresses, db.servers.login))
+        assert "server_uuid of" in found and "replica_skip_errors is 1062" in found
 
 
 def test_a_policy_against_reusing_passwords_does_not_block_a_switch(db, kind):

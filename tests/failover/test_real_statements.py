@@ -251,6 +251,49 @@ def test_a_replica_whose_applier_keeps_failing_acknowledges_and_keeps_the_writes
     assert pair.sql("db2", "CHECKSUM TABLE shop.t") == pair.sql("db1", "CHECKSUM TABLE shop.t")
 
 
+@pytest.mark.parametrize("domains", [(0,), (0, 1)], ids=["one domain", "two domains"])
+def test_a_parallel_applier_that_has_failed_applies_each_kept_write_once(pair, domains):
+    def parallel(threads):
+        if pair.mariadb:  # MySQL's applier is parallel by default
+            pair.sql("db2", "STOP REPLICA", f"SET GLOBAL slave_parallel_threads = {threads}")
+            pair.do(FOLLOW)
+
+    def write():
+        for domain in 3 * domains:
+            choice = [f"SET gtid_domain_id = {domain}"] if pair.mariadb else []
+            pair.sql("db1", *choice, "INSERT INTO shop.keyless VALUES (1)")
+
+    parallel(4)
+    pair.sql("db1", "CREATE TABLE IF NOT EXISTS shop.keyless (n INT)")
+    pair.catch_up()
+    write()
+    pair.catch_up()
+    with pair.servers.connect("db2") as admin:  # the other domain gets ahead meanwhile
+        admin.run("SET sql_log_bin = 0", *["SET GLOBAL super_read_only = 0"] * (not pair.mariadb))
+        admin.run("BEGIN", "INSERT INTO shop.t VALUES (0)")
+        pair.sql("db1", "INSERT INTO shop.t VALUES (0)", "DELETE FROM shop.t WHERE id = 0")
+        write()
+        pair.sql("db2", "FLUSH LOCAL RELAY LOGS")
+        write()
+        admin.run("COMMIT")
+        pair.until("db2", lambda found: found.error)
+        pair.do(FENCE)
+        admin.run("DELETE FROM shop.t WHERE id = 0")
+    pair.until("db2", lambda found: found.drained or pair.do(Apply("db2")))
+    checksums = "CHECKSUM TABLE shop.t, shop.keyless"
+    assert pair.sql("db2", checksums) == pair.sql("db1", checksums)
+    parallel(0)
+
+
+def test_a_statement_timeout_does_not_end_the_wait_for_a_replica(pair):
+    pair.do(FENCE)
+    limit = "max_statement_time = 0.5" if pair.mariadb else "max_execution_time = 500"
+    with Connection(pair.servers.addresses["db1"], APPLICATION, 1.5) as db:
+        with pytest.raises((ConnectionLost, ServerError)):
+            db.run(f"SET {limit}", f"INSERT INTO shop.t VALUES ({next(numbers)})")
+        pair.do(FOLLOW)
+
+
 def test_a_new_source_discards_the_relay_log(pair):
     written = pair.unapplied_write()
     pair.do(Evict("db1", "db2"), FOLLOW)

@@ -65,7 +65,8 @@ class Agent:
         """Who was connected when an action last had to be repeated although it had succeeded."""
         self._repeated = 0
         self.reserved_port = 0
-        self._headroom = Headroom()
+        self.headroom = Headroom()
+        self._reserved = False
         self.last_action: Action | None = None
         self._next_action: Action | None = None
         self._acted_s = self._hurry_until_s = 0.0
@@ -161,9 +162,14 @@ class Agent:
                 self._next_action = None
 
     def _observe(self, dialect: Dialect) -> Observation:
-        if not self._settings.dry_run:
-            self._headroom.maintain(dialect)
-        return dialect.observe(self.name)
+        if self._settings.dry_run:
+            return dialect.observe(self.name)
+        self.headroom.maintain(dialect)
+        found = dialect.observe(self.name)
+        if found.admitted and not (found.read_only or self._reserved):
+            self._reserved = True  # a failure must not keep the server from being observed
+            dialect.reserve_connection()
+        return found
 
     async def _perform(
         self, link: Link, dialect: Dialect, action: Action, found: Observation

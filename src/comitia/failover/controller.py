@@ -19,6 +19,7 @@ from comitia.failover.machine import (
     Claim,
     Commit,
     Entry,
+    Limits,
     Register,
     Registration,
     Schedule,
@@ -43,6 +44,8 @@ from comitia.system.logging import Logger
 
 TICK_S = 0.05
 QUERY_S = 5.0
+VERIFY_MS = 5000
+"""The least time that a test write is given to show up in the ack set."""
 
 log = Logger("comitia.mysql")
 
@@ -87,11 +90,14 @@ class Leader:
             name: Agent(name, settings, self._tracker, self._confirm, self._report)
             for name in settings.servers
         }
+        for name, agent in self.agents.items():
+            agent.headroom.raised = replicated.machine.state.limits.get(name)
         self.write_probe = WriteProbe(settings, self._tracker)
         self.schedule = ScheduleKeeper(replicated.machine.state.schedule, self._record_schedule)
         self._verified: tuple[int, int] | None = None
         """The epoch and the time at which a replica was last seen with the probe's write."""
         self._counted_probes: set[Position] = set()
+        self._probing_since_ms = monotonic_ms()
         self._may_switch = False
         self.plan = Plan()
         """The newest plan."""
@@ -123,8 +129,13 @@ class Leader:
         if self._verified is None:
             return False
         epoch, at_ms = self._verified
-        recent = monotonic_ms() - at_ms < 4 * self._settings.policy.silence_ms
+        recent = monotonic_ms() - at_ms < max(VERIFY_MS, 4 * self._settings.policy.silence_ms)
         return recent and epoch == self.topology.epoch
+
+    @property
+    def verifying(self) -> bool:
+        """Whether test writes have only just begun, so that a missing one deserves no alarm."""
+        return monotonic_ms() - self._probing_since_ms < VERIFY_MS
 
     def planner(self) -> Planner:
         """Return the planner for what is known now."""
@@ -147,6 +158,7 @@ class Leader:
             tasks.create_task(self._while_serving(self._ping))
             tasks.create_task(self._while_serving(self._keep_schedule, even_paused=True))
             tasks.create_task(self._while_serving(self._clear_switch))
+            tasks.create_task(self._record_limits())
             if self._settings.hook:
                 tasks.create_task(self._while_serving(self._announce))
             while self._log.service.leads and self._log.machine.state.claim == self._claim:
@@ -182,8 +194,8 @@ class Leader:
     def _verify(self, planner: Planner) -> None:
         """Count each test write once, since an old one says nothing about the present."""
         probes = set(planner.survey.probes.values())
-        if not planner.topology.serving:
-            self._counted_probes = probes
+        if not planner.topology.serving or planner.topology.paused:
+            self._counted_probes, self._probing_since_ms = probes, monotonic_ms()
         elif probes - self._counted_probes and planner.verified():
             self._counted_probes = probes
             self._verified = planner.topology.epoch, monotonic_ms()
@@ -307,6 +319,16 @@ class Leader:
         if upgraded and schedule != self._log.machine.state.schedule:
             return bool(await self._log.write(schedule))
         return True
+
+    async def _record_limits(self) -> None:
+        while True:
+            raised = {n: limit for n, a in self.agents.items() if (limit := a.headroom.raised)}
+            upgraded = self._log.service.usable >= INVENTORY_LEVEL
+            changed = raised != self._log.machine.state.limits
+            if upgraded and changed and await self._log.write(Limits(raised)):
+                texts = (f"{n}: {each.configured} to {each.limit}" for n, each in raised.items())
+                log.info("max_connections", raised=", ".join(texts) or "nowhere")
+            await asyncio.sleep(PROBE_S)
 
     async def prepare_switch(self) -> str:
         """Record the primary's events; return the long write that a switch would roll back."""

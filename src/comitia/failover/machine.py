@@ -14,7 +14,7 @@ from comitia.machines.state_machine import Command, Millis, OnReplies
 
 HISTORY = 200
 INVENTORY_LEVEL = 4
-"""The feature level of `Register` and `Schedule`, which older controllers would ignore."""
+"""The feature level of `Register`, `Schedule` and `Limits`, which older controllers ignore."""
 
 
 class Claim(msgspec.Struct, frozen=True, tag=True):
@@ -72,7 +72,21 @@ class Schedule(msgspec.Struct, frozen=True, tag=True):
     enabled: tuple[str, ...] = ()
 
 
-Entry = Claim | Commit | Vote | Register | Schedule
+class RaisedLimit(msgspec.Struct, frozen=True):
+    """The `max_connections` of one server process, before and after the controllers raised it."""
+
+    boot: int
+    configured: int
+    limit: int
+
+
+class Limits(msgspec.Struct, frozen=True, tag=True):
+    """The limits that the next leader must restore, by server."""
+
+    raised: dict[str, RaisedLimit]
+
+
+Entry = Claim | Commit | Vote | Register | Schedule | Limits
 _decode = msgspec.json.Decoder(Entry).decode
 
 
@@ -110,6 +124,7 @@ class State(msgspec.Struct, kw_only=True):
     level: int = 1
     servers: dict[str, ServerRecord] = {}
     schedule: Schedule = Schedule()
+    limits: dict[str, RaisedLimit] = {}
 
 
 class TopologyMachine:
@@ -149,6 +164,9 @@ class TopologyMachine:
             return Failure(f"ERR this is a controller of MySQL servers: {error}")
         if isinstance(entry, Vote):
             state.votes[entry.controller] = entry.unreachable
+            return state.version
+        if isinstance(entry, Limits):
+            state.limits = entry.raised
             return state.version
         if isinstance(entry, Schedule):
             if entry.epoch != state.topology.epoch:
@@ -203,7 +221,7 @@ class TopologyMachine:
     def snapshot(self) -> Iterator[bytes]:
         fields = msgspec.structs.asdict(self.state)
         if self.level < INVENTORY_LEVEL:  # older controllers must compute the same digest
-            del fields["level"], fields["servers"], fields["schedule"]
+            del fields["level"], fields["servers"], fields["schedule"], fields["limits"]
         return iter([msgspec.json.encode(fields)])
 
     def restore(self, chunks: Iterable[bytes]) -> None:

@@ -50,6 +50,12 @@ class Report(msgspec.Struct, kw_only=True):
     """In a dry run, what the controller would have done."""
     events: list[Event] = []
 
+    @property
+    def verifying(self) -> bool:
+        """Whether all is well so far, and the first test write is still on its way."""
+        # Older controllers neither rehearse nor verify.
+        return self.rehearsal is not None and not (self.verified or self.alarms)
+
 
 def describe(planner: Planner, name: str, address: str) -> ServerReport:
     """Return the role of the server `name`, and what the planner holds against it."""

@@ -158,7 +158,8 @@ class ControllerService(Listener[Any]):
             servers.append(report)
         steady = planner.primary is not None and planner.topology.change is None
         rehearsal = rehearse(planner) if steady else None
-        found = alarms(planner, leader.plan.obstacle, servers, rehearsal, leader.verified)
+        in_time = leader.verified or leader.verifying
+        found = alarms(planner, leader.plan.obstacle, servers, rehearsal, in_time)
         if leader.schedule.failure:
             found["EVENTS"] = f"the primary does not run its events: {leader.schedule.failure}"
         if self._settings.dry_run:

@@ -36,6 +36,7 @@ class Settings:
                 servers.pop(name, None)
             elif record.address:
                 servers[name] = Address.parse(record.address)
+                site.discard(name)
             if record.in_site and self.policy.site:
                 site.add(name)
             if record.maintenance or record.role != "candidate":

@@ -30,6 +30,7 @@ FAULTS = (
     *("kill", "start", "heal") * 2,
     *("partition", "cut", "lag", "stop threads", "controller", "suspicion", "switch", "promote"),
     *("restart", "applier fails", "relax", "backup", "purge", "log fails", "remove", "role"),
+    "cancel",
 )
 ROLES: tuple[Role, ...] = ("never-promote", "delayed", "maintenance")
 ALARM_MS = 20_000
@@ -204,6 +205,8 @@ class Simulation:
             self.world = world.purge(name)
         elif fault == "log fails" and name == self.topology.serving and not self.rng.below(3):
             self.world = world.changed(name, log_failed=True)
+        elif fault == "cancel":
+            self.cancel_commits()
         elif fault == "backup":
             self.world = world.changed(name, backup=True)
         elif fault in ("relax", "applier fails"):
@@ -219,6 +222,16 @@ class Simulation:
                     )
                 else:
                     self.policy = replace(policy, roles={name: self.rng.choose(ROLES)})
+
+    def cancel_commits(self) -> None:
+        """Kill the primary's waiting commits just before a probe, which the promise requires."""
+        name = self.topology.primary
+        watched = self.world.reaches(CONTROLLER, name) and name not in self.running
+        if watched and self.world.server(name).writable:
+            self.world = self.world.kill_connections(name)
+            self.answers.pop(name, None)
+            self.tracker.observed(name, self.probe(name), self.now_ms)
+            self.control()
 
     def heal(self) -> None:
         self.lagging.clear()

@@ -63,8 +63,16 @@ class AckSet(Situation):
     def _last_resort(self, name: str) -> bool:
         """Return whether `name`, whatever its settings, can keep commits from waiting for ever."""
         strict = self.primary is not None and self.primary.semi_sync == "strict"
-        broken = self.seen[name].error or self.errant(name)
+        broken = self.seen[name].error or (self.errant(name) and not self._can_resume(name))
         return not self.flaw(name) or (strict and self.policy.alone == "wait" and not broken)
+
+    def _can_resume(self, name: str) -> bool:
+        """Return whether `name` can receive again from where it stopped, despite transactions of
+        its own.  An administrator's ANALYZE TABLE or FLUSH PRIVILEGES on a replica is one.
+        """
+        found = self.seen[name]
+        pointed = found.managed and found.source == self.topology.primary
+        return pointed and self.errant(name) and not (found.damaged or self._needs_rebuild(name))
 
     def _needs_rebuild(self, name: str) -> bool:
         found = self.seen[name]
@@ -102,7 +110,7 @@ class AckSet(Situation):
             and found.read_only
             and not (found.waiting or found.discards or self._fails_to_follow(name))
             and (not found.receiving or (self.hears(name) and not self._astray(found)))
-            and not self.diverged(name)
+            and (not self.diverged(name) or self._can_resume(name))
         )
 
     def _astray(self, found: Observation) -> bool:

@@ -197,6 +197,8 @@ class Tracker:
             or (found.connected and last.progress != found.progress)
         ):
             contact.heard_ms = now_ms
+        if last is not None and last.boot != found.boot:
+            contact.failure = ""  # it would keep the new process out of the ack set
         # Measured between two answers, so a pause of this controller makes no replica deaf.
         contact.deaf = now_ms - contact.heard_ms >= self._silence_ms
         contact.observation, contact.answered_ms, contact.observed_ms = found, now_ms, now_ms

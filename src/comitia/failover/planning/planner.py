@@ -40,6 +40,8 @@ class Planner(Promotion):
         restarted = primary is not None and primary.boot != topology.boot
         if restarted and primary is not None and not primary.read_only:
             return self._came_back_writable()
+        if primary is not None and not restarted and (plan := self.record_exposure(primary)):
+            return plan
         if change is not None and change.stage == "fence":
             return self.fence(change)
         if change is not None and change.stage == "drain":

@@ -5,6 +5,8 @@ from __future__ import annotations
 from functools import reduce
 from operator import or_
 
+from msgspec.structs import replace
+
 from comitia.failover.planning.ack_set import AckSet
 from comitia.failover.planning.actions import Arm, Evict, Plan
 from comitia.failover.planning.observation import Observation
@@ -50,11 +52,58 @@ class Protection(AckSet):
             and not any(each.covers(probe) for each in topology.floor for probe in probes)
         )
 
+    def record_exposure(self, primary: Observation) -> Plan | None:
+        """Record that the primary has answered, or may answer, a commit that no member has.
+
+        This precedes all other plans, also during a pause or a change: the primary may die next.
+        """
+        topology, change = self.topology, self.topology.change
+        if not topology.protected:
+            return None
+        name, writable = topology.primary, not (primary.read_only or primary.offline)
+        if change is None or change.stage not in ("fence", "drain"):
+            if writable and (exposure := self.exposure(primary)):
+                return self.decide(f"{name} is unprotected: {exposure}", protected=False)
+        elif change.lose_writes or not writable:  # a forced demotion answers no client
+            return None
+        elif primary.semi_sync != "strict":
+            again = replace(change, stage="fence", since_ms=self.survey.now_ms)
+            text = f"{name} is no longer fenced: its commits do not wait for a replica"
+            return self.decide(text, protected=False, change=again)
+        return self._record_bypass(primary)
+
+    def _record_bypass(self, primary: Observation) -> Plan | None:
+        topology, logged = self.topology, primary.logged
+        bypassed = topology.bypassed if self.answers_alone(primary) else primary.bypassed
+        if primary.bypassed == topology.bypassed:
+            return None
+        if bypassed == topology.bypassed and logged in topology.floor:
+            return None
+        return self.decide(
+            f"{topology.primary} has answered a cancelled commit without a replica; "
+            f"a failover now needs {logged}",
+            floor=(*(each for each in topology.floor if not logged.covers(each)), logged),
+            bypassed=bypassed,
+        )
+
+    def answers_alone(self, primary: Observation) -> bool:
+        """Return whether the primary has answered a cancelled commit, and no member can fetch it.
+
+        Only cancelled commits return then, so closing the server stops no sound write.  While a
+        member acknowledges, it would turn one client's Ctrl-C into an outage for all.
+        """
+        topology = self.topology
+        return (
+            topology.protected
+            and topology.change is None
+            and self.policy.alone == "wait"
+            and primary.bypassed != topology.bypassed
+            and not any(map(self.acknowledging, topology.members))
+        )
+
     def _protection(self, primary: Observation) -> Plan | None:
-        topology, exposure = self.topology, self.exposure(primary)
-        if topology.protected and exposure and not primary.read_only:
-            return self.decide(f"{topology.primary} is unprotected: {exposure}", protected=False)
-        if topology.protected or exposure or primary.source:
+        topology = self.topology
+        if topology.protected or self.exposure(primary) or primary.source:
             return None
         # Controllers that have lost their data find replicas that acknowledge outside the ack set.
         if outsiders := primary.admitted.difference(topology.members):
@@ -69,13 +118,6 @@ class Protection(AckSet):
     def _raise_floor(self, primary: Observation) -> Plan | None:
         """Record the transactions that a failover must keep although no member may report them."""
         topology = self.topology
-        if topology.protected and primary.bypassed != topology.bypassed:
-            return self.decide(
-                f"{topology.primary} has answered a cancelled commit without a replica; "
-                f"a failover now needs {primary.logged}",
-                floor=(primary.logged,),
-                bypassed=primary.bypassed,
-            )
         for name, found in self.replicas.items():
             # The usual repair of errant transactions: empty ones with their GTIDs on the primary.
             if self.errant(name) and not found.damaged and primary.executed.covers(found.written):

@@ -50,6 +50,11 @@ def rehearse(now: Planner) -> Rehearsal:
         for name in candidates
         if foreign[name].ranges
     ]
+    if obstacles and not now.primary.truncates:
+        remarks.append(
+            "if such transactions have changed no data, commit empty ones with their GTIDs on "
+            f"{topology.primary}; otherwise restore that replica from a backup of the primary"
+        )
     if topology.protected and (missing := now.missing_witness()):
         obstacles.append(missing)
     if not best:

@@ -71,7 +71,9 @@ class Topology(msgspec.Struct, frozen=True, kw_only=True):
     floor: tuple[Position, ...] = ()
     """Transactions that every later primary must have, whatever the ack set reports."""
     bypassed: int = 0
-    """The primary's `Observation.bypassed` when the floor last included all such commits."""
+    """The primary's `Observation.bypassed` when the floor last included all such commits.  It
+    stays behind while the primary is closed because of them.
+    """
     protected: bool = False
     """Whether the primary acknowledges a write only after a member of the ack set has it."""
     change: Change | None = None

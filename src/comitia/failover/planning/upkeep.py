@@ -10,6 +10,7 @@ from comitia.failover.planning.actions import (
     Evict,
     Fence,
     Follow,
+    Open,
     Plan,
     Promote,
     Rebuild,
@@ -27,8 +28,28 @@ class Upkeep(Protection):
         topology = self.topology
         if plan := self._protection(primary) or self._raise_floor(primary):
             return plan
+        if self.answers_alone(primary) and not primary.source:
+            return self._keep_closed(primary)
         if primary.read_only or primary.source:
             return Plan(actions=(Promote(topology.primary, self._admissible()),))
+        if primary.offline:  # as after an interrupted demotion
+            return Plan(actions=(Open(topology.primary),))
+        return self._maintain_replicas(primary)
+
+    def _keep_closed(self, primary: Observation) -> Plan:
+        name, plan = self.topology.primary, self._maintain_replicas(primary)
+        if plan.decision is not None:
+            return plan
+        actions = plan.actions
+        if primary.offline or not primary.read_only:
+            if any(map(self.busy, self.topology.members)):  # it may be acknowledging
+                return plan
+            actions = (Demote(name, force=True), *(a for a in actions if a.server != name))
+        text = f"{name} has answered a cancelled commit, and is closed until a replica acknowledges"
+        return Plan(actions=actions, obstacle=text)
+
+    def _maintain_replicas(self, primary: Observation) -> Plan:
+        topology = self.topology
         actions: dict[str, Action] = {}
         leaving = set()
         for member in topology.ack_set:
@@ -89,7 +110,7 @@ class Upkeep(Protection):
             return self._demote(name, found)
         if self._needs_rebuild(name) and not member:
             return Rebuild(name, topology.primary)
-        if self.diverged(name):
+        if self.diverged(name) and not (member and self._can_resume(name)):
             return None
         if not member and self.lacks_own_writes(name):  # it must wait until it is a member
             start = not found.applying and bool(found.error or found.discards or not found.drained)

@@ -202,6 +202,12 @@ class Dialect(Observer):
         self.db.rows(f"GRANT {', '.join(privileges)} ON *.* TO %s@%s", *account)
         self.db.rows("ALTER USER %s@%s PASSWORD EXPIRE NEVER ACCOUNT UNLOCK", *account)
 
+    def reserve_connection(self) -> None:
+        """Let the admitted replicas use the reserved connection; older controllers did not."""
+        if self.RESERVED_CONNECTION in self._privileges:
+            for row in self.db.rows(self.UNLOCKED_ACCOUNTS):
+                self.db.rows(f"GRANT {self.RESERVED_CONNECTION} ON *.* TO %s@%s", row["user"], "%")
+
     def _evict(self, replica: str) -> None:
         self._lock_account(replication_user(replica))
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import time
 
+from comitia.failover.machine import RaisedLimit
 from comitia.failover.servers.connection import (
     TOO_MANY_CONNECTIONS,
     Connection,
@@ -31,23 +32,26 @@ class Headroom:
     """Raises one server's `max_connections`, and restores it when the server has room again."""
 
     def __init__(self) -> None:
-        self._configured = self._limit = 0
+        self.raised: RaisedLimit | None = None
+        """What must be restored.  The controllers' log hands it to the next leader."""
 
     def maintain(self, server: Dialect) -> None:
         """Free the reserved connection if it is taken.  Raises ServerError and ConnectionLost."""
         connected, limit = _usage(server.db)
-        if limit != self._limit:  # an administrator has set it, or the server has restarted
-            self._configured = self._limit = limit
-        if connected < self._configured:
-            limit = self._configured
-        elif limit < min(connected, self._configured + MAX_ADDED):
+        configured = wanted = limit
+        # Otherwise an administrator has set it, or the server has restarted.
+        if self.raised and (self.raised.boot, self.raised.limit) == (server.boot, limit):
+            configured = self.raised.configured
+        if connected < configured:
+            wanted = configured
+        elif limit < min(connected, configured + MAX_ADDED):
             # The counter includes clients that the server is about to refuse.
             others = sum(row["Command"] != "Connect" for row in server.sessions())
             if others == limit:
-                limit += 1
-        if limit != self._limit:
-            server.db.rows("SET GLOBAL max_connections = %s", limit)
-            self._limit = limit
+                wanted += 1
+        if wanted != limit:
+            server.db.rows("SET GLOBAL max_connections = %s", wanted)
+        self.raised = RaisedLimit(server.boot, configured, wanted) if wanted > configured else None
 
 
 def leave_reserved_connection(db: Connection) -> None:

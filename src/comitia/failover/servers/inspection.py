@@ -124,6 +124,9 @@ def _observe_all(
         findings[name] = list(dialect.findings)
         if (other := ids.setdefault(dialect.variables["server_id"], name)) != name:
             findings[name].append(Finding(f"it has the server_id of {other}", "server_id = ..."))
+        elif (other := ids.setdefault(seen[name].origin, name)) != name:
+            text = f"it has the server_uuid of {other}; delete its auto.cnf, and restart it"
+            findings[name].append(Finding(text, ""))
     return seen, findings
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -15,7 +16,8 @@ from comitia.failover.servers.observer import Finding, Positions
 from comitia.system.addresses import Address
 
 RECENT_LOGS = 8
-_NO_EVENT_THERE, _NO_BINARY_LOG = 1220, 1381
+_NO_EVENT_THERE, _NO_BINARY_LOG, _OUT_OF_ORDER = 1220, 1381, 1950
+_SCAN_EVENTS, _SCAN_S = 1000, 2.0
 _OFFLINE = "KILL /* Comitia is making this server read-only */ CONNECTION_ID();"
 """At the start of `init_connect`, this refuses new applications as MySQL's `offline_mode` does."""
 _PARTS_OF_SUPER = (
@@ -114,6 +116,7 @@ class MariaDb(Dialect):
             found,
             crash=self._crash or 0,
             truncates=True,
+            offline=not channel and _OFFLINE in self._init_connect(),
             origin=self.variables["server_id"],
             purged=purged or Position(),
             unlogged=purged is None and self.variables["log_bin"] == "ON",
@@ -197,12 +200,16 @@ class MariaDb(Dialect):
         self.db.rows("SET GLOBAL init_connect = CONCAT_WS('', %s, @@init_connect)", _OFFLINE)
         self._disconnect_applications()
 
+    def _init_connect(self) -> str:
+        return self.db.value("SELECT @@init_connect") or ""
+
     def _go_online(self) -> None:
-        if _OFFLINE in (statements := self.db.value("SELECT @@init_connect") or ""):
+        if _OFFLINE in (statements := self._init_connect()):
             self.db.rows("SET GLOBAL init_connect = %s", statements.replace(_OFFLINE, ""))
 
     def _start_applier(self) -> None:
         self._keep_relay_log()
+        self._skip_applied()
         super()._start_applier()
 
     def _stop_receiver(self) -> None:
@@ -234,6 +241,40 @@ class MariaDb(Dialect):
             *(channel["relay_log_file"], channel["relay_log_pos"]),
         )
         return True
+
+    def _skip_applied(self) -> None:
+        """Move a stopped applier past the transactions of a kept relay log that it has applied.
+
+        A parallel applier with several domains rewinds when it stops, and skips what it has applied
+        only while it replicates by GTID.  Otherwise `gtid_strict_mode` stops it at each of those.
+        """
+        channel = self._channel()
+        state = map(channel.get, ("using_gtid", "replica_io_running", "last_sql_errno"))
+        if tuple(state) != ("No", "No", _OUT_OF_ORDER):
+            return
+        applied = Position.from_mariadb(self.db.value("SELECT @@gtid_slave_pos"))
+        deadline_s = time.monotonic() + _SCAN_S  # the next attempt continues from there
+        for event in self._relay_events(channel["relay_log_file"], channel["relay_log_pos"]):
+            if event["Event_type"] != "Gtid":
+                continue
+            gtid = Position.from_mariadb(event["Info"].rpartition("GTID ")[2].split()[0])
+            if applied.lacking(gtid) or time.monotonic() > deadline_s:
+                self.db.rows(
+                    "CHANGE MASTER TO relay_log_file = %s, relay_log_pos = %s",
+                    *(event["Log_name"], event["Pos"]),
+                )
+                return
+
+    def _relay_events(self, log: str, offset: int) -> Iterator[Row]:
+        query, seen = "SHOW RELAYLOG EVENTS IN %s FROM %s LIMIT %s, %s", 0
+        while events := self.db.rows(query, log, offset, seen, _SCAN_EVENTS):
+            yield from events
+            last = events[-1]
+            own = str(last["Server_id"]) == self.variables["server_id"]
+            if own and last["Event_type"] == "Rotate":
+                log, offset, seen = last["Info"].rpartition(";")[0], 0, 0
+            else:
+                offset, seen = last["Pos"], 1
 
     def _prepare_replica(self) -> None:
         # A stopping I/O thread tries this long to tell its source, which may hang.

@@ -121,7 +121,9 @@ class MySql(Dialect):
 
     def _semi_sync_settings(self) -> Row:
         if all(name in self.variables for name in _PLUGINS if name.startswith("rpl")):
-            return super()._semi_sync_settings()
+            # With a higher count, the loss of one member would stop all writes.
+            count = self.db.value("SELECT @@rpl_semi_sync_source_wait_for_replica_count")
+            return super()._semi_sync_settings() | ({} if count == 1 else {"always": False})
         return self.db.rows("SELECT @@read_only AS read_only, 0 AS acknowledges, 0 AS enabled")[0]
 
     def _positions(self, channel: Row) -> Positions:

@@ -124,6 +124,8 @@ class Observer:
         yield from self._require(
             "innodb_flush_log_at_trx_commit", "1", "a crash may lose commits that its log has"
         )
+        why = "as a replica it may skip acknowledged writes, and no position shows that"
+        yield from self._require(f"{self.REPLICA}_skip_errors", "OFF", why, blocking=False)
 
     def _log_has_filters(self) -> bool:
         # No variable shows them, and the statement would queue behind commits that wait for a

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from comitia.failover.client import Controllers
     from comitia.failover.planning.rehearsal import Rehearsal
 
-CHANGE_S, RETRY_S = 60.0, 0.5
+CHANGE_S, VERIFY_S, RETRY_S = 60.0, 10.0, 0.5
 dry_run_option = click.option("--dry-run", is_flag=True, help="Only say what would be done.")
 
 
@@ -92,12 +92,12 @@ def status(nodes: tuple[str, ...], output: str) -> None:
     """
     import msgspec
 
-    report = _controllers(nodes).report()
+    report = _controllers(nodes).await_report(lambda each: not each.verifying, VERIFY_S)
     if output == "json":
         click.echo(msgspec.json.encode(report))
         sys.exit(bool(report.alarms))
     topology = report.topology
-    known = any(each.role == "primary" for each in report.servers)
+    known = not report.verifying and any(each.role == "primary" for each in report.servers)
     state = ", ".join(report.alarms) or ("PROTECTED" if topology.protected and known else "")
     if topology.change is not None:
         state = ", ".join((f"CHANGING ({topology.change.stage})", *report.alarms))
