@@ -294,6 +294,22 @@ def test_a_statement_timeout_does_not_end_the_wait_for_a_replica(pair):
         pair.do(FOLLOW)
 
 
+def test_the_defaults_of_a_server_do_not_change_a_session(pair):
+    pair.sql("db2", "SET GLOBAL autocommit = 0, GLOBAL sql_select_limit = 1")
+    rows = pair.sql("db2", "SELECT @@autocommit AS a UNION ALL SELECT 2")
+    pair.sql("db2", "SET GLOBAL autocommit = 1, GLOBAL sql_select_limit = DEFAULT")
+    assert rows == [{"a": 1}, {"a": 2}]
+
+
+def test_a_session_is_given_up_when_its_account_gets_a_privilege_that_it_cannot_use(pair):
+    session = pair.sessions["db1"]
+    pair.unlogged_sql("db1", "GRANT SHOW VIEW ON *.* TO ha")
+    with pytest.raises(ServerError, match="denied"):
+        session.db.run("GRANT SHOW VIEW ON *.* TO comitia_db2")
+    with pytest.raises(ConnectionLost, match="privileges"):
+        session.check()
+
+
 def test_a_new_source_discards_the_relay_log(pair):
     written = pair.unapplied_write()
     pair.do(Evict("db1", "db2"), FOLLOW)

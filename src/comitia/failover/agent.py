@@ -166,7 +166,7 @@ class Agent:
             return dialect.observe(self.name)
         self.headroom.maintain(dialect)
         found = dialect.observe(self.name)
-        if found.admitted and not (found.read_only or self._reserved):
+        if found.admitted and dialect.can_reserve and not (found.read_only or self._reserved):
             self._reserved = True  # a failure must not keep the server from being observed
             dialect.reserve_connection()
         return found

@@ -52,9 +52,12 @@ class Report(msgspec.Struct, kw_only=True):
 
     @property
     def verifying(self) -> bool:
-        """Whether all is well so far, and the first test write is still on its way."""
+        """Whether all is well so far, but a probe of the primary or a test write is pending."""
+        if self.alarms or self.topology.change is not None:
+            return False
+        observed = any(each.role == "primary" for each in self.servers)
         # Older controllers neither rehearse nor verify.
-        return self.rehearsal is not None and not (self.verified or self.alarms)
+        return not observed or (self.rehearsal is not None and not self.verified)
 
 
 def describe(planner: Planner, name: str, address: str) -> ServerReport:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from comitia.failover.agent import PROBE_S
 from comitia.failover.controller import Controller, ControllerLog, Leader, LeadershipLost
 from comitia.failover.machine import TopologyMachine
 from comitia.failover.planning.actions import Demote, Open, Promote
@@ -79,9 +80,9 @@ class ControllerService(Listener[Any]):
 
     async def close(self) -> None:
         self._proxy.close()
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait([self._task])
+        # A task group drops a cancellation that arrives while it ends with LeadershipLost.
+        while self._task is not None and self._task.cancel():
+            await asyncio.wait([self._task], timeout=PROBE_S)
 
     def _changed(self) -> None:
         state = self._machine.state

@@ -28,6 +28,8 @@ _ERROR, _CLIENT_SSL = b"\xff", 1 << 11
 _CLIENT_ERRORS = range(2000, 3000)
 _DISCONNECTING = (1053, 1927, 4031)
 """The errors with which a server announces that it closes the connection."""
+_SESSION = f"SET sql_mode = '', autocommit = 1, sql_select_limit = {(1 << 64) - 1}"
+"""Overrides the server's defaults.  The driver would trust MySQL's claim that autocommit is on."""
 
 Row = dict[str, Any]
 
@@ -123,8 +125,8 @@ class Connection:
                 password=login.password.encode(),  # the driver would encode text as Latin-1
                 ssl=tls,
                 ssl_disabled=tls is None,
-                autocommit=True,
-                sql_mode="",  # the same syntax on every server, whatever its default is
+                autocommit=None,
+                init_command=_SESSION,
                 cursorclass=pymysql.cursors.DictCursor,
                 read_timeout=self._timeout_s,
                 write_timeout=self._timeout_s,

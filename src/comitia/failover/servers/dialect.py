@@ -204,9 +204,8 @@ class Dialect(Observer):
 
     def reserve_connection(self) -> None:
         """Let the admitted replicas use the reserved connection; older controllers did not."""
-        if self.RESERVED_CONNECTION in self._privileges:
-            for row in self.db.rows(self.UNLOCKED_ACCOUNTS):
-                self.db.rows(f"GRANT {self.RESERVED_CONNECTION} ON *.* TO %s@%s", row["user"], "%")
+        for row in self.db.rows(self.UNLOCKED_ACCOUNTS):
+            self.db.rows(f"GRANT {self.RESERVED_CONNECTION} ON *.* TO %s@%s", row["user"], "%")
 
     def _evict(self, replica: str) -> None:
         self._lock_account(replication_user(replica))

@@ -74,7 +74,7 @@ class MariaDb(Dialect):
 
     def _check_settings(self) -> Iterator[Finding]:
         yield from super()._check_settings()
-        if self.RESERVED_CONNECTION not in self._privileges:
+        if not self.can_reserve:
             fix = f"GRANT {self.RESERVED_CONNECTION} ON *.* TO {self.db.login.user};"
             yield Finding("no replica can connect while all connections are in use", fix, False)
         yield from self._require("log_slave_updates", "ON", "no replica could follow it")

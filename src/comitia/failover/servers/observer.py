@@ -10,7 +10,13 @@ import msgspec
 
 from comitia.failover.planning.observation import Observation, SemiSync
 from comitia.failover.planning.position import Position
-from comitia.failover.servers.connection import ACCOUNT_PREFIX, Connection, Row, replication_user
+from comitia.failover.servers.connection import (
+    ACCOUNT_PREFIX,
+    Connection,
+    ConnectionLost,
+    Row,
+    replication_user,
+)
 from comitia.system.addresses import Address
 
 FOREVER_MS = (1 << 32) - 1
@@ -90,7 +96,15 @@ class Observer:
         """Read the server's settings, and renew `findings`."""
         rows = self.db.rows("SHOW GLOBAL VARIABLES")
         self.variables = {row["Variable_name"]: row["Value"] for row in rows}
+        before = self._privileges
         self.findings = [*self._check_privileges(), *self._check_settings()]
+        if before and before != self._privileges:
+            raise ConnectionLost("the account's new privileges need a new session")
+
+    @property
+    def can_reserve(self) -> bool:
+        """Whether this session can grant the use of the reserved connection."""
+        return self.RESERVED_CONNECTION in self._privileges
 
     def _check_privileges(self) -> Iterator[Finding]:
         grants = [str(*row.values()) for row in self.db.rows("SHOW GRANTS")]

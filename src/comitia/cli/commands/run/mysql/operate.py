@@ -97,7 +97,7 @@ def status(nodes: tuple[str, ...], output: str) -> None:
         click.echo(msgspec.json.encode(report))
         sys.exit(bool(report.alarms))
     topology = report.topology
-    known = not report.verifying and any(each.role == "primary" for each in report.servers)
+    known = not report.verifying
     state = ", ".join(report.alarms) or ("PROTECTED" if topology.protected and known else "")
     if topology.change is not None:
         state = ", ".join((f"CHANGING ({topology.change.stage})", *report.alarms))
