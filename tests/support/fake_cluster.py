@@ -67,6 +67,9 @@ class FakeHost:
 
     leader_impaired = False
 
+    def members_without(self, library: str) -> list[NodeId]:
+        return []
+
     def voters_with_low_disk(self, service: str) -> int:
         return 0
 
