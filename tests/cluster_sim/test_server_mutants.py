@@ -14,6 +14,7 @@ from comitia import protocols
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan, parse_faults
 from comitia.cluster_sim.run import run
 from comitia.engine.database import Database
+from comitia.engine.pages.snapshot import OldImages
 from comitia.frontends.etcd.reads import ReadService
 from comitia.frontends.etcd.watch_events import WatchIndex
 from comitia.frontends.etcd.watches import WatchService
@@ -22,6 +23,7 @@ from comitia.frontends.zookeeper.missed_events import WatchRecovery
 from comitia.machines.etcd import transactions
 from comitia.machines.etcd.machine import Etcd
 from comitia.machines.exactly_once import SessionTable
+from comitia.machines.locks.state import LockTable
 from comitia.machines.redis.stored_keyspace import StoredKeyspace
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.tree import DataTree
@@ -29,6 +31,7 @@ from comitia.node.flow_control import MAX_IN_FLIGHT_BYTES, FlowControl
 from comitia.node.storage import wal
 from comitia.node.storage.durable_state import Storage
 from comitia.node.transport import snapshot_transfer
+from comitia.node.turn import Turn
 from comitia.service.lease_deadlines import LeaseDeadlines
 from comitia.service.proposals import ProposalQueue
 from comitia.service.replicated import ReplicatedService
@@ -185,6 +188,28 @@ CASES = [
         changed(ReplicatedService.after_turn, "slot <= self.host.applied", "True"),
         ("fresh-reads",), "redis", "lag",
     ),
+    Case(
+        "a vote leaves before its sync",
+        Turn, {"send": lambda self, to, message: self._host.post(to, message)},
+        ("durable-state",), "locks", "none",
+    ),
+    Case(
+        "leases count down without a leader",
+        LeaseDeadlines,
+        changed(LeaseDeadlines.renew, "served and passed_ms", "passed_ms")
+        | {"disturbed": lambda self: None},
+        ("lease-term",), "locks", "isolation",
+    ),
+    Case(
+        "an ended session keeps its claims",
+        LockTable, changed(LockTable.close, "self._remove(", "list("),
+        ("consistent-state",), "locks", "none",
+    ),
+    Case(
+        "a write-back saves no pages for readers",
+        OldImages, {"save": lambda self, numbers: None},
+        ("snapshot-isolation",), "sql", "none",
+    ),
 ]  # fmt: skip
 
 RECOVERY_CASES = [
@@ -252,8 +277,8 @@ def first_seed_that_kills(case: Case, settings: ClusterSettings) -> int:
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES, ids=str)
 def test_a_mutant_is_killed_by_the_faults_that_concern_it(case: Case, monkeypatch) -> None:
-    if {"replies", "linearizability"} & {*case.invariants}:  # the clients must notice it unaided
-        monkeypatch.setattr("comitia.cluster_sim.cluster.ServiceChecks", lambda *_: None)
+    if {"replies", "linearizability", "lease-kept"} & {*case.invariants}:
+        monkeypatch.setattr("comitia.cluster_sim.cluster.CHECKS", ())  # the clients need no help
     settings = ClusterSettings(parse_faults(case.faults), nodes=3, door=case.door)
     print(first_seed_that_kills(case, replace(settings, seconds=6)))
 

@@ -17,6 +17,7 @@ from comitia.cluster_sim.world import LONG_SYNC
 CHANCE = 0.2
 """The probability that a waiting fault strikes at the first event of a kind."""
 WAIT_S = 1.5
+LOG_SYNC = "before a sync of wal/*.wal"
 TEARING = f"{LONG_SYNC} wal/*.wal"
 """The event at which a power failure can tear a frame of the log."""
 

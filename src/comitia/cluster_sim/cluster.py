@@ -22,11 +22,14 @@ from comitia.cluster_sim.defects import Defect
 from comitia.cluster_sim.disk import Disk
 from comitia.cluster_sim.durability_checks import DurabilityChecks
 from comitia.cluster_sim.embedded_program import EmbeddedProgram
+from comitia.cluster_sim.lease_checks import LeaseChecks
 from comitia.cluster_sim.member_checks import ClusterHistory, MemberChecks
 from comitia.cluster_sim.member_settings import settings_of
 from comitia.cluster_sim.network_guard import guard_applications
 from comitia.cluster_sim.process import describe
+from comitia.cluster_sim.raft_checks import RaftChecks
 from comitia.cluster_sim.service_checks import ServiceChecks
+from comitia.cluster_sim.state_checks import StateChecks
 from comitia.cluster_sim.thresholds import Threshold, bind, bindings
 from comitia.cluster_sim.world import SUBNET, Machine, World
 from comitia.frontends.registry import frontends_of, keeps_log, server_factory
@@ -54,6 +57,7 @@ OPERATOR_WAIT_S = 3.0
 """How long an operator waits for a comparison or a change of members, before asking again."""
 RESTART_S = 0.5
 """A member that a disk error has stopped is started again after this time, as by systemd."""
+CHECKS = (MemberChecks, DurabilityChecks, RaftChecks, ServiceChecks, StateChecks, LeaseChecks)
 
 
 @dataclass(frozen=True)
@@ -115,7 +119,7 @@ class SimulatedCluster:
         self.applications: list[Application] = []
         self.history = ClusterHistory()
         self.checks_members = False
-        """Whether `MemberChecks` run; a scenario may break their invariants on purpose."""
+        """Whether the `CHECKS` run; a scenario may break their invariants on purpose."""
         self.favourite: int | None = None
         """The member to which most new connections of clients go, while it is cut off."""
         self.hurry_clients: Callable[[int], None] = lambda steps: None
@@ -202,6 +206,18 @@ class SimulatedCluster:
         assert leader is not None
         return leader
 
+    async def wait_until_caught_up(self) -> None:
+        """Wait until the cluster is healthy, and all have applied what any has applied by now."""
+        slot = max((host.applied for host in self.hosts().values()), default=0)
+        deadline_s = self.world.now + RECOVERY_TIMEOUT_S
+        while True:
+            await self.wait_until_healthy()
+            if not (behind := [id for id, host in self.hosts().items() if host.applied < slot]):
+                return
+            if self.world.now > deadline_s:
+                self.world.fail("recovery", f"n{behind[0]} never reaches slot {slot}")
+            await asyncio.sleep(POLL_S)
+
     # -- starting and stopping --
 
     def embed(self) -> None:
@@ -263,7 +279,7 @@ class SimulatedCluster:
                 self._limit_log(server.host)
                 if self.checks_members:
                     self._check_stalls(id, server.host)
-                    for checks in (MemberChecks, DurabilityChecks, ServiceChecks):
+                    for checks in CHECKS:
                         checks(self.world, self.history, server.host)
                 member.server = server
                 if isinstance(server, EmbeddedProgram):

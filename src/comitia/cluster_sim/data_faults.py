@@ -70,7 +70,7 @@ class DataInjection(Injection):
         cluster, id = self._cluster, self._victim
         await cluster.compare_contents(id)
         await asyncio.sleep(0.1)  # until the others have counted the votes, too
-        await cluster.wait_until_healthy()
+        await cluster.wait_until_caught_up()
         # A member whose installed snapshot is not confirmed yet cannot help to outvote another.
         unconfirmed = any(host.repair.record.source for host in cluster.hosts().values())
         if unconfirmed or id not in cluster.ids or not self._may_destroy():

@@ -131,6 +131,12 @@ class Disk:
         found = (self.unsynced(each, with_name=True) for each in sorted(path.iterdir()))
         return next(filter(None, found), None)
 
+    def keeps(self, path: Path, start: int, end: int) -> bool:
+        """Return whether some bytes of a file are durable, and with its first ones its name."""
+        inode = self._inode_at(path)
+        named = start or self._inode_at(path.parent).entries.get(path.name) is inode
+        return bool(named) and inode.content[start:end] == os.pread(inode.fd, end - start, start)
+
     def may_tear(self, fd: int) -> bool:
         """Return whether more than one sector of a file waits for a sync."""
         return len(self._inode(fd, os.fstat(fd)).dirty) > 1

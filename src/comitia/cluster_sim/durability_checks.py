@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections import deque
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,8 @@ class DurabilityChecks(HostObserver):
         super().__init__(world, host)
         self._history, self._codec = history, StableCodec(type(host.node))
         self._begun = self._ended = 0  # the numbers of commits
+        self._verified = 0, 0  # the segment and the offset up to which the log is on the disk
+        self._segment_path = cache(host.storage.wal.path)
         intercept(host.storage, "commit", self._commit)
         self._after(host.storage, "recover", self._recovered)
         self._after(host.compaction, "done", self._compacted)
@@ -43,10 +46,21 @@ class DurabilityChecks(HostObserver):
                 self._ended += 1
                 if number != self._ended:
                     self._fail("durable-state", "releases a turn before an earlier one is synced")
+                self._check_log()
                 self._note_synced(states.popleft(), values)
             done()
 
         commit(values, durable)
+
+    def _check_log(self) -> None:
+        """Ask the disk itself, which knows of each sync that has failed or was left out."""
+        storage, disk = self._host.storage, self._process.machine.disk
+        segment, end = divmod(storage.mark, 1 << 40)
+        if disk and (segment, end) != self._verified:
+            start = self._verified[1] if self._verified[0] == segment else 0
+            self._verified = segment, end
+            if not disk.keeps(path := self._segment_path(segment), start, end):
+                self._fail("durable-state", f"releases a turn, but {path} is not synced")
 
     def _note_synced(self, old: Values | None, new: Values) -> None:
         self._history.synced[self._host.id] += self._codec.difference(old or None, new) or b""

@@ -17,14 +17,17 @@ from comitia.embedded.errors import NotExecuted
 from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.member import EmbeddedMember
 from comitia.embedded.serialization import Serializer
+from comitia.machines.reply import Failure
 from comitia.node.config import Config
 from comitia.node.listen_addresses import listening
 from comitia.service.member import ClusterMember
+from comitia.system import random
 from comitia.system.logging import Logger
 from comitia.torture.embedded_clients import RAISED, REFUSED, UNKNOWN, Warehouse
 from comitia.torture.workloads import EMBEDDED
 
-CALL_TIMEOUT_S = 2.0
+CALL_TIMEOUTS_S = (0.0005, 0.003, *(2.0,) * 30)
+"""Some calls time out on their way to the log."""
 
 
 class EmbeddedProgram(EmbeddedMember):
@@ -66,16 +69,24 @@ class EmbeddedProgram(EmbeddedMember):
         with contextlib.suppress(OSError, EOFError), contextlib.closing(writer):
             while True:
                 result = await self._call(*json.loads(await reader.readuntil()))
-                writer.write(json.dumps(result).encode() + b"\n")
+                writer.write(
+                    json.dumps(result, default=lambda data: {"hex": data.hex()}).encode() + b"\n"
+                )
 
     async def _call(self, name: str, *arguments: object) -> object:
         pack, done = self._serializer.pack, asyncio.Event()
         words = [b"." + name.encode(), pack(arguments), pack(None)]
-        call = PendingCall("query" if name == "show" else "command", words, 0, lambda _: done.set())
-        call.deadline_s = self._loop.time() + CALL_TIMEOUT_S
+        if of_locks := name in ("DO", "ASK"):
+            words = [str(each).encode() for each in (name, *arguments)]
+        reads = name in ("show", "ASK")
+        call = PendingCall("query" if reads else "command", words, 0, lambda _: done.set())
+        call.deadline_s = self._loop.time() + random.choice(CALL_TIMEOUTS_S)
         self.submit(call)
         await done.wait()
-        if not isinstance(call.reply, bytes):
+        if isinstance(call.reply, Exception):
             return REFUSED if isinstance(call.reply, NotExecuted) else UNKNOWN
+        if of_locks:
+            return call.reply.text if isinstance(call.reply, Failure) else call.reply
+        assert isinstance(call.reply, bytes)
         value = self._serializer.unpack(call.reply[1:])
         return [RAISED, repr(value)] if call.reply.startswith(b"!") else value

@@ -16,6 +16,7 @@ from comitia.kernel import Compact, Propose, Read, Request, replace
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.state_machine import Command, LeaseOwner
 from comitia.node.host import Host
+from comitia.service.proposals import _FORWARD
 from comitia.service.replicated import ReplicatedService
 
 WAIT_S, POLL_S = 3.0, 0.005
@@ -69,12 +70,16 @@ class ForcedInjection(DataInjection):
         cluster.hurry_clients(1)
         await asyncio.sleep(rng.choice((0.003, 0.1)) * rng.random())
         inbound = cluster.cut(*((id, self._victim) for id in self._others))
-        follows = self._another_leads()
-        with inbound if follows and rng.random() < 0.5 else cluster.isolate(self._victim):
+        follows, replaces = self._another_leads(), len(self._others) > 1 and rng.random() < 0.2
+        heard = follows and not replaces and rng.random() < 0.5
+        with inbound if heard else cluster.isolate(self._victim):
+            if replaces:  # only the snapshot will tell the victim who the members are
+                await self._until(self._another_leads)
+                await cluster.replace(rng.choice(self._others))
             await self._leave_behind()
         if rng.random() < REPEATED:
             await self._interrupt_transfer()
-        await cluster.wait_until_healthy()
+        await cluster.wait_until_caught_up()
         self._over = True
         if rng.random() < REPEATED:
             cluster.lose_power(self._victim)
@@ -93,8 +98,15 @@ class ForcedInjection(DataInjection):
             host.compaction.laggards.give_up()
         self._compact(cluster.ids)
         await asyncio.sleep(COMPACTION_S / 2)
-        await self._until(lambda: any(host.snapshot_slot >= slot for host in hosts))
+        await self._until(partial(self._drop_leaders_log, slot), 10 * POLL_S)
         self._drop_messages()
+
+    def _drop_leaders_log(self, slot: int) -> bool:
+        """Let the leader keep no log for laggards; return whether its snapshot includes `slot`."""
+        if (host := self._cluster.hosts().get(self._cluster.leader() or 0)) is None:
+            return False
+        host.compaction.cut_now()
+        return host.snapshot_slot >= slot
 
     async def _interrupt_transfer(self) -> None:
         cluster, victim = self._cluster, self._victim
@@ -120,14 +132,37 @@ class ForcedInjection(DataInjection):
                 host.refused(request, "a fault")
 
         def receive(handle: Callable[[int, bytes], None], source: int, payload: bytes) -> None:
-            if rng.random() < 0.85:
+            if rng.random() < 0.8:
                 handle(source, payload)
+            elif payload.startswith(_FORWARD) and rng.random() < 0.5:
+                asyncio.get_running_loop().call_later(2 * rng.random(), handle, source, payload)
 
         self._note(hosts := self._cluster.hosts())
         for host in hosts.values():
             self._meanwhile(host, "request", partial(request, host))
             self._meanwhile(host.application, "application_message", receive)
         self._cluster.hurry_clients(2)
+        await self._last()
+        self._over = True
+
+    async def timeouts(self) -> None:
+        def time_out(host: Host) -> None:
+            assert isinstance(host.application, ReplicatedService)
+            intake = host.application.intake
+            deadline_ms, intake.deadline_ms = intake.deadline_ms, -1
+            host.application.tick(host.now_ms())
+            intake.deadline_ms = deadline_ms
+
+        def send(host: Host, method: Callable[[object], None], batch: object) -> None:
+            method(batch)
+            if self._rng.random() < 0.25:
+                asyncio.get_running_loop().call_soon(time_out, host)
+
+        self._note(hosts := self._cluster.hosts())
+        for host in hosts.values():
+            assert isinstance(host.application, ReplicatedService)
+            self._meanwhile(host.application._proposals, "send", partial(send, host))
+        self._cluster.hurry_clients(3)
         await self._last()
         self._over = True
 

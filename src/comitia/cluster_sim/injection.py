@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from comitia.clients.redis import RedisConnection
 from comitia.clients.streams import open_stream
-from comitia.cluster_sim.aiming import TEARING, strike_at_event
+from comitia.cluster_sim.aiming import LOG_SYNC, TEARING, strike_at_event
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.disk import Fullness
 from comitia.cluster_sim.world import Machine
@@ -254,7 +254,7 @@ class Injection:
             self._cluster.history.suspect.add(id)
             self._cluster.disk(id).failures = self._rng.choice((1, 1, 1, 5))
 
-        await self._strike(fail, only="before")
+        await self._strike(fail, only=self._rng.choice(("before", "before a sync", LOG_SYNC)))
         await self._last()
         self._cluster.disk(self._victim).failures = 0
         if self._rng.random() < 0.7:  # only this reveals what a failed sync has dropped

@@ -11,7 +11,7 @@ from bisect import bisect_right
 from collections import Counter, defaultdict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from comitia.cluster_sim.hooks import HostObserver
 from comitia.cluster_sim.world import World
@@ -24,6 +24,9 @@ from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.node.host import Host
 from comitia.service.batching.pending import PendingBatch
+
+if TYPE_CHECKING:
+    from comitia.cluster_sim.raft_checks import RaftHistory
 
 BatchId = tuple[int, int, int]
 """The origin, the incarnation and the sequence number of a batch."""
@@ -41,6 +44,9 @@ class ClusterHistory:
     """For each value, a true time by which some member had applied it."""
     digests: dict[tuple[Slot, str], tuple[bytes, str]] = field(default_factory=dict)
     """The first digest of the memory or the files at a slot, and who had it on which occasion."""
+    fields: dict[tuple[Slot, str], object] = field(default_factory=dict)
+    """The first value of each attribute of the state machines at the slot of a snapshot."""
+    raft: RaftHistory | None = None
     stable: dict[int, deque[Values]] = field(default_factory=dict)
     """Each member's last durable state, followed by those that are on their way to its disk."""
     synced: dict[int, bytearray] = field(default_factory=lambda: defaultdict(bytearray))
@@ -99,6 +105,8 @@ class MemberChecks(HostObserver):
             )
         if (earlier := history.values.setdefault(slot, value)) != value:
             self._fail("agreement", f"applies {value[:80]!r} at slot {slot}, not {earlier[:80]!r}")
+        if any(map(history.values.get, range(self._host.applied + 1, slot))):
+            self._fail("agreement", f"skips the values between {self._host.applied} and {slot}")
         last_s, last = history.applied[-1]
         if value and slot > last:
             history.applied.append((max(last_s, self._process.now), slot))

@@ -31,6 +31,7 @@ from comitia.cluster_sim.faults import FaultInjector
 from comitia.cluster_sim.invariants import Monitor, check_replicas, report_violations
 from comitia.cluster_sim.member_checks import check_engine_results
 from comitia.cluster_sim.network_guard import guard_scenario
+from comitia.cluster_sim.page_checks import check_page_stores
 from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan
 from comitia.cluster_sim.process import describe
 from comitia.cluster_sim.run_directory import run_directory
@@ -279,6 +280,7 @@ async def _main(
         cluster.checks_members = True
         check_engine_results(cluster.world)
         check_renames(cluster.world)
+        check_page_stores(cluster)
         if workload is not None:
             cluster.hurry_clients = partial(_hurry, workload)
             hurry_at_marks(cluster)

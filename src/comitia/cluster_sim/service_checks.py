@@ -1,4 +1,4 @@
-"""Checks what the service layer promises to every front end, for each batch, read and lease."""
+"""Checks what the service layer promises to every front end, for each batch and read."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from comitia.machines.exactly_once import Batch, decode_raw_batch
 from comitia.machines.reply import Reply, pack_replies
 from comitia.node.host import Host
 from comitia.service.batching.pending import InFlightBatch, PendingBatch
-from comitia.service.lease_expiry import LeaseExpiry
 from comitia.service.outcome import NotExecuted
 from comitia.service.replicated import ReplicatedService
 
@@ -42,9 +41,7 @@ class ServiceChecks(HostObserver):
         self._after(service._proposals, "_send", self._sent)
         self._after(service._proposals, "refused", self._copy_refused)
         self._after(service._proposals, "_on_refused", self._check_withdrawable)
-        if isinstance(service.leases, LeaseExpiry):
-            self._after(service.machine, "renewed", self._renewed)
-            self._after(service.leases._deadlines, "over", self._ran_out)
+        self._after(service._proposals, "take", self._taken)
 
     # -- reads --
 
@@ -95,6 +92,11 @@ class ServiceChecks(HostObserver):
 
         self._process.call_soon(check)  # a refusal by this member itself is not counted yet
 
+    def _taken(self, pending: PendingBatch | None, batch: Batch) -> None:
+        id = batch.origin, batch.incarnation, batch.sequence
+        if pending is not None and self._ids.get(pending) != id:
+            self._fail("exactly-once", f"gives the replies to batch {id} to the clients of another")
+
     def _failed(self, _: None, pending: PendingBatch, outcome: object) -> None:
         if isinstance(outcome, NotExecuted):
             self._history.refused.add(pending)
@@ -114,17 +116,3 @@ class ServiceChecks(HostObserver):
             if (first := history.replies.setdefault(id, own)) != own:
                 text = f"answers {[*batch.commands]!r:.300} with {own!r:.300}, not {first!r:.300}"
                 self._fail("equal-results", text)
-
-    # -- leases --
-
-    def _renewed(self, leases: Sequence[tuple[bytes, int, int]]) -> None:
-        ends = self._history.lease_ends_s
-        for name, renewal, ttl_ms in leases:
-            end_s = self._world.now + (ttl_ms - 1) / 1000  # members count whole milliseconds
-            ends[name, renewal] = min(end_s, ends.get((name, renewal), end_s))
-
-    def _ran_out(self, leases: Sequence[tuple[bytes, int]], *_: object) -> None:
-        """Followers are checked too, because any of them could lead now."""
-        for lease in leases:
-            if (early_s := self._history.lease_ends_s[lease] - self._process.now) > 0:
-                self._fail("lease-term", f"would end lease {lease[0]!r} {early_s:.3f} s early")

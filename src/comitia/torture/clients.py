@@ -314,6 +314,8 @@ class RedisLockHolders:
     """The latest holder of each Redis lock, shared by all clients that take locks."""
 
     def __init__(self) -> None:
+        self.outwaited = False
+        """Whether a final check has waited until all locks must have expired."""
         self.held: dict[int, tuple[float, float, str]] = {}
         """For each lock: the start and end of the time in which it is certainly held, and by whom.
         """
@@ -354,7 +356,9 @@ class RedisLockClient(WorkloadClient[RedisClient]):
 
     async def final_check(self) -> None:
         """Wait one second longer than the locks' time to live, then check that all have expired."""
-        await asyncio.sleep(LOCK_MS / 1000 + 1)
+        if not self.locks.outwaited:
+            await asyncio.sleep(LOCK_MS / 1000 + 1)
+            self.locks.outwaited = True
         for lock in self.locks.held:
             if (holder := await self.connection.execute(b"GET", b"lock:%d" % lock)) is not None:
                 self.results.report("late-expiry", f"lock:{lock} is still held by {holder}")

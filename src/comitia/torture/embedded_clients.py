@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from decimal import Decimal
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -19,9 +20,10 @@ from comitia.clients.request_gate import RequestGate
 from comitia.clients.streams import Stream, Targets, open_stream
 from comitia.embedded.decorators import command, query
 from comitia.embedded.determinism import now, random
-from comitia.torture.clients import ClientPool
+from comitia.torture.clients import ClientPool, WorkloadClient
+from comitia.torture.locks.model import LockNamespace
 from comitia.torture.modelling.clients import add_model_clients
-from comitia.torture.modelling.namespace import Fresh
+from comitia.torture.modelling.namespace import Fresh, Model
 from comitia.torture.workloads import EMBEDDED
 
 REFUSED, UNKNOWN, RAISED = "refused", "unknown", "raised"
@@ -110,7 +112,9 @@ class ProgramClient:
         self._targets, self._rng = targets, rng
         self._stream: Stream | None = None
 
-    async def send(self, request: Call) -> object:
+    async def send(self, request: Call | str) -> object:
+        """Make a call, or send the text of a command to the object's locks."""
+        request = tuple(request.split()) if isinstance(request, str) else request
         reply = REFUSED
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_S):
@@ -118,7 +122,8 @@ class ProgramClient:
                     self._stream = await open_stream(self._rng.choice(self._targets()), None)
                 reply = UNKNOWN
                 self._stream[1].write(json.dumps(request).encode() + b"\n")
-                reply = json.loads(await self._stream[0].readuntil())
+                line = await self._stream[0].readuntil()
+                reply = json.loads(line, object_hook=lambda data: bytes.fromhex(data["hex"]))
         except (OSError, EOFError):
             self.disconnect()
         if reply in (REFUSED, UNKNOWN):
@@ -132,6 +137,25 @@ class ProgramClient:
             self._stream = None
 
 
+class AbandoningClient(WorkloadClient[ProgramClient]):
+    """Queues for a lock in short sessions, which it soon stops renewing."""
+
+    async def step(self) -> None:
+        session = f"{self.rng.getrandbits(48):x}"
+        await self.connection.send(f"DO OPEN {session} 1500 title")
+        await self.connection.send(f"DO HOLD {session} 1 abandoned 1 value")
+        for _ in range(self.rng.randrange(3)):
+            await asyncio.sleep(self.rng.random())
+            await self.connection.send(f"DO RENEW {session}")
+
+    async def final_check(self) -> None:
+        if holders := await self.connection.send("ASK AT abandoned"):
+            raise IndeterminateOutcome(f"a lock outlives its session: {holders}")
+
+
 def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     """Add the clients of the embedded workload to `pool`."""
-    add_model_clients(pool, EMBEDDED, targets, ProgramClient, ShelfNamespace)
+    of_locks = Random(f"{pool.seed} embedded").random() < 0.25
+    model: Callable[[int], Model] = LockNamespace if of_locks else ShelfNamespace
+    add_model_clients(pool, EMBEDDED, targets, ProgramClient, model)
+    pool.add(1, AbandoningClient, partial(ProgramClient, targets))

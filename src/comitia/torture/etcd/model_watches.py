@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from itertools import groupby
 from random import Random
 
@@ -108,12 +107,13 @@ class ModelWatcher(NamespaceClient[EtcdNamespace]):
 
     connection: EtcdGrpcClient
     essential = True
-    _last_id = 0
+    _last_id = _compacted = 0
 
     async def step(self) -> None:
         self._watches: dict[int, ModelWatch] = {}
         self._open = False
         receiving = asyncio.create_task(self._receive())
+        self.namespaces.on_write.append(self._on_write)
         try:
             while not self.finished():
                 if (await asyncio.wait([receiving], timeout=self.rng.random()))[0]:
@@ -122,6 +122,7 @@ class ModelWatcher(NamespaceClient[EtcdNamespace]):
                     self._request()
             await self._await_delivery(receiving)
         finally:
+            self.namespaces.on_write.remove(self._on_write)
             receiving.cancel()
             await asyncio.gather(receiving, return_exceptions=True)
 
@@ -129,25 +130,44 @@ class ModelWatcher(NamespaceClient[EtcdNamespace]):
         rng = self.rng
         if rng.random() < 0.5 and self.namespaces.all:
             namespace = self.namespaces.choose(rng)
-            if len(self._watches) >= MAX_WATCHES:
-                id = rng.choice([*self._watches])
-                self._watches[id].cancelled = True
-                self.connection.send(cancel_request={"watch_id": id})
-            elif start := namespace.model.revision(rng):
-                self._last_id += 1
-                watch = self._watches[self._last_id] = ModelWatch(namespace, start, rng)
-                self.connection.send(create_request=watch.request | {"watch_id": self._last_id})
+            self._watch(namespace, namespace.model.revision(rng))
         if rng.random() < 0.5:
             self.connection.send(progress_request={})
 
+    def _on_write(self, namespace: Namespace[EtcdNamespace]) -> None:
+        """Begin at an end of the history: at a compaction, or where this member may not be yet."""
+        if not self._open or self.finished():
+            return
+        revisions = [each.number.value for each in namespace.model.history]
+        compacted = namespace.model.compactions.requested
+        if compacted != self._compacted and compacted in revisions:
+            self._compacted = compacted
+            self._watch(namespace, revisions[revisions.index(compacted) - self.rng.randrange(2)])
+        elif self.rng.random() < 0.1:
+            self._watch(namespace, revisions[-1])
+
+    def _watch(self, namespace: Namespace[EtcdNamespace], start: int | None) -> None:
+        if not start:
+            return
+        active = [id for id, watch in self._watches.items() if not watch.cancelled]
+        if len(active) >= MAX_WATCHES:
+            self._watches[id := self.rng.choice(active[1:])].cancelled = True
+            self.connection.send(cancel_request={"watch_id": id})
+        self._last_id += 1
+        watch = self._watches[self._last_id] = ModelWatch(namespace, start, self.rng)
+        self.connection.send(create_request=watch.request | {"watch_id": self._last_id})
+
     async def _receive(self) -> None:
         responses = self.connection.stream("watch", 4 * DELIVERY_S, progress_request={})
-        async with contextlib.aclosing(responses):
+        try:
             async for each in responses:
                 self._open = True
                 self._dispatch(METHOD_AT["watch"].response.from_json(each))
                 if self.rng.random() < 0.03 and not self.finished():
                     await asyncio.sleep(self.rng.uniform(0, 2))
+        finally:
+            self._open = False
+            await responses.aclose()
 
     def _dispatch(self, response: Message) -> None:
         id = response.get("watch_id", 0)

@@ -74,7 +74,7 @@ class Compactor(NamespaceClient[EtcdNamespace]):
         await asyncio.sleep(self.rng.uniform(0, 3))
         if not self.namespaces.all:
             return
-        model = self.namespaces.choose(self.rng).model
+        model = (namespace := self.namespaces.choose(self.rng)).model
         compactions, revision = model.compactions, model.revision(self.rng)
         if revision > compactions.requested:
             compactions.requested = revision
@@ -82,6 +82,7 @@ class Compactor(NamespaceClient[EtcdNamespace]):
             if "error" in (reply := await self.connection.send(Request("kv/compaction", fields))):
                 self.results.report("model", f"the compaction at {revision} got {reply}")
             compactions.acknowledged = revision
+            self.namespaces.announce(namespace)
         if self.rng.random() < 0.3:
             await self.connection.send(Request("maintenance/defragment", {}))
 

@@ -31,6 +31,8 @@ READ_TIMEOUTS_S = (0.1, 0.1, 0.1, 0.3, 0.3, 4.0)
 """A long one lets a read wait at a member until that has caught up."""
 VOLLEY, VOLLEY_TIMEOUT_S = 8, 0.02
 """A member that does not answer gets this many quick reads, because a few kinds may be stale."""
+BLIND_NAMESPACES = 3
+"""The most namespaces of a `BlindWriter`, because each is read at every member in the end."""
 CHASES, CHASE_S = 6, 0.7
 """A `ChasingReader` sends at most this many reads in this time."""
 
@@ -100,7 +102,7 @@ class ModelWriter(NamespaceClient[Any]):
     _in_doubt: Namespace[Any] | None = None
 
     async def step(self) -> None:
-        if self._in_doubt is not None and not self._in_doubt.writable:
+        if self._in_doubt is not None and self._in_doubt.has_pending_write:
             for request in self._in_doubt.ahead.audit():
                 await self._probe(self._in_doubt, request)
         self._in_doubt = None
@@ -124,6 +126,26 @@ class ModelWriter(NamespaceClient[Any]):
         """Read, which finds a useless member without leaving an outcome unknown."""
         async with within(PROBE_S * self.rng.choice((1, 1, 5)), self.connection):
             await namespace.read(self.connection, request)
+
+
+class BlindWriter(NamespaceClient[Any]):
+    """Writes to one member without reading first, and so also while that starts or is cut off.
+
+    It waits until the member itself gives up, whose verdict the readers then check.
+    """
+
+    _own: tuple[Namespace[Any], ...] = ()
+
+    async def step(self) -> None:
+        if not any(each.writable for each in self._own):
+            if len(self._own) == BLIND_NAMESPACES:
+                return
+            self._own += (self.namespaces.add(self.results),)
+        try:
+            await next(each for each in self._own if each.writable).write(self.connection, self.rng)
+        except RequestRefused:
+            self.hurry(1)  # to be the first client of a member that starts again
+            raise
 
 
 class MemberReader(NamespaceClient[Any]):
@@ -240,4 +262,7 @@ def add_model_clients(
         pool.add(1, ChasingReader, partial(connect_thrice, member), namespaces)
     for client in pool.clients[first:]:
         client.pause_s = min(client.pause_s, 0.5)
+    for member in each_member(pool, frontend)[:3]:
+        pool.add(1, BlindWriter, partial(connect, member), namespaces)
+        pool.clients[-1].pause_s = 1.5
     return namespaces

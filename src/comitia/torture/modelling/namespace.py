@@ -85,6 +85,11 @@ class Namespace(Generic[M]):
         """Whether the outcomes of all writes are known."""
         return self._pending is None or self._pending.refused or self._pending.seen
 
+    @property
+    def has_pending_write(self) -> bool:
+        """Whether the last write has no reply, and no read has shown it."""
+        return self._pending is not None and not self._pending.seen
+
     async def write(self, connection: RequestAPI, rng: Random) -> None:
         """Send a new write, or the refused one again.  Raises RequestError."""
         assert self.writable
