@@ -43,6 +43,7 @@ from comitia.kernel import Protocol
 from comitia.kernel.node_contract import check_node
 from comitia.sim.run import Failure, Outcome, Settings
 from comitia.system.logging import Logger
+from comitia.torture.modelling.clients import ChasingReader, MemberReader, ModelWriter
 from comitia.torture.runner import TorturePlan, TortureWorkload
 from comitia.torture.workloads import EMBEDDED, HISTORIES, SIMULATED_WORKLOADS
 
@@ -54,6 +55,8 @@ CLIENT_SHARE = 0.5
 """The probability that a client of the workload takes part in a run."""
 BUSY_STEPS = 250
 """After this many steps of its clients, a run hurries them less, to save processor time."""
+BUSY_TURNS, BUSY_PAUSE_S = 12_000, 2.5
+"""After this many turns, the clients of models pause up to this long, except around faults."""
 RELAX_S = 2.0
 """The drawn limits of the log end this long after the time in which faults begin."""
 LIMIT_S = 3600.0
@@ -284,6 +287,7 @@ async def _main(
         if workload is not None:
             cluster.hurry_clients = partial(_hurry, workload)
             hurry_at_marks(cluster)
+            _slow_down_when_busy(cluster.world, workload)
         asyncio.get_running_loop().call_later(plan.seconds + RELAX_S, cluster.relax)
     for id in cluster.ids:
         cluster.start(id)
@@ -324,6 +328,15 @@ async def _main(
 def _hurry(workload: TortureWorkload, steps: int) -> None:
     for client in workload.clients:
         client.hurry(steps if workload.results.answered < BUSY_STEPS else 1)
+
+
+def _slow_down_when_busy(world: World, workload: TortureWorkload) -> None:
+    if world.turns < BUSY_TURNS:
+        asyncio.get_running_loop().call_later(0.25, _slow_down_when_busy, world, workload)
+        return
+    for client in workload.clients:
+        if isinstance(client, MemberReader | ModelWriter | ChasingReader):
+            client.pause_s = BUSY_PAUSE_S
 
 
 def _capture_logs(world: World) -> None:
