@@ -330,7 +330,10 @@ def written(client: redis.Redis, key: str = "x") -> bool:
 
 @pytest.mark.slow
 def test_status_names_a_replica_that_was_caught_in_a_lie(tmp_path: Path) -> None:
-    with serving(cluster := patient(tmp_path, liars={1: "both"})):
+    cluster = patient(tmp_path, liars={1: "both"})
+    # The liar must still be the primary when the client writes, even if it starts late.
+    cluster._local.settings["options"] += ",view_change_timeout_ms=5000"
+    with serving(cluster):
         for number in range(20):
             cluster.client(1).set(f"k{number}", "x")
         caught = "n1 lies: it gave two batches one sequence number"
