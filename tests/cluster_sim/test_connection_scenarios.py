@@ -70,7 +70,7 @@ def test_a_listing_whose_database_is_deleted_is_cut_off_and_not_logged_as_a_bug(
 
 @pytest.mark.slow
 def test_a_member_that_is_still_loading_answers_every_server_command(simulated, monkeypatch):
-    monkeypatch.setattr("comitia.service.member_process.TIME_S", 1000)
+    monkeypatch.setattr("comitia.service.member_process.CLOCK_WAIT_S", 1000)
 
     async def scenario(cluster):
         for id in cluster.ids:

@@ -105,13 +105,13 @@ CASES = [
     Case(
         "leases end early",
         LeaseDeadlines,
-        {"_end": lambda self, ttl_ms: self._running_ms + ttl_ms // 50},
+        {"_new_deadline": lambda self, ttl_ms: self._clock_ms + ttl_ms // 50},
         ("replies", "mutual-exclusion"), "etcd", "none",
     ),
     Case(
         "sessions end early",
         LeaseDeadlines,
-        {"_end": lambda self, ttl_ms: self._running_ms + ttl_ms // 50},
+        {"_new_deadline": lambda self, ttl_ms: self._clock_ms + ttl_ms // 50},
         ("replies", "mutual-exclusion"), "zookeeper", "none",
     ),
     Case(
@@ -138,7 +138,7 @@ CASES = [
     Case(
         "reads ask nobody",
         ReplicatedService,
-        changed(ReplicatedService._submit_reads, "if self._stale:", "if True:"),
+        changed(ReplicatedService._submit_reads, "if self._stale_reads:", "if True:"),
         ("linearizability",), "redis", "partition",
     ),
     Case(
@@ -179,7 +179,7 @@ CASES = [
     ),
     Case(
         "leases end a little early",
-        LeaseDeadlines, {"_spare_ms": lambda self, ttl_ms: -ttl_ms // 10},
+        LeaseDeadlines, {"_margin_ms": lambda self, ttl_ms: -ttl_ms // 10},
         ("lease-term",), "locks", "none",
     ),
     Case(

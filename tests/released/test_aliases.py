@@ -12,7 +12,7 @@ from importlib import import_module
 
 import pytest
 
-from comitia._deprecated.aliases import MODULES, NAMES
+from comitia._deprecated.aliases import METHODS, MODULES, NAMES
 from comitia.check import Counterexample, Outcome, Report, World, space_of
 from comitia.kernel import Invariant, Model, Out
 from comitia.machines.multiplexer import Multiplexer
@@ -130,6 +130,17 @@ def test_a_mixin_overrides_a_method_under_its_old_name() -> None:
 
     assert Replica.execute_tentatively(None, Out()) == "mixin"
     assert Replica.handlers == PbftReplica.handlers
+
+
+def test_a_subclass_of_pbft_overrides_every_renamed_method_under_its_old_name() -> None:
+    overrides = {
+        old: object()
+        for old, new in METHODS.items()
+        if hasattr(PbftReplica, old) and hasattr(PbftReplica, new)
+    }
+    assert {"be_patient", "believed", "is_genuine", "may_ask"} <= overrides.keys()
+    older = type("Older", (PbftReplica,), overrides)
+    assert {old: getattr(older, METHODS[old]) for old in overrides} == overrides
 
 
 def test_an_attribute_is_read_set_and_overridden_under_its_old_name() -> None:

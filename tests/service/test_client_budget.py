@@ -32,7 +32,9 @@ def member(monkeypatch):
     loop = SimpleNamespace(call_later=lambda _, call: timers.append(call) or call)
     monkeypatch.setattr(client_budget, "asyncio", SimpleNamespace(get_running_loop=lambda: loop))
     monkeypatch.setattr(client_budget, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
-    monkeypatch.setattr(client_budget, "memory_limit", lambda: client_budget.SHARE * 100 * MB)
+    monkeypatch.setattr(
+        client_budget, "memory_limit", lambda: client_budget.MEMORY_DIVISOR * 100 * MB
+    )
 
     def wait(seconds):
         clock.now_s += seconds

@@ -19,9 +19,9 @@ from comitia.protocols.caspaxos import PROTOCOL
 from comitia.protocols.caspaxos.messages import Change, Register, State
 from comitia.service.backend import NO_MEMBER
 from comitia.service.leaderless_backend import (
+    COMMANDS_PER_TURN,
     MAX_REQUESTS,
     NO_QUORUM,
-    SHARE,
     UNKNOWN,
     LeaderlessBackend,
 )
@@ -98,7 +98,7 @@ def test_a_long_pipeline_on_one_key_is_asked_piece_by_piece_and_others_take_turn
 ) -> None:
     long, short = host.call(*["INCR n"] * 3000), host.call("INCR m")
     host.take()
-    assert len(host.asked) < MAX_REQUESTS + SHARE < host.node.queue_limit
+    assert len(host.asked) < MAX_REQUESTS + COMMANDS_PER_TURN < host.node.queue_limit
     host.turn()
     assert short == [1]
     for _ in range(100):
@@ -150,7 +150,7 @@ def test_without_a_quorum_only_what_was_asked_has_an_unknown_outcome(host: Regis
     unknown = sum(reply == UNKNOWN for reply in (*told, *other))
     assert host.call("INCR n") == []
     host.turn()
-    assert MAX_REQUESTS <= unknown < MAX_REQUESTS + SHARE
+    assert MAX_REQUESTS <= unknown < MAX_REQUESTS + COMMANDS_PER_TURN
     assert host.service.facts()["requests_in_flight"] == 0
 
 

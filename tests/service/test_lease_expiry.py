@@ -16,7 +16,7 @@ from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.redis import Redis
 from comitia.machines.state_machine import Command
 from comitia.service.lease_deadlines import GRACE_MS, LeaseDeadlines
-from comitia.service.lease_expiry import GAP_MS, MAX_EXPIRING, LeaseExpiry
+from comitia.service.lease_expiry import MAX_EXPIRING, MIN_INTERVAL_MS, LeaseExpiry
 
 
 def test_a_lease_ends_an_eighth_after_its_time_to_live() -> None:
@@ -24,7 +24,7 @@ def test_a_lease_ends_an_eighth_after_its_time_to_live() -> None:
     deadlines.renew([(b"a", 1, 1000)], 0)
     for now_ms, over in ((900, []), (1125, []), (1126, [(b"a", 1)]), (1200, [])):
         deadlines.renew((), now_ms)
-        assert deadlines.over() == over, now_ms
+        assert deadlines.expired() == over, now_ms
 
 
 def test_an_expired_lease_is_reported_again_until_its_end_is_decided() -> None:
@@ -33,7 +33,7 @@ def test_an_expired_lease_is_reported_again_until_its_end_is_decided() -> None:
     found = []
     for now_ms in range(250, 11_000, 250):
         deadlines.renew((), now_ms)
-        found += [now_ms] * len(deadlines.over())
+        found += [now_ms] * len(deadlines.expired())
     assert (found, deadlines.left_ms(b"a")) == ([9250, 10_500], 0)
 
 
@@ -43,7 +43,7 @@ def test_a_renewal_begins_the_time_anew() -> None:
     deadlines.renew([(b"a", 2, 1000)], 900)
     for now_ms, over in ((1800, []), (2025, []), (2026, [(b"a", 2)])):
         deadlines.renew((), now_ms)
-        assert deadlines.over() == over, now_ms
+        assert deadlines.expired() == over, now_ms
 
 
 def test_a_member_that_was_stopped_itself_ends_nothing_for_that() -> None:
@@ -51,7 +51,7 @@ def test_a_member_that_was_stopped_itself_ends_nothing_for_that() -> None:
     deadlines.renew([(b"a", 1, 1000)], 0)
     for now_ms, over in ((60_000, []), (60_900, []), (61_200, [(b"a", 1)])):
         deadlines.renew((), now_ms)
-        assert deadlines.over() == over, now_ms
+        assert deadlines.expired() == over, now_ms
 
 
 def test_what_is_left_of_a_lease_is_its_own_time_and_not_the_spare() -> None:
@@ -70,7 +70,7 @@ def test_leases_at_rest_are_not_looked_at() -> None:
     deadlines._leases = None  # type: ignore[assignment]  # whoever looked would fail
     for now_ms in range(500, 11_000, 500):
         deadlines.renew((), now_ms)
-        assert deadlines.over() == []
+        assert deadlines.expired() == []
 
 
 def test_the_next_check_is_due_when_a_lease_ends_and_not_when_it_would_have() -> None:
@@ -78,16 +78,16 @@ def test_the_next_check_is_due_when_a_lease_ends_and_not_when_it_would_have() ->
     deadlines.renew([(b"renewed", 1, 80), (b"gone", 1, 80), (b"a", 1, 160)], 0)
     deadlines.renew([(b"renewed", 2, 800)], 50)
     deadlines.forget(b"gone")
-    assert (deadlines.rest_ms(100), deadlines.rest_ms(250)) == (100, 131)
+    assert (deadlines.next_expiry_ms(100), deadlines.next_expiry_ms(250)) == (100, 131)
     deadlines.renew((), 181)
-    assert deadlines.over() == [(b"a", 1)]
+    assert deadlines.expired() == [(b"a", 1)]
 
 
 def ends_after_ms(deadlines: LeaseDeadlines, now_ms: int) -> int:
     """Let time pass in which clients are served; return how much it takes to end a lease."""
     for passed_ms in count(100, 100):
         deadlines.renew((), now_ms + passed_ms)
-        if deadlines.over():
+        if deadlines.expired():
             return passed_ms
     raise AssertionError
 
@@ -98,7 +98,7 @@ def timed(ttl_ms: int, used_ms: int, gap_ms: int) -> LeaseDeadlines:
     deadlines.renew([(b"a", 1, ttl_ms)], 0)
     for now_ms in range(100, used_ms + gap_ms + 1, 100):
         deadlines.renew((), now_ms, served=now_ms <= used_ms)
-        assert deadlines.over() == []
+        assert deadlines.expired() == []
     return deadlines
 
 
@@ -122,7 +122,7 @@ def test_time_without_service_does_not_count_and_clients_get_time_to_come_back(
 @pytest.mark.parametrize("gap_ms", [100, 60_000])
 def test_frequent_elections_do_not_keep_a_dead_clients_lease_for_ever(gap_ms: int) -> None:
     deadlines, now_ms, served_ms = timed(8000, 0, 0), 0, 0
-    while not deadlines.over():
+    while not deadlines.expired():
         deadlines.renew((), now_ms := now_ms + gap_ms, served=False)
         deadlines.disturbed()
         deadlines.renew((), now_ms := now_ms + 500)
@@ -132,7 +132,7 @@ def test_frequent_elections_do_not_keep_a_dead_clients_lease_for_ever(gap_ms: in
 
 def test_a_member_that_started_during_an_outage_learns_of_the_grace_period_too() -> None:
     survivor, started = timed(8000, 7000, 60_000), timed(8000, 0, 0)
-    started.shorten(survivor.left(10), started.known())
+    started.shorten(survivor.remaining_times(10), started.copy_table())
     assert ends_after_ms(started, 0) == ends_after_ms(survivor, 67_000) == 9100
 
 
@@ -142,7 +142,7 @@ def test_a_long_lease_ends_seconds_late_except_while_older_members_count_on_an_e
         deadlines = LeaseDeadlines(0)
         deadlines.upgrading = upgrading
         deadlines.renew([(b"a", 1, month_ms)], 0)
-        assert deadlines.rest_ms(2 * month_ms) == month_ms + late_ms + 1
+        assert deadlines.next_expiry_ms(2 * month_ms) == month_ms + late_ms + 1
         assert deadlines.left_ms(b"a") == month_ms
 
 
@@ -204,7 +204,7 @@ def test_a_member_ends_a_lease_promptly_and_never_wakes_without_one(
     due_ms = loop.now_ms + 4500
     loop.run(20_000)
     (end_ms,) = ended_ms
-    assert due_ms < end_ms <= due_ms + 2 * GAP_MS
+    assert due_ms < end_ms <= due_ms + 2 * MIN_INTERVAL_MS
     assert loop.woken <= 26  # four times a second, until the lease is forgotten
 
 
@@ -247,11 +247,11 @@ def test_revoked_leases_do_not_pile_up_until_their_time_is_over(loop: Loop) -> N
     leases = LeaseExpiry(cast(Any, service()), machine)
     for id in range(1, 2001):
         machine.apply([[b"GRANT", b"", encode({"ID": id, "TTL": 86_400})]])
-        deadlines = leases.present()
+        deadlines = leases.current_deadlines()
         if id > 10:
             machine.apply([[b"REVOKE", b"", encode({"ID": id})]])
-    assert len(deadlines) < 40 and len(deadlines._order) < 200
-    timed = {name for name, _, _ in deadlines.left(200)}
+    assert len(deadlines) < 40 and len(deadlines._heap) < 200
+    timed = {name for name, _, _ in deadlines.remaining_times(200)}
     assert timed >= {machine.leases.name(id) for id in range(1, 11)}
 
 
@@ -259,10 +259,10 @@ def test_a_lease_that_has_ended_is_forgotten() -> None:
     deadlines = LeaseDeadlines(0)
     deadlines.renew([(b"a", 1, 100), (b"b", 1, 100)], 0)
     deadlines.renew((), 200)
-    assert deadlines.over() == [(b"a", 1), (b"b", 1)]
+    assert deadlines.expired() == [(b"a", 1), (b"b", 1)]
     deadlines.forget(b"a")
     deadlines.renew((), 400)
-    assert deadlines.over() == [(b"b", 1)]
+    assert deadlines.expired() == [(b"b", 1)]
     assert len(deadlines) == 1
 
 
@@ -313,6 +313,6 @@ def test_a_lease_that_is_renewed_for_a_shorter_time_ends_after_that_time() -> No
     deadlines.renew([(b"session", 1, 600_000)], 0)
     deadlines.renew([(b"session", 2, 800)], 100)
     deadlines.renew((), 1000)
-    assert deadlines.over() == []
+    assert deadlines.expired() == []
     deadlines.renew((), 1100)
-    assert deadlines.over() == [(b"session", 2)]
+    assert deadlines.expired() == [(b"session", 2)]

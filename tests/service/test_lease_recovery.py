@@ -69,9 +69,9 @@ def test_a_lease_ends_at_the_same_time_for_a_member_that_has_started() -> None:
     assert [members.left_ms(id) for id in (1, 2, 3)] == [5000] * 3
     for now_ms in range(1000, 6001, 1000):
         members.deadlines[3].renew((), now_ms)
-        assert members.deadlines[3].over() == []
+        assert members.deadlines[3].expired() == []
     members.deadlines[3].renew((), 6001)
-    assert members.deadlines[3].over() == [(b"a", 1)]
+    assert members.deadlines[3].expired() == [(b"a", 1)]
 
 
 @in_a_loop
@@ -116,5 +116,5 @@ def test_a_member_asks_again_if_nobody_could_answer(monkeypatch: pytest.MonkeyPa
 def test_only_an_earlier_end_of_the_same_renewal_is_adopted(told: tuple[bytes, int, int]) -> None:
     deadlines = LeaseDeadlines(0)
     deadlines.renew([(b"a", 1, 8000)], 0)
-    deadlines.shorten([told], deadlines.known())
-    assert deadlines.left(10) == [(b"a", 1, 9000)]
+    deadlines.shorten([told], deadlines.copy_table())
+    assert deadlines.remaining_times(10) == [(b"a", 1, 9000)]

@@ -19,7 +19,7 @@ def clients(monkeypatch: pytest.MonkeyPatch) -> FlowControl:
 
 @pytest.fixture
 def rule(clients: FlowControl, monkeypatch: pytest.MonkeyPatch) -> ClientPolling:
-    monkeypatch.setattr(polling, "GATHER_S", 3600)
+    monkeypatch.setattr(polling, "MAX_WAIT_S", 3600)
     return ClientPolling(clients)
 
 

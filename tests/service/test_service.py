@@ -27,7 +27,7 @@ def no_timer(monkeypatch: pytest.MonkeyPatch) -> None:
     """The tests call `tick` themselves, and what a batch waits for is not the machine's speed."""
     monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
     monkeypatch.setattr(key_expiry.KeyExpiry, "_check_later", lambda self: None)
-    monkeypatch.setattr(coalescing, "SOON_S", 0.0)
+    monkeypatch.setattr(coalescing, "FAST_REPLY_S", 0.0)
 
 
 def digests(cluster: Cluster) -> set[bytes]:
@@ -104,7 +104,7 @@ def test_a_turn_with_much_to_say_makes_several_batches_in_order() -> None:
 def test_what_comes_while_a_quick_batch_is_under_way_shares_the_next_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(coalescing, "SOON_S", 60.0)
+    monkeypatch.setattr(coalescing, "FAST_REPLY_S", 60.0)
     cluster = Cluster()
     clients = [Client(cluster.hosts[1]) for _ in range(3)]
     cluster.slow = []
@@ -122,7 +122,7 @@ def test_what_comes_while_a_quick_batch_is_under_way_shares_the_next_one(
 def test_nothing_waits_for_a_batch_that_is_not_answered_soon(
     monkeypatch: pytest.MonkeyPatch, why: str
 ) -> None:
-    monkeypatch.setattr(coalescing, "SOON_S", 60.0)
+    monkeypatch.setattr(coalescing, "FAST_REPLY_S", 60.0)
     cluster = Cluster()
     client = Client(cluster.hosts[1])
     cluster.slow = []

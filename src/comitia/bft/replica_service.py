@@ -154,7 +154,9 @@ class ReplicaService(ReplicatedService):
         because those clients must see only committed state.
         """
         batch = decode_raw_batch(value)
-        watched = self._stale or self.intake.commands or getattr(self.machine, "is_heard", False)
+        watched = (
+            self._stale_reads or self.intake.commands or getattr(self.machine, "is_heard", False)
+        )
         follows = self.member and slot == self.host.applied + len(self._tentative) + 1
         if batch is not None and batch.origin < 0 and follows and not watched:
             super().apply(slot, value)

@@ -49,7 +49,7 @@ class LeaseChecks(HostObserver):
         if isinstance(service.leases, LeaseExpiry):
             self._deadlines = service.leases._deadlines
             self._after(service.machine, "renewed", self._renewed)
-            self._after(self._deadlines, "over", self._checked)
+            self._after(self._deadlines, "expired", self._checked)
             self._after(self._deadlines, "shorten", self._shortened)
 
     def _renewed(self, leases: Sequence[tuple[bytes, int, int]]) -> None:

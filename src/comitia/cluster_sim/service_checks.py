@@ -31,7 +31,7 @@ class ServiceChecks(HostObserver):
         self._ids: dict[PendingBatch, BatchId] = {}
         self._after(service, "read", self._read_queued)
         self._after(service, "sync", self._read_queued)
-        self._after(service, "_execute", self._read_executed)
+        self._after(service, "_execute_reads", self._read_executed)
         self._after(service, "snapshot", self._repeat_reads)
         self._after(service, "checkpoint", self._repeat_reads)
         self._after(host, "_restore", self._repeat_reads)

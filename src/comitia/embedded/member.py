@@ -147,7 +147,7 @@ class EmbeddedMember:
         self._service.settings = config
         self._service.gate.on_change.append(self._on_gate)
         self._leases = LeaseExpiry(self._service, machine)
-        self._lease_recovery = LeaseRecovery(self._service, self._leases.present)
+        self._lease_recovery = LeaseRecovery(self._service, self._leases.current_deadlines)
         self._config, self._operated = config, operated
         self._queries: deque[PendingCall] = deque()
         self._commands: deque[PendingCall] = deque()

@@ -82,12 +82,12 @@ class OperatorsOnly:
         return AccessLevel.OPERATOR
 
     def verifies(self, user: str, password: str, source: str) -> bool:
-        given = password.encode()
-        self._throttle.check(source, user.encode(), given)
-        matches = [compare_digest(given, each) for each in self._passwords]
+        candidate = password.encode()
+        self._throttle.check(source, user.encode(), candidate)
+        matches = [compare_digest(candidate, each) for each in self._passwords]
         if any(matches) or not matches:
             return True
-        self._throttle.wrong(source, user.encode(), given)
+        self._throttle.wrong(source, user.encode(), candidate)
         return False
 
     def sasl_keys(self, user: str) -> Sequence[bytes]:
@@ -172,8 +172,8 @@ class Authenticator:
         """Call the callbacks registered with `follow_users`, because the user database has
         changed.
         """
-        for changed in self._callbacks:
-            changed()
+        for callback in self._callbacks:
+            callback()
 
 
 class PasswordFile:
@@ -191,26 +191,26 @@ class PasswordFile:
         Raises ConfigError.
         """
         self._path, self._on_change = path, on_change
-        self.found = passwords_in(path, os.environ)
-        if self.found:
+        self.passwords = passwords_in(path, os.environ)
+        if self.passwords:
             self._notify()
 
     def _notify(self) -> None:
-        if warning := invisible_in(self.found):
+        if warning := invisible_in(self.passwords):
             log.warning("check the password", reason=warning)
-        self._on_change(*self.found)
+        self._on_change(*self.passwords)
 
     def renew(self) -> None:
         """Read the file again; if it is unusable, log an error and keep the old passwords."""
         try:
-            found = passwords_in(self._path, os.environ)
+            passwords = passwords_in(self._path, os.environ)
         except ConfigError as error:
             log.error("passwords not renewed", reason=f"{error}; those before still count")
             return
-        if found != self.found:
-            self.found = found
+        if passwords != self.passwords:
+            self.passwords = passwords
             self._notify()
-            log.info("passwords renewed", count=len(found))
+            log.info("passwords renewed", count=len(passwords))
 
     async def keep_renewed(self) -> None:
         """Reread the password file at regular intervals, until this task is cancelled."""

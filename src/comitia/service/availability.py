@@ -38,7 +38,7 @@ class ServiceGate:
     def set(self, cause: str, reasons: dict[str, str]) -> None:
         """Declare all services that `cause` makes unavailable; other causes are not affected."""
         self._causes[cause] = reasons
-        closed = {name: why for each in self._causes.values() for name, why in each.items()}
+        closed = {name: reason for each in self._causes.values() for name, reason in each.items()}
         if closed != self.closed:
             self.closed = closed
             for callback in self.on_change:

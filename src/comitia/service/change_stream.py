@@ -23,19 +23,22 @@ class ChangeStream:
 
     def __init__(self, machine: ChangeSource) -> None:
         self._machine = machine
-        self._readers: dict[ChangeCallback, None] = {}
+        self._subscribers: dict[ChangeCallback, None] = {}
 
     def read(self, reader: ChangeCallback) -> None:
         """Subscribe `reader` to all changes from now on."""
-        if not self._readers:
+        if not self._subscribers:
             self._machine.follow(self._publish)
-        self._readers[reader] = None
+        self._subscribers[reader] = None
 
     def leave(self, reader: ChangeCallback) -> None:
         """Unsubscribe `reader`."""
-        if self._readers.pop(reader, self) is None and not self._readers:
+        if reader not in self._subscribers:
+            return
+        del self._subscribers[reader]
+        if not self._subscribers:
             self._machine.follow(None)
 
     def _publish(self, changes: Sequence[Any] | None) -> None:
-        for reader in [*self._readers]:
+        for reader in [*self._subscribers]:
             reader(changes)

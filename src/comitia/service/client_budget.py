@@ -27,8 +27,9 @@ from comitia.system import time
 from comitia.system.logging import Logger
 from comitia.system.memory_limit import memory_limit
 
-SHARE, LEAST, MOST = 16, 32 << 20, 1 << 30
-"""A pool's limit is the process's memory divided by `SHARE`, but between `LEAST` and `MOST` bytes.
+MEMORY_DIVISOR, MIN_POOL_BYTES, MAX_POOL_BYTES = 16, 32 << 20, 1 << 30
+"""A pool's limit is the process's memory divided by `MEMORY_DIVISOR`, but between `MIN_POOL_BYTES`
+and `MAX_POOL_BYTES` bytes.
 """
 UNAUTHENTICATED_BYTES = 16 << 20
 """The most bytes that all unauthenticated clients together may hold in one pool."""
@@ -67,25 +68,25 @@ class BufferPool:
 
     def __init__(
         self,
-        what: str,
+        description: str,
         limit: int,
         measure: Callable[[BufferHolder], int],
-        progress: Callable[[int, int], bool],
+        is_progress: Callable[[int, int], bool],
     ) -> None:
-        """Create a pool of `limit` bytes for the connections' buffers; `what` names their contents
-        in log messages.
+        """Create a pool of `limit` bytes for the connections' buffers; `description` names their
+        contents in log messages.
 
-        `measure` returns the size of a connection's buffer.  `progress` gets the previous and the
-        current size, and returns whether that change shows that the client is active.
+        `measure` returns the size of a connection's buffer.  `is_progress` gets the previous and
+        the current size, and returns whether that change shows that the client is active.
         """
-        self.what, self.limit = what, limit
-        self._measure, self._progress = measure, progress
+        self.description, self.limit = description, limit
+        self._measure, self._is_progress = measure, is_progress
         self.size = 0
         """The bytes that all connections hold, as last measured."""
         self.disconnected = 0
         """The number of clients that were disconnected to keep the limit."""
-        self._unauthenticated = 0  # the part of `size` that unauthenticated clients hold
-        self._held: dict[BufferHolder, _BufferUsage] = {}
+        self._unauthenticated_bytes = 0  # the part of `size` that unauthenticated clients hold
+        self._usage: dict[BufferHolder, _BufferUsage] = {}
         self._timer: asyncio.TimerHandle | None = None
 
     @property
@@ -100,7 +101,7 @@ class BufferPool:
         its limit, this disconnects clients, possibly including `holder`.
         """
         self._update(holder, time.monotonic())
-        if self.size > 2 * self.limit or self._unauthenticated > 2 * UNAUTHENTICATED_BYTES:
+        if self.size > 2 * self.limit or self._unauthenticated_bytes > 2 * UNAUTHENTICATED_BYTES:
             self._enforce()
         self._check_later()
 
@@ -108,27 +109,27 @@ class BufferPool:
         """Record that the client of the connection `holder` is making progress, even though the
         size of its buffer may not have changed.  Idle clients are disconnected before active ones.
         """
-        if (held := self._held.get(holder)) is not None:
-            held.progress_s = time.monotonic()
+        if (usage := self._usage.get(holder)) is not None:
+            usage.progress_s = time.monotonic()
 
     def forget(self, holder: BufferHolder) -> None:
         """Stop counting the buffer of `holder`."""
-        if (held := self._held.pop(holder, None)) is not None:
-            self.size -= held.size
-            self._unauthenticated -= held.size * held.stranger
+        if (usage := self._usage.pop(holder, None)) is not None:
+            self.size -= usage.size
+            self._unauthenticated_bytes -= usage.size * usage.stranger
 
     def _update(self, holder: BufferHolder, now_s: float) -> None:
-        before, size = self._held.get(holder), self._measure(holder)
+        previous, size = self._usage.get(holder), self._measure(holder)
         self.forget(holder)
         if size:
-            if before is not None and not self._progress(before.size, size):
-                now_s = before.progress_s
-            held = self._held[holder] = _BufferUsage(size, now_s, holder.stranger)
+            if previous is not None and not self._is_progress(previous.size, size):
+                now_s = previous.progress_s
+            usage = self._usage[holder] = _BufferUsage(size, now_s, holder.stranger)
             self.size += size
-            self._unauthenticated += size * held.stranger
+            self._unauthenticated_bytes += size * usage.stranger
 
     def _check_later(self) -> None:
-        if self._timer is None and self._held:
+        if self._timer is None and self._usage:
             self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
 
     def _check(self) -> None:
@@ -141,26 +142,32 @@ class BufferPool:
         disconnect clients: first unauthenticated ones, then those that have been inactive longest.
         """
         now_s = time.monotonic()
-        for holder in [*self._held]:
+        for holder in [*self._usage]:
             self._update(holder, now_s)
-        if self.size <= self.limit and self._unauthenticated <= UNAUTHENTICATED_BYTES:
+        if self.size <= self.limit and self._unauthenticated_bytes <= UNAUTHENTICATED_BYTES:
             return
         # Shrink to well below twice the limit, so that the next request does not measure again.
-        tolerated = self.limit * 3 // 2 if self.size > 2 * self.limit else 2 * self.limit
-        order = sorted(self._held.items(), key=lambda e: (not e[1].stranger, e[1].progress_s))
-        active = [held for _, held in order if now_s - held.progress_s <= STALLED_S]
-        largest = max((h for h in active if not h.stranger), key=attrgetter("size"), default=None)
-        tolerated += 0 if largest is None else largest.size
-        for holder, held in order:
-            if held is largest:
+        active_limit = self.limit * 3 // 2 if self.size > 2 * self.limit else 2 * self.limit
+        eviction_order = sorted(
+            self._usage.items(), key=lambda item: (not item[1].stranger, item[1].progress_s)
+        )
+        active = [usage for _, usage in eviction_order if now_s - usage.progress_s <= STALLED_S]
+        largest = max(
+            (each for each in active if not each.stranger), key=attrgetter("size"), default=None
+        )
+        active_limit += 0 if largest is None else largest.size
+        for holder, usage in eviction_order:
+            if usage is largest:
                 continue
-            if held.stranger:
-                evict = self.size > self.limit or self._unauthenticated > UNAUTHENTICATED_BYTES
+            if usage.stranger:
+                evict = (
+                    self.size > self.limit or self._unauthenticated_bytes > UNAUTHENTICATED_BYTES
+                )
             else:
-                stalled = now_s - held.progress_s > STALLED_S
-                evict = self.size > (self.limit if stalled else tolerated)
+                stalled = now_s - usage.progress_s > STALLED_S
+                evict = self.size > (self.limit if stalled else active_limit)
             if evict:
-                reason = f"it holds {held.size:,} of {self.size:,} bytes of {self.what}"
+                reason = f"it holds {usage.size:,} of {self.size:,} bytes of {self.description}"
                 log.warning("client disconnected", client=holder.address, reason=reason)
                 self.disconnected += 1
                 self.forget(holder)
@@ -171,13 +178,15 @@ class ClientBudget:
     """The descriptors, memory and processor time that all listeners of a member share."""
 
     def __init__(self) -> None:
-        limit = min(max(memory_limit() // SHARE, LEAST), MOST)
+        limit = min(max(memory_limit() // MEMORY_DIVISOR, MIN_POOL_BYTES), MAX_POOL_BYTES)
         self.files = DescriptorBudget()
         self.scheduler = InputScheduler()
         self.sliced_reads = SlicedReads()
         self.unfinished = BufferPool(
-            "unfinished requests", limit, attrgetter("unfinished"), int.__ne__
+            "unfinished requests", limit, attrgetter("unfinished"), is_progress=int.__ne__
         )
         """Input that was received from clients, but not yet passed to the backend."""
-        self.unread = BufferPool("unread replies", limit, attrgetter("unread"), int.__gt__)
+        self.unread = BufferPool(
+            "unread replies", limit, attrgetter("unread"), is_progress=int.__gt__
+        )
         """Replies and events that are buffered until their clients read them."""

@@ -62,8 +62,8 @@ class ClusterInfo:
 
     def peer_address(self, id: NodeId) -> Address | None:
         """Return the address at which other members reach member `id`; None if it is unknown."""
-        place = self._host.links.book.place(id)
-        return None if place is None else place.peer
+        addresses = self._host.links.book.place(id)
+        return None if addresses is None else addresses.peer
 
     def client_addresses(self, frontend: str) -> Mapping[NodeId, Address | None]:
         """Return the address of a front end at this member and at each connected one.
@@ -90,10 +90,10 @@ class ClusterInfo:
         If this member is elected again instead of `target`, the transfer is repeated.  That can go
         on indefinitely, so the caller must set a timeout.
         """
-        asked_in = None
+        requested_epoch = None
         while (view := self.view).leader != target:
-            if view.leader == self.id and view.epoch != asked_in:
-                asked_in = view.epoch
+            if view.leader == self.id and view.epoch != requested_epoch:
+                requested_epoch = view.epoch
                 with contextlib.suppress(
                     admin_requests.OperationRefused
                 ):  # it lags, or another was asked

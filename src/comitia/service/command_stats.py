@@ -24,14 +24,15 @@ if TYPE_CHECKING:
 SLOW_US: Final = 10_000
 SLOW_LOG_LENGTH: Final = 128
 """The default number of entries in the slow log, as in redis-server."""
-SPIKES: Final = 160
-NEVER: Final = 1 << 62
-EVERY_S: Final = 0.1
+MAX_SPIKES: Final = 160
+NO_THRESHOLD: Final = 1 << 62
+RATE_SAMPLES: Final = 16
+SAMPLE_INTERVAL_S: Final = 0.1
 """The time between two samples for the rate of commands."""
-ARGUMENTS, BYTES = 32, 128
+MAX_ARGUMENTS, MAX_ARGUMENT_BYTES = 32, 128
 """The slow log keeps this many arguments of a command, and this many bytes of each."""
 
-_name, _word = itemgetter(0), itemgetter(1)
+_first_word, _second_word = itemgetter(0), itemgetter(1)
 
 
 class CommandNaming:
@@ -72,21 +73,21 @@ class MultiplexedNaming(CommandNaming):
     but the primary state machine are counted as MACHINE.COMMAND.
     """
 
-    def __init__(self, first: CommandNaming, further: Collection[bytes]) -> None:
-        """`first` is the naming rule for the commands of the primary state machine.  `further` are
-        the names of the other state machines that share the log.
+    def __init__(self, primary: CommandNaming, secondaries: Collection[bytes]) -> None:
+        """`primary` is the naming rule for the commands of the primary state machine.
+        `secondaries` are the names of the other state machines that share the log.
         """
-        self._first, self.machines = first, frozenset(further)
-        self.prefixes = first.prefixes | self.machines
-        self.bundle, self.hidden, self.short = first.bundle, first.hidden, first.short
+        self._primary, self.machines = primary, frozenset(secondaries)
+        self.prefixes = primary.prefixes | self.machines
+        self.bundle, self.hidden, self.short = primary.bundle, primary.hidden, primary.short
 
     def bare(self, command: Command) -> Command:
         if command[0] in self.machines:
             return [b".".join(command[:2]), *command[2:]]
-        return self._first.bare(command)
+        return self._primary.bare(command)
 
     def carried(self, command: Command) -> Sequence[Command]:
-        return self._first.carried(command)
+        return self._primary.carried(command)
 
 
 class CommandCounters:
@@ -144,15 +145,20 @@ class TimedBatch:
         """The start and the end of each piece's execution, alternating."""
         self.sizes: list[int] = []
         """The number of commands in each piece."""
-        note, note_size = self.times.append, self.sizes.append
+        record_time, record_size = self.times.append, self.sizes.append
 
         def timed_replies(replies: Sequence[Reply]) -> None:
-            note(time.perf_counter())
-            note_size(len(replies))
+            record_time(time.perf_counter())
+            record_size(len(replies))
             on_replies(replies)
-            note(time.perf_counter())
+            record_time(time.perf_counter())
 
         self.on_replies = timed_replies
+
+    @property
+    def is_replying(self) -> bool:
+        """Whether a group's execution has ended, and the callback for its replies has not."""
+        return len(self.times) % 2 == 0
 
     def pieces(self) -> Iterator[tuple[int, int, float]]:
         """Yield (start index, end index, seconds) for each group of commands timed together."""
@@ -185,7 +191,9 @@ class CommandStats:
         self.commands: dict[bytes, CommandCounters] = {}
         self.errors: Counter[str] = Counter()
         self.total = self.reads = self.misses = 0
-        self._samples: deque[tuple[float, int]] = deque([(time.monotonic(), 0)], maxlen=16)
+        self._samples: deque[tuple[float, int]] = deque(
+            [(time.monotonic(), 0)], maxlen=RATE_SAMPLES
+        )
 
     def timed(self, pending: PendingBatch, on_replies: OnReplies) -> TimedBatch:
         """Start a timer for the batch `pending`, which is about to be executed.  Return a
@@ -197,16 +205,19 @@ class CommandStats:
         """Count the commands of an executed `batch`, and add the slow ones to the slow log."""
         if not batch.pending.commands:
             return
-        times = batch.times
-        took_s = sum(times[1::2]) - sum(times[:-1:2])
+        begins, ends = batch.times[:-1:2], batch.times[1::2]
+        took_s = sum(ends) - sum(begins)
         self.answered(batch.pending.commands, replies, took_s, reads)
-        limit_s = 1e-6 * min(
-            self.slow_us if self.slow_us >= 0 else NEVER, 1000 * self.spike_ms or NEVER
+        threshold_s = 1e-6 * min(
+            self.slow_us if self.slow_us >= 0 else NO_THRESHOLD,
+            1000 * self.spike_ms or NO_THRESHOLD,
         )
-        if took_s >= limit_s and (slow := [each for each in batch.pieces() if each[2] >= limit_s]):
-            sent = [*batch.pending.with_senders()]
-            for begin, end, piece_s in slow:
-                self._log_slow(sent[begin:end], piece_s)
+        if took_s >= threshold_s and (
+            slow_groups := [each for each in batch.pieces() if each[2] >= threshold_s]
+        ):
+            with_senders = [*batch.pending.with_senders()]
+            for begin, end, group_s in slow_groups:
+                self._log_slow(with_senders[begin:end], group_s)
         if self.monitor is not None:
             self.monitor(list(batch.pending.with_senders()))
 
@@ -245,35 +256,35 @@ class CommandStats:
         """Add `commands` to the statistics, each with the duration `each_s` in seconds.  Commands
         nested in one of them, as in a transaction, are counted too.
         """
-        names, naming = set(map(_name, commands)), self.naming
+        names, naming = set(map(_first_word, commands)), self.naming
         if len(names) == 1 and names <= naming.machines:
-            words = [*map(_word, commands)]
+            words = [*map(_second_word, commands)]
             for word in set(words):
                 self.count(b"%b.%b" % (commands[0][0], word), words.count(word), each_s)
             return
         if not names.isdisjoint(naming.prefixes):
             commands = list(map(naming.bare, commands))
-            names = set(map(_name, commands))
+            names = set(map(_first_word, commands))
         if len(names) == 1:
             self.count(commands[0][0], len(commands), each_s)
         else:
-            for name, calls in Counter(map(_name, commands)).items():
+            for name, calls in Counter(map(_first_word, commands)).items():
                 self.count(name, calls, each_s)
         if naming.bundle in names:
             for command in commands:
-                carried = naming.carried(command) if command[0] == naming.bundle else ()
-                for each in carried:
-                    self.count(each[0], 1, each_s / len(carried))
+                nested = naming.carried(command) if command[0] == naming.bundle else ()
+                for each in nested:
+                    self.count(each[0], 1, each_s / len(nested))
 
     def count(self, name: bytes, calls: int, each_s: float) -> None:
         """Count `calls` of the command `name`, each of which took `each_s`."""
-        figures = self.commands.get(name)
-        if figures is None:
-            figures = self.commands[name] = CommandCounters()
-        figures.add(calls, each_s)
+        counters = self.commands.get(name)
+        if counters is None:
+            counters = self.commands[name] = CommandCounters()
+        counters.add(calls, each_s)
         self.total += calls
         now_s = time.monotonic()
-        if now_s - self._samples[-1][0] > EVERY_S:
+        if now_s - self._samples[-1][0] > SAMPLE_INTERVAL_S:
             self._samples.append((now_s, self.total))
 
     def failed(self, name: bytes, failure: Failure) -> None:
@@ -285,53 +296,60 @@ class CommandStats:
     def rate(self) -> float:
         """The commands per second, over about the last one and a half seconds."""
         now_s = time.monotonic()
-        since_s, before = next(
-            (each for each in self._samples if now_s - each[0] < 16 * EVERY_S), (now_s, self.total)
+        since_s, earlier_total = next(
+            (
+                sample
+                for sample in self._samples
+                if now_s - sample[0] < RATE_SAMPLES * SAMPLE_INTERVAL_S
+            ),
+            (now_s, self.total),
         )
-        return (self.total - before) / max(now_s - since_s, EVERY_S)
+        return (self.total - earlier_total) / max(now_s - since_s, SAMPLE_INTERVAL_S)
 
     def by_name(self) -> Iterator[tuple[str, CommandCounters]]:
         """Yield the counters of each command by lower-case name, however clients spelt it."""
-        found: dict[str, CommandCounters] = {}
-        for name, figures in self.commands.items():
-            lower = name.decode("latin-1").lower()
-            if (before := found.get(lower)) is None:
-                before = found[lower] = CommandCounters()
-            before.calls += figures.calls
-            before.failed += figures.failed
-            before.seconds += figures.seconds
-            before.buckets += figures.buckets
-        return iter(sorted(found.items()))
+        merged: dict[str, CommandCounters] = {}
+        for name, counters in self.commands.items():
+            lower_name = name.decode("latin-1").lower()
+            if (total := merged.get(lower_name)) is None:
+                total = merged[lower_name] = CommandCounters()
+            total.calls += counters.calls
+            total.failed += counters.failed
+            total.seconds += counters.seconds
+            total.buckets += counters.buckets
+        return iter(sorted(merged.items()))
 
-    def _log_slow(self, sent: Sequence[tuple[Command, object]], took_s: float) -> None:
-        """Add slow commands to the slow log and the latency monitor.  `sent` is a list of (command,
-        sender) pairs, and `took_s` is the time that these commands took together.
+    def _log_slow(self, with_senders: Sequence[tuple[Command, object]], took_s: float) -> None:
+        """Add slow commands to the slow log and the latency monitor.  `with_senders` is a list of
+        (command, sender) pairs, and `took_s` is the time that these commands took together.
 
         That time is divided equally among the commands, except those of kinds that are always fast.
         A command is recorded only if its share reaches the configured threshold.
         """
         naming = self.naming
-        sent = [each for each in sent if naming.name(each[0]) not in naming.hidden]
-        if not sent:
+        with_senders = [each for each in with_senders if naming.name(each[0]) not in naming.hidden]
+        if not with_senders:
             return
-        short = naming.short
-        suspects = [each for each in sent if naming.name(each[0]) not in short] or sent
+        fast_names = naming.short
+        suspects = [
+            each for each in with_senders if naming.name(each[0]) not in fast_names
+        ] or with_senders
         took_us = int(took_s * 1e6 / len(suspects))
         if 0 <= self.slow_us <= took_us:
             for command, sender in suspects:
                 self._last_id += 1
-                kept = self._trimmed(naming.bare(command))
+                arguments = self._trimmed(naming.bare(command))
                 self.slow_log.appendleft(
-                    SlowLogEntry(self._last_id - 1, time.time(), took_us, kept, sender)
+                    SlowLogEntry(self._last_id - 1, time.time(), took_us, arguments, sender)
                 )
         if self.spike_ms and took_us >= 1000 * self.spike_ms:
-            quick = naming.name(suspects[0][0]) in short
-            self.spiked("fast-command" if quick else "command", took_us // 1000)
+            is_fast = naming.name(suspects[0][0]) in fast_names
+            self.spiked("fast-command" if is_fast else "command", took_us // 1000)
 
     def spiked(self, event: str, took_ms: int) -> None:
         """Record a latency spike; only the longest one of each second is kept."""
         now_s = int(time.time())
-        spikes = self.spikes.setdefault(event, deque(maxlen=SPIKES))
+        spikes = self.spikes.setdefault(event, deque(maxlen=MAX_SPIKES))
         if spikes and spikes[-1][0] == now_s:
             took_ms = max(took_ms, spikes.pop()[1])
         spikes.append((now_s, took_ms))
@@ -340,12 +358,15 @@ class CommandStats:
     def _trimmed(self, command: Command) -> tuple[bytes, ...]:
         """Return `command` shortened for the slow log, as redis-server shortens it."""
         if command[0] == self.naming.bundle:
-            carried = self.naming.carried(command)
-            command = [command[0], *(word for each in carried for word in each)]
-        kept = [
-            arg if len(arg) <= BYTES else b"%b... (%d more bytes)" % (arg[:BYTES], len(arg) - BYTES)
-            for arg in command[:ARGUMENTS]
+            nested = self.naming.carried(command)
+            command = [command[0], *(word for each in nested for word in each)]
+        arguments = [
+            arg
+            if len(arg) <= MAX_ARGUMENT_BYTES
+            else b"%b... (%d more bytes)"
+            % (arg[:MAX_ARGUMENT_BYTES], len(arg) - MAX_ARGUMENT_BYTES)
+            for arg in command[:MAX_ARGUMENTS]
         ]
-        if len(command) > ARGUMENTS:
-            kept[-1] = b"... (%d more arguments)" % (len(command) - ARGUMENTS + 1)
-        return tuple(kept)
+        if len(command) > MAX_ARGUMENTS:
+            arguments[-1] = b"... (%d more arguments)" % (len(command) - MAX_ARGUMENTS + 1)
+        return tuple(arguments)

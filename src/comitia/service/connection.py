@@ -27,7 +27,7 @@ BACKLOG = 256 << 10
 """Reading from a client pauses when this many bytes wait for earlier replies; but see
 `ClientConnection.pipelines`.
 """
-UNREAD = 32 << 20
+MAX_UNREAD_BYTES = 32 << 20
 """A client is disconnected if this many bytes are unread when an event is pushed to it."""
 BUDGETED_BYTES = 16 << 10
 """A connection registers with the member's budget once it buffers more input than this."""
@@ -80,9 +80,25 @@ class ClientConnection(asyncio.Protocol):
     # Between two requests, the kernel and other clients evict this object from the processor's
     # caches.  Slots keep the fields that every request reads on few cache lines.
     __slots__ = (
-        "__weakref__", "_backlog", "_choked", "_cut", "_deferred", "_ended", "_kept", "_paused",
-        "_taking", "_transport", "address", "busy", "closing", "id", "intake", "last_s",
-        "local_address", "port", "since_s",
+        "__weakref__",
+        "_backlog",
+        "_backlog_bytes",
+        "_input_dropped",
+        "_input_ended",
+        "_inside_take",
+        "_read_paused",
+        "_transport",
+        "_write_blocked",
+        "_write_deferred",
+        "address",
+        "busy",
+        "closing",
+        "id",
+        "intake",
+        "last_s",
+        "local_address",
+        "port",
+        "since_s",
     )  # fmt: skip
 
     def __init__(self, port: ListenerAPI) -> None:
@@ -98,14 +114,14 @@ class ClientConnection(asyncio.Protocol):
         self.busy = False
         """Whether a reply is outstanding."""
         self._transport: asyncio.Transport | None = None
-        self._choked = False  # the client does not read its replies
-        self._deferred = False  # writing is only blocked until the scheduler allows it again
-        self._paused = False  # reading from the client is paused
-        self._ended = False  # the client will send no more, but may still read
-        self._cut = False  # the client sent more after `closing` was set
-        self._taking = False  # inside `take`: a nested `proceed` must not take the next slice
+        self._write_blocked = False  # the client does not read its replies
+        self._write_deferred = False  # writing is only blocked until the scheduler allows it again
+        self._read_paused = False  # reading from the client is paused
+        self._input_ended = False  # the client will send no more, but may still read
+        self._input_dropped = False  # the client sent more after `closing` was set
+        self._inside_take = False  # inside `take`: a nested `proceed` must not take the next slice
         self._backlog: list[bytes] = []
-        self._kept = 0  # bytes in `_backlog`
+        self._backlog_bytes = 0  # bytes in `_backlog`
 
     # -- what a front end overrides --
 
@@ -135,7 +151,7 @@ class ClientConnection(asyncio.Protocol):
     @property
     def unfinished(self) -> int:
         """The bytes of buffered input that were not passed to the backend yet."""
-        return self._kept
+        return self._backlog_bytes
 
     @property
     def unread(self) -> int:
@@ -150,7 +166,7 @@ class ClientConnection(asyncio.Protocol):
     @property
     def connected(self) -> bool:
         """Whether the client has closed neither the connection nor its half of it."""
-        return self._transport is not None and not self._ended
+        return self._transport is not None and not self._input_ended
 
     @property
     def lost(self) -> bool:
@@ -160,7 +176,7 @@ class ClientConnection(asyncio.Protocol):
     @property
     def writable(self) -> bool:
         """Whether the client keeps up with its replies; `flush` is called when it does again."""
-        return not self._choked
+        return not self._write_blocked
 
     @property
     def pipelines(self) -> bool:
@@ -186,7 +202,7 @@ class ClientConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport, self.closing = None, True
         self._backlog.clear()
-        self._kept = 0
+        self._backlog_bytes = 0
         self.left()
         self.port.goodbye(self)
         self.port.budget.unfinished.forget(self)
@@ -194,38 +210,40 @@ class ClientConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self.last_s = time.monotonic()
-        if self.busy or self._choked or self.closing:
-            waits = self._choked or self.closing or self._kept or self.intake.full
-            if waits or len(data) > BULK or not self.take_while_busy(data):
-                self._keep(data)
-        elif self._kept or self.intake.full or len(data) > BULK:
+        if self.busy or self._write_blocked or self.closing:
+            must_wait = (
+                self._write_blocked or self.closing or self._backlog_bytes or self.intake.full
+            )
+            if must_wait or len(data) > BULK or not self.take_while_busy(data):
+                self._buffer_input(data)
+        elif self._backlog_bytes or self.intake.full or len(data) > BULK:
             self._backlog.append(data)
-            self._kept += len(data)
+            self._backlog_bytes += len(data)
             self.proceed()
-            if self._kept:
-                self._hold(BACKLOG if self.busy else 0)
+            if self._backlog_bytes:
+                self._limit_backlog(BACKLOG if self.busy else 0)
         else:
             self.take(data)
 
-    def _keep(self, data: bytes) -> None:
+    def _buffer_input(self, data: bytes) -> None:
         """Buffer the client's input `data` until it can be processed; drop it if the connection is
         closing.
         """
         if self.closing:
-            self._cut = True
+            self._input_dropped = True
         else:
             self._backlog.append(data)
-            self._kept += len(data)
-            self._hold(BACKLOG)
+            self._backlog_bytes += len(data)
+            self._limit_backlog(BACKLOG)
 
-    def _hold(self, most: int) -> None:
+    def _limit_backlog(self, max_bytes: int) -> None:
         """Report the size of the buffered input to the member's memory budget, and pause reading
-        from the socket if more than `most` bytes are buffered.
+        from the socket if more than `max_bytes` bytes are buffered.
         """
-        if self._kept > BUDGETED_BYTES:
+        if self._backlog_bytes > BUDGETED_BYTES:
             self.port.budget.unfinished.note(self)
-        if self._kept > most and not self._reads_ahead:
-            self._pause(True)
+        if self._backlog_bytes > max_bytes and not self._reads_ahead:
+            self._set_reading(paused=True)
 
     @property
     def _reads_ahead(self) -> bool:
@@ -233,14 +251,14 @@ class ClientConnection(asyncio.Protocol):
         that sends its whole pipeline before it reads anything would otherwise deadlock.
         """
         pool = self.port.budget.unfinished
-        return self._choked and not self._deferred and self.pipelines and pool.has_room
+        return self._write_blocked and not self._write_deferred and self.pipelines and pool.has_room
 
     def eof_received(self) -> bool:
         """Handle a half-close, as of `nc -N`: the commands received are still answered.
 
         Returns whether the transport must stay open.
         """
-        self._ended = True
+        self._input_ended = True
         if self.closing:
             return False
         self.left()
@@ -250,36 +268,37 @@ class ClientConnection(asyncio.Protocol):
         return self._transport is not None and self._transport.can_write_eof()
 
     def pause_writing(self) -> None:
-        self._choked, self._deferred = True, False  # the transport will resume the writing
+        # the transport will resume the writing
+        self._write_blocked, self._write_deferred = True, False
         self.port.budget.unread.note(self)  # at once: one batch may answer thousands of clients
         if self._reads_ahead:
-            self._pause(False)
+            self._set_reading(paused=False)
 
     def resume_writing(self) -> None:
         self.port.budget.unread.progressed(self)
-        self._deferred = True
-        self.port.budget.scheduler.write(self._write_again, at_once=True)
+        self._write_deferred = True
+        self.port.budget.scheduler.write(self._resume_deferred_write, at_once=True)
 
     def defer(self) -> None:
         """Pause writing until a later pass of the event loop, to give other clients a turn.
 
         Otherwise a client that reads a long reply quickly could starve them.
         """
-        if not self._choked:
-            self._choked = self._deferred = True
-            self.port.budget.scheduler.write(self._write_again)
+        if not self._write_blocked:
+            self._write_blocked = self._write_deferred = True
+            self.port.budget.scheduler.write(self._resume_deferred_write)
 
-    def _write_again(self) -> None:
-        if self._deferred:
-            self._choked = self._deferred = False
+    def _resume_deferred_write(self) -> None:
+        if self._write_deferred:
+            self._write_blocked = self._write_deferred = False
             self.flush()
             if not self.busy:
                 self.proceed()
 
-    def _pause(self, pause: bool) -> None:
-        if self._transport is not None and pause != self._paused and not self._ended:
-            self._paused = pause
-            if pause:
+    def _set_reading(self, paused: bool) -> None:
+        if self._transport is not None and paused != self._read_paused and not self._input_ended:
+            self._read_paused = paused
+            if paused:
                 self._transport.pause_reading()
             else:
                 self._transport.resume_reading()
@@ -294,7 +313,7 @@ class ClientConnection(asyncio.Protocol):
         has left too much output unread, abort the connection instead.
         """
         if self._transport is not None:
-            if self._transport.get_write_buffer_size() > UNREAD:
+            if self._transport.get_write_buffer_size() > MAX_UNREAD_BYTES:
                 self._transport.abort()
             else:
                 self._transport.write(messages)
@@ -303,47 +322,47 @@ class ClientConnection(asyncio.Protocol):
         """Process the buffered input.  Stop while a reply is outstanding, or while the client is
         not reading its replies.
         """
-        while not (self.busy or self._choked):
+        while not (self.busy or self._write_blocked):
             if self.closing:
-                self._hang_up()
+                self._flush_and_close()
                 return
             if self.resume():
                 continue
             if not self._backlog:
-                self.closing = self._ended
+                self.closing = self._input_ended
                 if not self.closing:
                     return
-            elif not self._take_kept():
+            elif not self._process_backlog():
                 return
 
-    def _take_kept(self) -> bool:
+    def _process_backlog(self) -> bool:
         """Process as much of the buffered input as the input scheduler allows now.  Return whether
         any input was processed.
         """
-        if self._taking:
+        if self._inside_take:
             return False
         scheduler = self.port.budget.scheduler
-        if not (most := scheduler.allowance(self, self._kept)):
+        if not (max_bytes := scheduler.allowance(self, self._backlog_bytes)):
             self.port.stalled(self)
             return False
-        data = self._unkeep(min(most, 2 * BACKLOG))
-        if not self._kept:
-            self._pause(False)
-        since_s, self._taking = time.perf_counter(), True
+        data = self._pop_backlog(min(max_bytes, 2 * BACKLOG))
+        if not self._backlog_bytes:
+            self._set_reading(paused=False)
+        started_s, self._inside_take = time.perf_counter(), True
         self.take(data)
-        self._taking = False
-        scheduler.spent(since_s)
+        self._inside_take = False
+        scheduler.spent(started_s)
         return True
 
-    def _unkeep(self, most: int) -> bytes:
-        """Remove and return up to `most` bytes of buffered input, without copying the rest."""
+    def _pop_backlog(self, max_bytes: int) -> bytes:
+        """Remove and return up to `max_bytes` bytes of buffered input, without copying the rest."""
         count = size = 0
-        while size < most and count < len(self._backlog):
+        while size < max_bytes and count < len(self._backlog):
             size, count = size + len(self._backlog[count]), count + 1
         data = b"".join(self._backlog[:count])
-        self._backlog[:count] = [data[most:]] if size > most else []
-        self._kept -= min(size, most)
-        return data[:most]
+        self._backlog[:count] = [data[max_bytes:]] if size > max_bytes else []
+        self._backlog_bytes -= min(size, max_bytes)
+        return data[:max_bytes]
 
     # -- closing --
 
@@ -367,33 +386,33 @@ class ClientConnection(asyncio.Protocol):
 
     def finish_after_input(self) -> None:
         """Like `finish`, for a client that may still be sending: it gets time to read the reply."""
-        self._cut = True
+        self._input_dropped = True
         self.finish()
 
-    def _hang_up(self) -> None:
+    def _flush_and_close(self) -> None:
         """Send any buffered replies and close the connection.  Call this only when no command of
         the client is still waiting for its reply.
         """
         self.flush()
-        if self._choked or self._transport is None or self._transport.is_closing():
+        if self._write_blocked or self._transport is None or self._transport.is_closing():
             return
-        if self._ended or not (self._cut or self._backlog or self.lacks):
+        if self._input_ended or not (self._input_dropped or self._backlog or self.lacks):
             self._transport.close()
             return
         # If the socket were closed with unread bytes, TCP would discard replies in flight.
         self._backlog.clear()  # or it would pause the reading again
-        self._cut, self._kept = True, 0
-        self._pause(False)
+        self._input_dropped, self._backlog_bytes = True, 0
+        self._set_reading(paused=False)
         if self._transport.can_write_eof():  # otherwise, with TLS, the client waits a moment
             self._transport.write_eof()
         self._linger(time.monotonic() + MAX_LINGER_S)
 
     def _linger(self, deadline_s: float) -> None:
         """Abort once the client has sent nothing for `LINGER_S`, or after `deadline_s`."""
-        last_s = self.last_s
+        last_input_s = self.last_s
 
         def check() -> None:
-            if self.last_s != last_s and time.monotonic() < deadline_s:
+            if self.last_s != last_input_s and time.monotonic() < deadline_s:
                 self._linger(deadline_s)
             else:
                 self.abort()

@@ -76,7 +76,9 @@ class EngineBackend:
     ) -> None:
         reply = replies[0]
         if type(reply) is int:
-            self.machine.result(reply, lambda got: done(RESULT_LOST if got is NO_RESULT else got))
+            self.machine.result(
+                reply, lambda result: done(RESULT_LOST if result is NO_RESULT else result)
+            )
         else:
             done(RESULT_LOST if reply == NOT_KEPT else reply)
 
@@ -113,7 +115,9 @@ class EngineBackend:
 
         If that cannot be confirmed, `done` gets the reason.
         """
-        self.backend.sync(lambda got: done(got.behind if type(got) is FailedOutcomes else None))
+        self.backend.sync(
+            lambda result: done(result.behind if type(result) is FailedOutcomes else None)
+        )
 
     async def execute(self, command: Command, *, frees_space: bool = False) -> Any:
         """Return the outcome of `write`."""

@@ -11,7 +11,7 @@ RESERVED = 400
 """Descriptors kept for the log, the peers and the operators; half of all if the limit is low."""
 OPEN_MAX = 10_240
 """The highest limit that macOS always grants, although it reports no hard limit."""
-GUARANTEED = 4
+GUARANTEE_DIVISOR = 4
 """One descriptor in this many is divided equally among the listeners, so that a flood of
 connections at one cannot lock clients out of the others.
 """
@@ -46,28 +46,30 @@ class DescriptorBudget:
     @property
     def used(self) -> int:
         """The number of connections at all listeners."""
-        return sum(port.open_files for port in self.ports)
+        return sum(listener.open_files for listener in self.ports)
 
-    def request(self, port: DescriptorUser, clients: int) -> int:
-        """Try to raise the limit of open files so that the listener `port` can have `clients`
+    def request(self, listener: DescriptorUser, clients: int) -> int:
+        """Try to raise the limit of open files so that `listener` can have `clients`
         connections.
 
         Return the number of clients that the resulting limit allows, at most `clients`.
         """
-        if port not in self.ports:
-            self.ports.append(port)
-        others = sum(each.max_clients for each in self.ports if each is not port)
-        files = raise_limit(clients + others + RESERVED)
-        self.limit = max(files - min(RESERVED, files // 2), 1)
+        if listener not in self.ports:
+            self.ports.append(listener)
+        for_others = sum(each.max_clients for each in self.ports if each is not listener)
+        file_limit = raise_limit(clients + for_others + RESERVED)
+        self.limit = max(file_limit - min(RESERVED, file_limit // 2), 1)
         return min(clients, self.limit)
 
-    def room(self, port: DescriptorUser) -> int:
-        """Return how many more connections the listener `port` may open; negative if it has too
+    def room(self, listener: DescriptorUser) -> int:
+        """Return how many more connections `listener` may open; negative if it has too
         many.
         """
-        share = self.limit // (GUARANTEED * max(len(self.ports), 1))
-        others = sum(max(each.open_files, share) for each in self.ports if each is not port)
-        return self.limit - others - port.open_files
+        guaranteed = self.limit // (GUARANTEE_DIVISOR * max(len(self.ports), 1))
+        for_others = sum(
+            max(each.open_files, guaranteed) for each in self.ports if each is not listener
+        )
+        return self.limit - for_others - listener.open_files
 
 
 def raise_limit(wanted: int) -> int:
@@ -77,11 +79,11 @@ def raise_limit(wanted: int) -> int:
         return wanted
     if hard != resource.RLIM_INFINITY:
         wanted = min(wanted, hard)
-    for files in wanted, min(wanted, OPEN_MAX):
-        if files > soft:
+    for file_limit in wanted, min(wanted, OPEN_MAX):
+        if file_limit > soft:
             try:
-                resource.setrlimit(resource.RLIMIT_NOFILE, (files, hard))
+                resource.setrlimit(resource.RLIMIT_NOFILE, (file_limit, hard))
             except (ValueError, OSError):
                 continue  # the system has a lower limit than it reports
-            return files
+            return file_limit
     return soft

@@ -42,13 +42,14 @@ class HeartbeatWatchdog:
         """`guard` gets each interrupted frame of the application, and may raise into it."""
         self._guard = guard
         self._at_work, self._loop = at_work, asyncio.get_running_loop()
-        self._ticked_s = time.thread_time()
-        self._began_s: float | None = None  # the start of this pass, once a signal has hit it
+        self._last_tick_s = time.thread_time()
+        # the start of this pass, once a signal has hit it
+        self._pass_started_s: float | None = None
 
     @contextmanager
     def running(self) -> Iterator[None]:
         """Install the handler and the timer of SIGVTALRM; only the main thread can do so."""
-        before = signal.signal(signal.SIGVTALRM, self._tick)
+        previous_handler = signal.signal(signal.SIGVTALRM, self._tick)
         signal.siginterrupt(signal.SIGVTALRM, False)
         signal.setitimer(signal.ITIMER_VIRTUAL, TICK_S, TICK_S)
         try:
@@ -56,22 +57,23 @@ class HeartbeatWatchdog:
         finally:
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
             # A signal may still be pending for another thread, and its default ends the process.
-            signal.signal(signal.SIGVTALRM, before or signal.SIG_IGN)
+            signal.signal(signal.SIGVTALRM, previous_handler or signal.SIG_IGN)
 
-    def _tick(self, number: int, frame: FrameType | None) -> None:
-        before_s, self._ticked_s = self._ticked_s, time.thread_time()
+    def _tick(self, signal_number: int, frame: FrameType | None) -> None:
+        previous_tick_s, self._last_tick_s = self._last_tick_s, time.thread_time()
         if frame is None or not _in_application(frame):
             return
-        if self._began_s is None:
-            self._began_s = before_s  # a long call into C may have delayed this signal
+        if self._pass_started_s is None:
+            # a long call into C may have delayed this signal
+            self._pass_started_s = previous_tick_s
             self._loop.call_soon(self._turn_ended)
-        if LONG_S <= self._ticked_s - self._began_s < HUNG_S:
+        if LONG_S <= self._last_tick_s - self._pass_started_s < HUNG_S:
             self._at_work()
         if self._guard is not None:
             self._guard(frame)
 
     def _turn_ended(self) -> None:
-        self._began_s = None
+        self._pass_started_s = None
 
 
 def _in_application(frame: FrameType) -> bool:
@@ -81,6 +83,6 @@ def _in_application(frame: FrameType) -> bool:
     The answer is False if code of a consensus protocol is anywhere on the stack.
     """
     modules = [each.f_globals.get("__name__", "") for each, _ in walk_stack(frame)]
-    own = [name for name in modules if name.startswith(("comitia.", "asyncio."))]
-    in_step = any(name.startswith("comitia.protocols.") for name in own)
-    return bool(own) and own[0].startswith(_APPLICATION) and not in_step
+    known_modules = [name for name in modules if name.startswith(("comitia.", "asyncio."))]
+    in_protocol = any(name.startswith("comitia.protocols.") for name in known_modules)
+    return bool(known_modules) and known_modules[0].startswith(_APPLICATION) and not in_protocol

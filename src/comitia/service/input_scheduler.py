@@ -53,12 +53,13 @@ class InputScheduler:
     """Round-robin queues of the connections that wait to read or write, for all listeners."""
 
     def __init__(self) -> None:
-        self._ports: dict[object, deque[QueuedConnection]] = {}  # the next one first
+        self._queues: dict[object, deque[QueuedConnection]] = {}  # the next one first
         self._queued: set[QueuedConnection] = set()
-        self._turn: QueuedConnection | None = None  # the connection whose turn it is
-        self._slice = self._in_flight = 0  # its share, and the bytes in flight before its turn
+        self._current: QueuedConnection | None = None  # the connection whose turn it is
+        # its share, and the bytes in flight before its turn
+        self._slice_bytes = self._in_flight_at_start = 0
         self._writers: deque[Callable[[], None]] = deque()
-        self._spent_s = self._written_s = 0.0
+        self._input_time_s = self._output_time_s = 0.0
         self._scheduled = False
 
     def allowance(self, connection: QueuedConnection, size: int) -> int:
@@ -68,13 +69,14 @@ class InputScheduler:
         intake = connection.intake
         if size <= SHORT and intake.size < 2 * MAX_IN_FLIGHT_BYTES:
             return size
-        if not intake.full and self._spent_s < SLICE_S:
-            if connection is not self._turn:
+        if not intake.full and self._input_time_s < SLICE_S:
+            if connection is not self._current:
                 if size <= BULK or not self._queued:
                     return max(intake.limit - intake.size, BULK)
-            elif intake.size <= self._in_flight:  # a turn lasts until a request is complete
-                self._slice *= 2
-                return self._slice // 2
+            elif intake.size <= self._in_flight_at_start:
+                # a turn lasts until a request is complete
+                self._slice_bytes *= 2
+                return self._slice_bytes // 2
         return 0
 
     def enqueue(self, connection: QueuedConnection) -> None:
@@ -83,16 +85,16 @@ class InputScheduler:
         """
         if connection not in self._queued:
             self._queued.add(connection)
-            self._ports.setdefault(connection.port, deque()).append(connection)
+            self._queues.setdefault(connection.port, deque()).append(connection)
         if not connection.intake.full:
             self.wake()
 
-    def spent(self, since_s: float) -> None:
-        """Add the time since `since_s`, a reading of `perf_counter`, to the time that this
+    def spent(self, started_s: float) -> None:
+        """Add the time since `started_s`, a reading of `perf_counter`, to the time that this
         event-loop pass has spent on clients' input.  That time is limited to one time slice.
         """
-        self._spent_s += time.perf_counter() - since_s
-        if self._spent_s >= SLICE_S:
+        self._input_time_s += time.perf_counter() - started_s
+        if self._input_time_s >= SLICE_S:
             self.wake()
 
     def write(self, writer: Callable[[], None], at_once: bool = False) -> None:
@@ -102,16 +104,16 @@ class InputScheduler:
         With `at_once`, call it now if no other writer waits and this event-loop pass still has time
         left for writing.
         """
-        if at_once and not self._writers and self._written_s < SLICE_S:
-            self._timed(writer)
+        if at_once and not self._writers and self._output_time_s < SLICE_S:
+            self._run_writer(writer)
         else:
             self._writers.append(writer)
             self.wake()
 
-    def _timed(self, writer: Callable[[], None]) -> None:
-        since_s = time.perf_counter()
+    def _run_writer(self, writer: Callable[[], None]) -> None:
+        started_s = time.perf_counter()
         writer()
-        self._written_s += time.perf_counter() - since_s
+        self._output_time_s += time.perf_counter() - started_s
 
     def wake(self) -> None:
         """Schedule the waiting connections to be served in the next pass of the event loop.  Call
@@ -122,23 +124,23 @@ class InputScheduler:
             asyncio.get_running_loop().call_soon(self._run)
 
     def _run(self) -> None:
-        self._scheduled, self._spent_s, self._written_s = False, 0.0, 0.0
+        self._scheduled, self._input_time_s, self._output_time_s = False, 0.0, 0.0
         for _ in range(len(self._writers)):
-            if self._written_s >= SLICE_S:
+            if self._output_time_s >= SLICE_S:
                 self.wake()
                 break
-            self._timed(self._writers.popleft())
-        while self._ports and self._spent_s < SLICE_S:
-            port, queue = next(iter(self._ports.items()))
+            self._run_writer(self._writers.popleft())
+        while self._queues and self._input_time_s < SLICE_S:
+            listener, queue = next(iter(self._queues.items()))
             if (intake := queue[0].intake).full:
                 return
-            self._slice = min(max(intake.limit // (2 * len(queue)), BULK), FIRST)
-            self._turn, self._in_flight = queue.popleft(), intake.size
-            self._queued.remove(self._turn)
-            del self._ports[port]
+            self._slice_bytes = min(max(intake.limit // (2 * len(queue)), BULK), FIRST)
+            self._current, self._in_flight_at_start = queue.popleft(), intake.size
+            self._queued.remove(self._current)
+            del self._queues[listener]
             if queue:
-                self._ports[port] = queue
+                self._queues[listener] = queue
             try:
-                self._turn.proceed()
+                self._current.proceed()
             finally:
-                self._turn = None
+                self._current = None

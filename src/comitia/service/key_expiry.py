@@ -15,7 +15,7 @@ from comitia.machines.state_machine import Millis, StateMachine
 
 CHECK_S = 1.0
 """How often a member checks whether any key has expired."""
-EVER_MS = 1 << 62
+END_OF_TIME_MS = 1 << 62
 """A time after every deadline."""
 
 
@@ -28,7 +28,7 @@ class KeyExpiry:
         expired keys.
         """
         self._machine, self._advance_time = machine, advance_time
-        self._watching = False
+        self._check_scheduled = False
         self._timer: asyncio.TimerHandle | None = None
         self._advanced_ms: Millis | None = None
 
@@ -51,8 +51,8 @@ class KeyExpiry:
             advanced_ms, self._advanced_ms = self._advanced_ms, None
             if self._machine.due(advanced_ms):
                 self._advance_time()
-        if not self._watching and self._machine.due(EVER_MS):
-            self._watching = True
+        if not self._check_scheduled and self._machine.due(END_OF_TIME_MS):
+            self._check_scheduled = True
             self._check_later()
 
     def _check_later(self) -> None:
@@ -67,6 +67,6 @@ class KeyExpiry:
         """Trigger the removal of any expired keys by proposing an empty batch, and schedule the
         next check.
         """
-        self._watching = False
+        self._check_scheduled = False
         self._advance_time()
         self.watch()

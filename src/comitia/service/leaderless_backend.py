@@ -33,9 +33,9 @@ MAX_REQUESTS = 200
 """The most requests in flight.  A slow computer can answer this many in time.  It is also less than
 a protocol queues for one key, because commands after a refused one must not be executed.
 """
-SHARE = 10
+COMMANDS_PER_TURN = 10
 """How many commands of one client are requested before the next client has its turn."""
-LATE_MS = 60_000
+LATE_REPLY_MS = 60_000
 """A request that has timed out and is never answered still counts as in flight for this long."""
 CHECK_S = 0.25
 """How often the member searches for expired keys."""
@@ -79,8 +79,8 @@ class RegisterAdapter(Protocol):
         client.
         """
 
-    def expired(self, node: Node, now_ms: int, most: int) -> list[Command]:
-        """Return up to `most` commands that remove expired keys."""
+    def expired(self, node: Node, now_ms: int, limit: int) -> list[Command]:
+        """Return up to `limit` commands that remove expired keys."""
 
 
 class PendingReply:
@@ -96,7 +96,7 @@ class PendingCall:
     back.
     """
 
-    __slots__ = ("behind", "commands", "done", "replies", "requested", "sent", "since_ms", "size")
+    __slots__ = ("commands", "done", "refusal", "replies", "requested", "sent", "since_ms", "size")
 
     def __init__(
         self, commands: Sequence[Command], size: int, done: ReplyCallback, since_ms: int
@@ -104,7 +104,7 @@ class PendingCall:
         self.commands, self.size, self.done, self.since_ms = commands, size, done, since_ms
         self.replies: list[Outcome | PendingReply] = [PENDING] * len(commands)
         self.requested = self.sent = 0
-        self.behind: NotExecuted | None = None
+        self.refusal: NotExecuted | None = None
         """Once a command has failed: the refusal for those that were not requested yet."""
 
     def next_replies(self) -> list[Reply] | FailedOutcomes:
@@ -115,7 +115,7 @@ class PendingCall:
         while self.sent < count and self.replies[self.sent] is not PENDING:
             self.sent += 1
         outcomes = cast(list[Reply], self.replies[first : self.sent])
-        return outcomes if self.behind is None else FailedOutcomes(outcomes, self.behind)
+        return outcomes if self.refusal is None else FailedOutcomes(outcomes, self.refusal)
 
 
 class LeaderlessBackend(BaseService):
@@ -127,21 +127,20 @@ class LeaderlessBackend(BaseService):
         super().__init__(deadline_ms)
         self.registers = registers
         self._waiting: deque[PendingCall] = deque()  # those with commands not requested yet
-        self._in_flight: dict[
-            int, tuple[PendingCall, int, int]
-        ] = {}  # by token: (call, index, since)
+        # by token: (call, index, since)
+        self._in_flight: dict[int, tuple[PendingCall, int, int]] = {}
         self._timed_out: dict[int, int] = {}  # by token: when the request was made
         self._answered: list[PendingCall] = []  # calls whose next reply has arrived
         self._token = 0
-        self._answer_ms = 0  # the time of the protocol's last answer
-        self._expiring = PeriodicTimer(lambda: CHECK_S, self.expire_keys)
+        self._last_answer_ms = 0  # the time of the protocol's last answer
+        self._expiry_timer = PeriodicTimer(lambda: CHECK_S, self.expire_keys)
 
     def attach(self, host: HostAPI) -> None:
         super().attach(host)
-        self._expiring.start()
+        self._expiry_timer.start()
 
     def detach(self) -> None:
-        self._expiring.stop()
+        self._expiry_timer.stop()
 
     # -- the front end's side: see `Backend` --
 
@@ -175,19 +174,19 @@ class LeaderlessBackend(BaseService):
             "requests_in_flight": len(self._in_flight),
         }
 
-    def _settle(self, call: PendingCall, index: int, reply: Outcome) -> None:
+    def _set_reply(self, call: PendingCall, index: int, reply: Outcome) -> None:
         call.replies[index] = reply
         if index == call.sent:
             self._answered.append(call)
 
-    def _refuse_rest(self, call: PendingCall, behind: NotExecuted) -> None:
+    def _refuse_rest(self, call: PendingCall, refusal: NotExecuted) -> None:
         """After one command of `call` has failed, answer all its commands that were not submitted
-        to the protocol yet with the error `behind`.
+        to the protocol yet with the error `refusal`.
         """
-        if call.behind is None:
-            call.behind = behind
+        if call.refusal is None:
+            call.refusal = refusal
             for index in range(call.requested, len(call.commands)):
-                self._settle(call, index, behind)
+                self._set_reply(call, index, refusal)
             self.intake.waiting -= len(call.commands) - call.requested
             call.requested = len(call.commands)
 
@@ -197,15 +196,15 @@ class LeaderlessBackend(BaseService):
             replies = call.next_replies()
             if call.sent == len(call.replies):
                 self.intake.answered(len(call.replies), call.size)
-                self._count(call)
+                self._record_statistics(call)
             call.done(replies)
 
-    def _count(self, call: PendingCall) -> None:
+    def _record_statistics(self, call: PendingCall) -> None:
         """Add the commands of `call` to the command statistics, with a duration of zero: they are
         not timed.
         """
         replies = cast(list[Reply], call.replies)
-        self.stats.answered(call.commands, replies, 0, reads=False)
+        self.stats.answered(call.commands, replies, took_s=0, reads=False)
         if self.stats.monitor is not None:
             sender = getattr(call.done, "__self__", None)
             self.stats.monitor([(command, sender) for command in call.commands])
@@ -225,8 +224,8 @@ class LeaderlessBackend(BaseService):
             call = self._waiting.popleft()
             if self.no_writes is not None:
                 self._refuse_rest(call, self.no_writes)
-            for _ in range(min(SHARE, len(call.commands) - call.requested)):
-                if (request := self._next(call, now_ms)) is not None:
+            for _ in range(min(COMMANDS_PER_TURN, len(call.commands) - call.requested)):
+                if (request := self._next_request(call, now_ms)) is not None:
                     requests.append(request)
             if call.requested < len(call.commands):
                 self._waiting.append(call)
@@ -235,7 +234,7 @@ class LeaderlessBackend(BaseService):
     def _has_room(self) -> bool:
         return self.host.timed and len(self._in_flight) + len(self._timed_out) < MAX_REQUESTS
 
-    def _next(self, call: PendingCall, now_ms: int) -> Request | None:
+    def _next_request(self, call: PendingCall, now_ms: int) -> Request | None:
         """Translate the next command of `call` into a protocol request, and return it.  If the
         command can be answered without the protocol, record its reply and return None.
         """
@@ -245,35 +244,35 @@ class LeaderlessBackend(BaseService):
         self._token += 1
         request = self.registers.request(self._token, call.commands[index], now_ms)
         if not isinstance(request, Request):
-            self._settle(call, index, request)
+            self._set_reply(call, index, request)
             return None
         self._in_flight[self._token] = (call, index, now_ms)
         return request
 
     def answered(self, request: Request, result: object) -> None:
         """Record the reply to the command of `request`."""
-        if (waiting := self._take(request)) is not None:
-            call, index, _ = waiting
-            self._settle(call, index, self.registers.reply(request, result))
+        if (in_flight := self._pop_in_flight(request)) is not None:
+            call, index, _ = in_flight
+            self._set_reply(call, index, self.registers.reply(request, result))
 
     def refused(self, request: Request, reason: str) -> None:
         """Handle the protocol's refusal of `request`: answer its command with an error, and also
         the commands of the same pipeline that were not submitted yet.
         """
-        if (waiting := self._take(request)) is not None:
-            call, index, _ = waiting
+        if (in_flight := self._pop_in_flight(request)) is not None:
+            call, index, _ = in_flight
             refusal = NotExecuted(Reason.BUSY, reason)
             if not is_member(self.host):
                 refusal = NO_MEMBER
-            self._settle(call, index, refusal)
+            self._set_reply(call, index, refusal)
             self._refuse_rest(call, refusal)
 
-    def _take(self, request: Request) -> tuple[PendingCall, int, int] | None:
+    def _pop_in_flight(self, request: Request) -> tuple[PendingCall, int, int] | None:
         """Stop tracking `request` as in flight.  Return (the call that it belongs to, its command's
         index in that call, its start time), or None if it has already timed out.
         """
         token = getattr(request, "token", 0)
-        self._answer_ms = self.host.now_ms()
+        self._last_answer_ms = self.host.now_ms()
         self._timed_out.pop(token, None)
         return self._in_flight.pop(token, None)
 
@@ -291,19 +290,21 @@ class LeaderlessBackend(BaseService):
 
     def tick(self, now_ms: int) -> None:
         """Time out the commands that have waited too long."""
-        too_old = now_ms - self.intake.deadline_ms
+        cutoff_ms = now_ms - self.intake.deadline_ms
         for token, (call, index, since_ms) in list(self._in_flight.items()):
-            if since_ms > too_old:
+            if since_ms > cutoff_ms:
                 break  # tokens are ordered by time
             del self._in_flight[token]
             self._timed_out[token] = since_ms
-            self._settle(call, index, UNKNOWN)
+            self._set_reply(call, index, UNKNOWN)
             self._refuse_rest(call, NO_QUORUM)
-        if self._answer_ms < too_old:  # otherwise there will be room soon
+        if self._last_answer_ms < cutoff_ms:  # otherwise there will be room soon
             for call in self._waiting:
-                if call.since_ms < too_old:
+                if call.since_ms < cutoff_ms:
                     self._refuse_rest(call, NO_QUORUM)
-        for token in [token for token, ms in self._timed_out.items() if ms < now_ms - LATE_MS]:
+        for token in [
+            token for token, ms in self._timed_out.items() if ms < now_ms - LATE_REPLY_MS
+        ]:
             del self._timed_out[token]
         self._send_replies()
 

@@ -19,8 +19,10 @@ from heapq import heapify, heappop, heappush, heapreplace
 from itertools import islice
 from math import inf
 
-SPARE, MOST_SPARE_MS = 8, 3000
-"""The margin of a lease is its time to live divided by `SPARE`, up to this cap: see `spare_ms`."""
+MARGIN_DIVISOR, MAX_MARGIN_MS = 8, 3000
+"""The margin of a lease is its time to live divided by `MARGIN_DIVISOR`, up to this cap: see
+`spare_ms`.
+"""
 RETRY_MS = 1000
 """If the command that expires a lease is not decided, it is proposed again within this time."""
 PAUSE_MS = 1000
@@ -30,10 +32,15 @@ GRACE_MS, GRACE_PER_GAP = 3000, 2
 GRACE = b"\0"
 """The pseudo-name under which a member reports the rest of its grace period to another."""
 
+HEAP_SLACK = 100
+"""The heap is rebuilt when it has this many entries more than two per lease."""
+
+_RENEWAL, _TTL, _DEADLINE = range(3)  # the fields of an entry in the table of leases
+
 RemainingTime = tuple[bytes, int, int]
 """A lease's name, its renewal number, and the milliseconds until it expires without grace."""
 KnownLeases = dict[bytes, tuple[int, int, int]]
-"""A copy of the table of leases: see `LeaseDeadlines.known`."""
+"""A copy of the table of leases: see `LeaseDeadlines.copy_table`."""
 
 
 def spare_ms(ttl_ms: int) -> int:
@@ -42,18 +49,18 @@ def spare_ms(ttl_ms: int) -> int:
     The owner measures the time to live from just before it sent the renewal.  So with the margin,
     the owner regards its lease as expired before any other client can take over.
     """
-    return min(ttl_ms // SPARE, MOST_SPARE_MS)
+    return min(ttl_ms // MARGIN_DIVISOR, MAX_MARGIN_MS)
 
 
 class LeaseDeadlines:
     """Tracks when each lease expires, as measured by one member."""
 
     def __init__(self, now_ms: int) -> None:
-        self._last_ms, self._running_ms = now_ms, 0
+        self._last_ms, self._clock_ms = now_ms, 0
         self._leases: dict[bytes, tuple[int, int, int]] = {}  # renewal, time to live, deadline
-        self._order: list[tuple[int, bytes]] = []  # a heap of deadlines, some of them outdated
+        self._heap: list[tuple[int, bytes]] = []  # a heap of deadlines, some of them outdated
         self._gap_ms = 0  # the length of the current gap
-        self._resumed_ms = self._grace_ms = 0  # start and end of the last grace period
+        self._grace_start_ms = self._grace_end_ms = 0  # start and end of the last grace period
         self.upgrading = False
         """Whether older members may be serving; their clients rely on a margin without a cap."""
 
@@ -75,130 +82,142 @@ class LeaseDeadlines:
         if not self._leases:
             self._gap_ms = 0  # a member without leases makes no checks, and so knows of no gap
         elif served and passed_ms <= PAUSE_MS:
-            self._running_ms += passed_ms
+            self._clock_ms += passed_ms
             self._gap_ms = 0
         else:
             self._gap_ms += passed_ms
-            self._grant(GRACE_MS + GRACE_PER_GAP * self._gap_ms)
+            self._grant_grace(GRACE_MS + GRACE_PER_GAP * self._gap_ms)
         for name, renewal, ttl_ms in leases:
-            known, end_ms = self._leases.get(name), self._end(ttl_ms)
-            if known is None or end_ms < known[2]:  # a renewal may shorten the time to live
-                heappush(self._order, (end_ms, name))
-            self._leases[name] = renewal, ttl_ms, end_ms
+            previous, deadline_ms = self._leases.get(name), self._new_deadline(ttl_ms)
+            if previous is None or deadline_ms < previous[_DEADLINE]:
+                # a renewal may shorten the time to live
+                heappush(self._heap, (deadline_ms, name))
+            self._leases[name] = renewal, ttl_ms, deadline_ms
 
     def restart(self, name: bytes) -> None:
         """Give a lease its whole time to live again."""
         renewal, ttl_ms, _ = self._leases[name]
-        self._leases[name] = renewal, ttl_ms, self._end(ttl_ms)
+        self._leases[name] = renewal, ttl_ms, self._new_deadline(ttl_ms)
 
     def disturbed(self) -> None:
         """Give all leases a short grace period, because a disruption such as a change of leader may
         have made some renewals fail.  Their countdown keeps running; only an outage stops it.
         """
-        self._grant(GRACE_MS)
+        self._grant_grace(GRACE_MS)
 
-    def _grant(self, grace_ms: int) -> None:
-        self._resumed_ms = self._running_ms
-        self._grace_ms = max(self._grace_ms, self._running_ms + grace_ms)
+    def _grant_grace(self, grace_ms: int) -> None:
+        self._grace_start_ms = self._clock_ms
+        self._grace_end_ms = max(self._grace_end_ms, self._clock_ms + grace_ms)
 
-    def _spare_ms(self, ttl_ms: int) -> int:
-        return ttl_ms // SPARE if self.upgrading else spare_ms(ttl_ms)
+    def _margin_ms(self, ttl_ms: int) -> int:
+        return ttl_ms // MARGIN_DIVISOR if self.upgrading else spare_ms(ttl_ms)
 
-    def _end(self, ttl_ms: int) -> int:
-        return self._running_ms + ttl_ms + self._spare_ms(ttl_ms)
+    def _new_deadline(self, ttl_ms: int) -> int:
+        return self._clock_ms + ttl_ms + self._margin_ms(ttl_ms)
 
-    def _due(self, name: bytes) -> int:
+    def _deadline_with_grace(self, name: bytes) -> int:
         """Return the deadline of a lease, including the grace period."""
-        _, ttl_ms, end_ms = self._leases[name]
-        if end_ms >= self._grace_ms:
-            return end_ms
-        whole_ms = self._resumed_ms + ttl_ms + self._spare_ms(ttl_ms)
-        return max(end_ms, min(self._grace_ms, whole_ms, end_ms + ttl_ms))
+        _, ttl_ms, deadline_ms = self._leases[name]
+        if deadline_ms >= self._grace_end_ms:
+            return deadline_ms
+        full_ttl_end_ms = self._grace_start_ms + ttl_ms + self._margin_ms(ttl_ms)
+        return max(deadline_ms, min(self._grace_end_ms, full_ttl_end_ms, deadline_ms + ttl_ms))
 
-    def over(self, most: float = inf) -> list[tuple[bytes, int]]:
-        """Return (name, renewal number) for up to `most` expired leases, the earliest first.
+    def expired(self, limit: float = inf) -> list[tuple[bytes, int]]:
+        """Return (name, renewal number) for up to `limit` expired leases, the earliest first.
 
         An expired lease is returned again at short intervals until `forget` is called for it.  This
         lets the caller retry if its command to expire the lease was lost.
         """
-        found: list[tuple[bytes, int]] = []
-        while self._order and self._order[0][0] < self._running_ms and len(found) < most:
-            _, name = heappop(self._order)
+        expired: list[tuple[bytes, int]] = []
+        while self._heap and self._heap[0][0] < self._clock_ms and len(expired) < limit:
+            _, name = heappop(self._heap)
             if name not in self._leases:
                 continue
             renewal, ttl_ms, _ = self._leases[name]
-            if (end_ms := self._due(name)) < self._running_ms:
-                found.append((name, renewal))
-                end_ms = self._running_ms + min(ttl_ms, RETRY_MS)
-            heappush(self._order, (end_ms, name))
-        return found
+            if (deadline_ms := self._deadline_with_grace(name)) < self._clock_ms:
+                expired.append((name, renewal))
+                deadline_ms = self._clock_ms + min(ttl_ms, RETRY_MS)
+            heappush(self._heap, (deadline_ms, name))
+        return expired
 
-    def rest_ms(self, most_ms: int) -> int:
-        """Return the milliseconds until the next lease expires, but at most `most_ms`."""
-        order, until_ms = self._order, self._running_ms + most_ms
-        while order and order[0][0] < until_ms:
-            noted_ms, name = order[0]
+    def next_expiry_ms(self, max_ms: int) -> int:
+        """Return the milliseconds until the next lease expires, but at most `max_ms`."""
+        heap, horizon_ms = self._heap, self._clock_ms + max_ms
+        while heap and heap[0][0] < horizon_ms:
+            heap_deadline_ms, name = heap[0]
             if name not in self._leases:
-                heappop(order)
-            elif (end_ms := self._due(name)) > noted_ms:
-                heapreplace(order, (end_ms, name))
+                heappop(heap)
+            elif (deadline_ms := self._deadline_with_grace(name)) > heap_deadline_ms:
+                heapreplace(heap, (deadline_ms, name))
             else:
-                return noted_ms + 1 - self._running_ms
-        return most_ms
+                return heap_deadline_ms + 1 - self._clock_ms
+        return max_ms
 
     def left_ms(self, name: bytes) -> int | None:
         """Return the remaining time to live of a lease; None if there is no such lease."""
         if name not in self._leases:
             return None
-        ttl_ms = self._leases[name][1]
-        return min(max(0, self._due(name) - self._spare_ms(ttl_ms) - self._running_ms), ttl_ms)
+        ttl_ms = self._leases[name][_TTL]
+        return min(
+            max(0, self._deadline_with_grace(name) - self._margin_ms(ttl_ms) - self._clock_ms),
+            ttl_ms,
+        )
 
     def forget(self, name: bytes) -> None:
         """Remove a lease that has ended."""
         self._leases.pop(name, None)
-        if len(self._order) > 2 * len(self._leases) + 100:
-            self._order = [(end_ms, each) for each, (_, _, end_ms) in self._leases.items()]
-            heapify(self._order)
+        if len(self._heap) > 2 * len(self._leases) + HEAP_SLACK:
+            self._heap = [(deadline_ms, each) for each, (_, _, deadline_ms) in self._leases.items()]
+            heapify(self._heap)
 
-    def in_turn(self, count: int) -> list[tuple[bytes, int]]:
+    def round_robin(self, count: int) -> list[tuple[bytes, int]]:
         """Return (name, renewal number) for `count` leases.  Successive calls cycle through all
         leases, in round-robin order.
         """
-        found = [*islice(self._leases.items(), count)]
-        for name, _ in found:
+        leases = [*islice(self._leases.items(), count)]
+        for name, _ in leases:
             self._leases[name] = self._leases.pop(name)
-        return [(name, renewal) for name, (renewal, _, _) in found]
+        return [(name, renewal) for name, (renewal, _, _) in leases]
 
-    def known(self) -> KnownLeases:
+    def copy_table(self) -> KnownLeases:
         """Return a copy of the table of leases, to be passed to `shorten` later.
 
         A renewal replaces the lease's entry, so `shorten` can tell which leases were renewed since.
         """
         return dict(self._leases)
 
-    def left(self, most: int) -> list[RemainingTime]:
-        """Return the remaining times of up to `most` leases, to report to a restarted member.
+    def remaining_times(self, limit: int) -> list[RemainingTime]:
+        """Return the remaining times of up to `limit` leases, to report to a restarted member.
 
         During a grace period, in which leases are kept past their deadlines, the list has one more
         entry: it is named `GRACE`, and gives the time until that period ends.
         """
-        names = dict.fromkeys(name for _, name in self._order[:most] if name in self._leases)
-        found = ((name, self._leases[name]) for name in names)
-        left = [(name, renewal, end_ms - self._running_ms) for name, (renewal, _, end_ms) in found]
-        grace_ms = self._grace_ms - self._running_ms
-        return [*left, (GRACE, 0, grace_ms)] if grace_ms > 0 else left
+        names = dict.fromkeys(name for _, name in self._heap[:limit] if name in self._leases)
+        leases = ((name, self._leases[name]) for name in names)
+        remaining = [
+            (name, renewal, deadline_ms - self._clock_ms)
+            for name, (renewal, _, deadline_ms) in leases
+        ]
+        grace_ms = self._grace_end_ms - self._clock_ms
+        return [*remaining, (GRACE, 0, grace_ms)] if grace_ms > 0 else remaining
 
-    def shorten(self, reported: Iterable[RemainingTime], known: KnownLeases) -> None:
+    def shorten(self, reported: Iterable[RemainingTime], table_at_query: KnownLeases) -> None:
         """Move the deadlines of leases earlier where other members have `reported` less remaining
         time.
 
-        `known` is a copy of the lease table from when they were asked.  A lease that was renewed
-        since is skipped, because the report about it is out of date.
+        `table_at_query` is a copy of the lease table from when they were asked.  A lease that was
+        renewed since is skipped, because the report about it is out of date.
         """
         for name, renewal, left_ms in reported:
-            lease, end_ms = self._leases.get(name), self._running_ms + left_ms
+            lease, deadline_ms = self._leases.get(name), self._clock_ms + left_ms
             if name == GRACE:
-                self._grant(left_ms)
-            elif lease and lease is known.get(name) and lease[0] == renewal and end_ms < lease[2]:
-                self._leases[name] = known[name] = renewal, lease[1], end_ms
-                heappush(self._order, (end_ms, name))
+                self._grant_grace(left_ms)
+            elif (
+                lease
+                and lease is table_at_query.get(name)
+                and lease[_RENEWAL] == renewal
+                and deadline_ms < lease[_DEADLINE]
+            ):
+                self._leases[name] = table_at_query[name] = renewal, lease[_TTL], deadline_ms
+                heappush(self._heap, (deadline_ms, name))

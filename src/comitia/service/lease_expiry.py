@@ -27,10 +27,11 @@ from comitia.system.periodic import aligned_delay
 
 CHECK_S = 0.25
 """How often a member with leases checks that it was not paused, and that clients can write."""
-GAP_MS = 25
+MIN_INTERVAL_MS = 25
 """The least time between two checks; a lease may start and expire this much late."""
 MAX_EXPIRING = 500
 """The most expiry commands in flight, so that a mass expiry leaves room for clients' writes."""
+VISITS_PER_NEW_LEASE = 2
 
 
 class LeaseExpiry:
@@ -44,9 +45,9 @@ class LeaseExpiry:
         self._timer: asyncio.TimerHandle | None = None
         self._checked_ms = 0
         self._awaits_change = False  # true unless a check is scheduled soon anyway
-        self._served = True  # whether clients could write at the last check
+        self._is_writable = True  # whether clients could write at the last check
         self._disturbances = 0
-        self._expiring = 0  # expiry commands in flight
+        self._expiries_in_flight = 0  # expiry commands in flight
         service.leases = self
 
     def start(self) -> None:
@@ -61,7 +62,7 @@ class LeaseExpiry:
         """
         if not self._awaits_change:
             return
-        if (wait_ms := self._checked_ms + GAP_MS - elapsed_ms()) > 0:
+        if (wait_ms := self._checked_ms + MIN_INTERVAL_MS - elapsed_ms()) > 0:
             self.stop()
             self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._check)
         else:
@@ -71,7 +72,7 @@ class LeaseExpiry:
         """Return the remaining time to live of a lease; None if there is no such lease."""
         return self._deadlines.left_ms(name)
 
-    def present(self) -> LeaseDeadlines:
+    def current_deadlines(self) -> LeaseDeadlines:
         """Bring the lease deadlines up to date by running an expiry check now, and return them."""
         self._check()
         return self._deadlines
@@ -85,33 +86,39 @@ class LeaseExpiry:
     def _check(self) -> None:
         self.stop()
         deadlines, self._checked_ms, self._awaits_change = self._deadlines, elapsed_ms(), True
-        service, older = self._service, len(deadlines)
+        service, previous_count = self._service, len(deadlines)
         deadlines.upgrading = service.level < service.supported_level
-        served, self._served = self._served, service.takes_writes
-        deadlines.renew(self._machine.renewed(), self._checked_ms, served and self._served)
+        was_writable, self._is_writable = self._is_writable, service.takes_writes
+        deadlines.renew(
+            self._machine.renewed(), self._checked_ms, was_writable and self._is_writable
+        )
         if self._disturbances != service.disturbances:
             self._disturbances = service.disturbances
-            if older:
+            if previous_count:
                 deadlines.disturbed()
-        for name, renewal in deadlines.in_turn(min(2 * (len(deadlines) - older), older)):
+        visits = min(VISITS_PER_NEW_LEASE * (len(deadlines) - previous_count), previous_count)
+        for name, renewal in deadlines.round_robin(visits):
             if not self._is_stalled(name) and self._machine.expire(name, renewal) is None:
                 deadlines.forget(name)
-        for name, renewal in deadlines.over(MAX_EXPIRING - self._expiring):
+        for name, renewal in deadlines.expired(MAX_EXPIRING - self._expiries_in_flight):
             if self._is_stalled(name):  # this member does not see its renewals
                 deadlines.restart(name)
             elif (command := self._machine.expire(name, renewal)) is None:
                 deadlines.forget(name)
-            elif self._served and service.proposes_expiry:
+            elif self._is_writable and service.proposes_expiry:
                 mark("lease.expired")
-                self._expiring += 1
-                service.write([command], sum(map(len, command)), self._expired)
+                self._expiries_in_flight += 1
+                service.write([command], sum(map(len, command)), self._on_expiry_reply)
         if deadlines:
-            wait_ms = max(deadlines.rest_ms(math.ceil(1000 * aligned_delay(CHECK_S))), GAP_MS)
+            wait_ms = max(
+                deadlines.next_expiry_ms(math.ceil(1000 * aligned_delay(CHECK_S))), MIN_INTERVAL_MS
+            )
             self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._check)
 
     def _is_stalled(self, lease: bytes) -> bool:
         machine = self._machine
         return isinstance(machine, Multiplexer) and machine.is_stalled(lease.partition(b"\0")[0])
 
-    def _expired(self, outcome: object) -> None:
-        self._expiring -= 1  # after a failure, `LeaseDeadlines.over` returns the lease again
+    def _on_expiry_reply(self, outcome: object) -> None:
+        # after a failure, `LeaseDeadlines.expired` returns the lease again
+        self._expiries_in_flight -= 1

@@ -21,7 +21,7 @@ import msgspec
 from comitia.service.lease_deadlines import KnownLeases, LeaseDeadlines, RemainingTime
 from comitia.service.replicated import ReplicatedService
 
-TRIES, RETRY_S = 10, 0.5
+MAX_ATTEMPTS, RETRY_S = 10, 0.5
 """The query is repeated, because the others may lag, be unconnected, or run an older version."""
 MAX_LEASES: Final = 20_000
 """An answer lists at most this many leases, preferring those that expire soon."""
@@ -34,9 +34,11 @@ class LeaseRecovery:
     answers the same question from other members.
     """
 
-    def __init__(self, service: ReplicatedService, present: Callable[[], LeaseDeadlines]) -> None:
-        """`present` is a callback that returns this member's current lease deadlines."""
-        self._service, self._present = service, present
+    def __init__(
+        self, service: ReplicatedService, current_deadlines: Callable[[], LeaseDeadlines]
+    ) -> None:
+        """`current_deadlines` is a callback that returns this member's current lease deadlines."""
+        self._service, self._current_deadlines = service, current_deadlines
         self._running = False
 
     def start(self) -> None:
@@ -45,27 +47,35 @@ class LeaseRecovery:
         """
         self._running = True
         self._service.lease_queries.answer = self._answer
-        self._ask(TRIES)
+        self._ask(MAX_ATTEMPTS)
 
     def stop(self) -> None:
         """Stop exchanging the remaining times of leases with other members."""
         self._running = False
 
-    def _ask(self, tries: int) -> None:
-        if self._running and tries and (known := self._present().known()):
+    def _ask(self, attempts_left: int) -> None:
+        if (
+            self._running
+            and attempts_left
+            and (table_at_query := self._current_deadlines().copy_table())
+        ):
             question = self._service.host.applied.to_bytes(8)
-            self._service.lease_queries.ask(question, partial(self._on_answers, known, tries))
+            self._service.lease_queries.ask(
+                question, partial(self._on_answers, table_at_query, attempts_left)
+            )
 
     def _answer(self, question: bytes) -> bytes:
         if not self._running or self._service.host.applied < int.from_bytes(question):
             return b""
         if (contents := self._service.contents) is not None and contents.doubtful:
             return b""  # a wrong time to live would end a lease early at a sound member
-        return msgspec.msgpack.encode(self._present().left(MAX_LEASES))
+        return msgspec.msgpack.encode(self._current_deadlines().remaining_times(MAX_LEASES))
 
-    def _on_answers(self, known: KnownLeases, tries: int, answers: list[bytes]) -> None:
+    def _on_answers(
+        self, table_at_query: KnownLeases, attempts_left: int, answers: list[bytes]
+    ) -> None:
         if not any(answers):
-            asyncio.get_running_loop().call_later(RETRY_S, self._ask, tries - 1)
+            asyncio.get_running_loop().call_later(RETRY_S, self._ask, attempts_left - 1)
         elif self._running:
             reported = [each for answer in answers if answer for each in _decode(answer)]
-            self._present().shorten(reported, known)
+            self._current_deadlines().shorten(reported, table_at_query)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 C = TypeVar("C", bound=ClientConnection)
 
-QUEUED, AT_ONCE = 1024, 16
+ACCEPT_QUEUE, ACCEPTS_PER_PASS = 1024, 16
 """The length of the kernel's accept queue, and the most connections accepted in one pass of the
 loop.  Those use reserved descriptors until the listener has counted them.
 """
@@ -147,23 +147,23 @@ class Listener(Reporter, Generic[C]):
     async def start(self, listen: socket.socket) -> None:
         """Begin to accept clients on `listen`, a bound socket."""
         loop = asyncio.get_running_loop()
-        if (possible := self.possible(self.max_clients)) < self.max_clients:
-            self.max_clients = possible
-            files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-            log.warning("few clients", most=possible, reason=FEW_FILES.format(files))
+        if (capacity := self.possible(self.max_clients)) < self.max_clients:
+            self.max_clients = capacity
+            file_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+            log.warning("few clients", most=capacity, reason=FEW_FILES.format(file_limit))
         self.port = listen.getsockname()[1]
         _keep_alive(listen)
         if self.tls is None:
             # In two steps, so that `close` finds the server even if this call is cancelled.
             self._server = server = await loop.create_server(
-                self.connection, sock=listen, backlog=AT_ONCE, start_serving=False
+                self.connection, sock=listen, backlog=ACCEPTS_PER_PASS, start_serving=False
             )
             await server.start_serving()
-            listen.listen(QUEUED)  # asyncio takes `backlog` for both numbers
+            listen.listen(ACCEPT_QUEUE)  # asyncio takes `backlog` for both numbers
         else:
             self._server = TlsListener(
                 listen, self.connection, self.tls, self.tls_optional,
-                lambda: self._room() + self._handshakes,
+                lambda: self._free_connections() + self._handshakes,
             )  # fmt: skip
 
     @property
@@ -175,7 +175,7 @@ class Listener(Reporter, Generic[C]):
         """The number of connections, including those in a TLS handshake."""
         return len(self.connections) + self._handshakes
 
-    def _room(self) -> int:
+    def _free_connections(self) -> int:
         """Return how many more connections this listener may open."""
         return min(self.max_clients - self.open_files, self.budget.files.room(self))
 
@@ -197,18 +197,18 @@ class Listener(Reporter, Generic[C]):
         self._server.close()
         for connection in list(self.connections.values()):
             connection.finish()
-        await self._until(lambda each: not each.busy, DRAIN_S)
-        await self._until(lambda each: False, LINGER_S)
+        await self._wait_for_connections(lambda each: not each.busy, DRAIN_S)
+        await self._wait_for_connections(lambda each: False, LINGER_S)
         for connection in list(self.connections.values()):
             connection.abort()
         await self._server.wait_closed()
 
-    async def _until(self, done: Callable[[C], bool], within_s: float) -> None:
-        """Wait until the predicate `done` is true for every open connection, but at most `within_s`
-        seconds.
+    async def _wait_for_connections(self, condition: Callable[[C], bool], timeout_s: float) -> None:
+        """Wait until the predicate `condition` is true for every open connection, but at most
+        `timeout_s` seconds.
         """
-        deadline_s = time.monotonic() + within_s
-        while time.monotonic() < deadline_s and not all(map(done, self.connections.values())):
+        deadline_s = time.monotonic() + timeout_s
+        while time.monotonic() < deadline_s and not all(map(condition, self.connections.values())):
             await asyncio.sleep(0.01)
 
     def set_unavailable(self, reason: str | None) -> None:
@@ -217,8 +217,8 @@ class Listener(Reporter, Generic[C]):
         Connected clients are disconnected first: their writes in flight may still take effect, and
         their watches would miss events.
         """
-        before, self.unavailable = self.unavailable, reason
-        if reason is not None and before is None:
+        previous_reason, self.unavailable = self.unavailable, reason
+        if reason is not None and previous_reason is None:
             for connection in list(self.connections.values()):
                 connection.abort()
 
@@ -256,14 +256,14 @@ class Listener(Reporter, Generic[C]):
 
         At the connection limit, this makes room by closing an unauthenticated connection, if any.
         """
-        own = len(self.connections) >= self.max_clients
+        at_max_clients = len(self.connections) >= self.max_clients
         # A TLS client got its descriptor before the handshake: do not count handshakes again.
-        if not own and self.budget.files.room(self) + self._handshakes > 0:
+        if not at_max_clients and self.budget.files.room(self) + self._handshakes > 0:
             return True
-        ports = [self] if own else self.budget.files.ports
-        if not (strangers := max((port.strangers for port in ports), key=len)):
+        listeners = [self] if at_max_clients else self.budget.files.ports
+        if not (candidates := max((each.strangers for each in listeners), key=len)):
             return False
-        oldest = next(iter(strangers.values()))
+        oldest = next(iter(candidates.values()))
         oldest.port.goodbye(oldest)
         oldest.abort()
         return True

@@ -57,9 +57,9 @@ class MachineBackend:
         """
         self.service = service
         """The service that replicates all state machines of the log."""
-        self._name, self._needs = name, needs
+        self._name, self._required_level = name, needs
         self._prefix = [name] if name else []
-        self._known = False  # the log says that all members have the state machine
+        self._level_confirmed = False  # the log says that all members have the state machine
         self.guard = guard
         """Authenticates the clients of the front end."""
         self.quotas = quotas
@@ -76,31 +76,31 @@ class MachineBackend:
         """
         if self.quota.full:
             self.when_full(commands, size, done)
-        elif self._known or self._admits(commands, done):
-            self.service.write(self._named(commands), size, done)
+        elif self._level_confirmed or self._check_level(commands, done):
+            self.service.write(self._prefixed(commands), size, done)
 
     def write_anyway(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Replicate and execute `commands` like `write`, but even if the memory quota is used
         up.
         """
-        if self._known or self._admits(commands, done):
-            self.service.write(self._named(commands), size, done)
+        if self._level_confirmed or self._check_level(commands, done):
+            self.service.write(self._prefixed(commands), size, done)
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands`, all of which only read."""
-        if self._known or self._admits(commands, done):
-            self.service.read(self._named(commands), size, done)
+        if self._level_confirmed or self._check_level(commands, done):
+            self.service.read(self._prefixed(commands), size, done)
 
-    def _named(self, commands: Sequence[Command]) -> Sequence[Command]:
+    def _prefixed(self, commands: Sequence[Command]) -> Sequence[Command]:
         """Return `commands`, each prefixed with the name of the state machine."""
         packed = USED and self._prefix and native.pack(self._name, commands)
         return packed or [[*self._prefix, *each] for each in commands]
 
-    def _admits(self, commands: Sequence[Command], done: ReplyCallback) -> bool:
+    def _check_level(self, commands: Sequence[Command], done: ReplyCallback) -> bool:
         """Return whether all members run a version that has this state machine.  If not, also
         answer `commands` with an error through `done`.
         """
-        self._known = self.service.level >= self._needs
+        self._level_confirmed = self.service.level >= self._required_level
         if not self.outdated:
             return True
         refusal = self.refusal
@@ -116,7 +116,7 @@ class MachineBackend:
         A member that has started without a majority has not replayed its log, and so does not know
         the cluster's feature level.  Its clients must get an error after which they try again.
         """
-        is_certain = self.service.member and self.service.host.reports_below(self._needs)
+        is_certain = self.service.member and self.service.host.reports_below(self._required_level)
         return OUTDATED if is_certain else VERSIONS_UNKNOWN
 
     @property
@@ -124,7 +124,7 @@ class MachineBackend:
         """Whether this state machine's commands are refused, because some member may still run an
         older software version that does not have this state machine.
         """
-        return self.service.usable < self._needs
+        return self.service.usable < self._required_level
 
     def unready(self) -> str | None:
         """Return why the commands are refused, if this backend is `outdated`."""

@@ -41,14 +41,22 @@ OFFLINE = HostControls(_raise, lambda paused: None, lambda: None, lambda: None)
 
 def offline_files(directory: Path | str) -> MemberFiles:
     """Return a `FileHost` for a state machine without a member; its `fail` raises the error."""
-    return MemberFiles(str(directory), *OFFLINE[:4])
+    return MemberFiles(
+        str(directory),
+        OFFLINE.fail,
+        OFFLINE.pause_delivery,
+        OFFLINE.request_checkpoint,
+        OFFLINE.at_work,
+    )
 
 
 class MachineFiles(ApplicationFiles):
     """The files of a state machine, or of all state machines in a multiplexer."""
 
     def __init__(self, machine: StateMachine) -> None:
-        owners = {name: m for name, m in services_of(machine).items() if isinstance(m, FileOwner)}
+        owners = {
+            name: each for name, each in services_of(machine).items() if isinstance(each, FileOwner)
+        }
         self._owners = {owner.directory_name: owner for owner in owners.values()}
         self.services = {owner.directory_name: name for name, owner in owners.items()}
         assert "" not in self._owners, "a FileOwner needs a directory_name"
@@ -72,14 +80,18 @@ class MachineFiles(ApplicationFiles):
         self.data, self._controls = data.absolute(), controls
         for name, owner in self._owners.items():
             service = self.services[name]
-            pause = partial(self._pause, service)
             fail = controls.fail if self.on_failure is None else partial(self.on_failure, service)
-            directory = str(data.absolute() / name)
-            report = partial(self._report_damage, controls, name)
-            at_work = partial(self._at_work, service)
-            shared = controls._replace(fail=fail, pause_delivery=pause, at_work=at_work)[:4]
-            further = report, controls.suggest_checkpoint, partial(self.delays_others, service)
-            owner.open_files(MemberFiles(directory, *shared, *further))
+            files = MemberFiles(
+                directory=str(data.absolute() / name),
+                fail=fail,
+                pause_delivery=partial(self._pause, service),
+                request_checkpoint=controls.request_checkpoint,
+                at_work=partial(self._at_work, service),
+                report_damage=partial(self._report_damage, controls, name),
+                suggest_checkpoint=controls.suggest_checkpoint,
+                delays_others=partial(self.delays_others, service),
+            )
+            owner.open_files(files)
 
     def _at_work(self, service: str) -> None:
         if service not in self._stalled:  # that one waits in a thread
@@ -144,18 +156,22 @@ class MachineFiles(ApplicationFiles):
 
     def checks(self) -> dict[str, Iterator[int]]:
         owners = self._in_use().items()
-        return {self.services[name]: _steps(o.check_files) for name, o in owners if o.uses_files}
+        return {
+            self.services[name]: _run_check(owner.check_files)
+            for name, owner in owners
+            if owner.uses_files
+        }
 
     def check_checkpoint(self, directory: Path) -> Iterator[int]:
         assert isinstance(self._machine, FileOwner)
-        return _steps(partial(self._machine.check_checkpoint, str(directory)))
+        return _run_check(partial(self._machine.check_checkpoint, str(directory)))
 
     def digest(self) -> Callable[[], bytes]:
         parts = [self._owners[name].file_digest() for name in sorted(self._in_use())]
         return lambda: b"".join([part() for part in parts if part is not None])
 
 
-def _steps(check: Callable[[], Iterator[int]]) -> Iterator[int]:
+def _run_check(check: Callable[[], Iterator[int]]) -> Iterator[int]:
     try:
         yield from check()
     except FileDamaged:

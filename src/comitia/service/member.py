@@ -101,8 +101,8 @@ class ClusterMember:
 
         From now on, renewed keys and certificates are loaded.  Raises what `Host.start` raises.
         """
-        rings = {id(ring): ring for ring in (self.host.links.keyring, self.host.certificates)}
-        self._renewals = [asyncio.create_task(r.keep_renewed()) for r in rings.values() if r]
+        credentials = {id(ring): ring for ring in (self.host.links.keyring, self.host.certificates)}
+        self._renewals = [asyncio.create_task(r.keep_renewed()) for r in credentials.values() if r]
         if isinstance(service := self.host.application, ReplicatedService):
             service.isolate_failures(self.host)
         await self.host.start(peers)
@@ -143,31 +143,31 @@ def _build_host(
     fixed_members: bool,
 ) -> Host:
     check_owners(Path(config.data))
-    listed, config = config.node, renumbered(config)
-    data, chosen = Path(config.data), options(config, protocol)
+    configured_id, config = config.node, renumbered(config)
+    data, node_options = Path(config.data), options(config, protocol)
     ring = None if protocol.keys is None else keyring(config)
     certificates = None
     if config.tls:
-        ids = {listed, config.node}
+        ids = {configured_id, config.node}
         certificates = Certificates(Path(config.tls), ids, config.tls_optional, data)
     if protocol.keys is not None and ring is not None:
-        chosen["keys"] = protocol.keys(ring.seed, ring.public)
-        chosen.setdefault("cluster", config.cluster)
+        node_options["keys"] = protocol.keys(ring.seed, ring.public)
+        node_options.setdefault("cluster", config.cluster)
     try:
-        node = protocol.make(config.node, tuple(config.founders()), **chosen)
+        node = protocol.make(config.node, tuple(config.founders()), **node_options)
     except (TypeError, ValueError) as error:
-        given = ", ".join(f"{name}={value}" for name, value in config.options.items())
-        raise ConfigError(f"options {given}: {error}") from error
+        option_text = ", ".join(f"{name}={value}" for name, value in config.options.items())
+        raise ConfigError(f"options {option_text}: {error}") from error
     settings = MemberSettings(config, protocol, node, application.compared_settings)
-    known = places(config, listed if listed != config.node else 0)
+    addresses = places(config, configured_id if configured_id != config.node else 0)
     if not operated:
-        known[-1] = replace(known[-1], http=None)
+        addresses[-1] = replace(addresses[-1], http=None)
     host = assemble(
         node,
         protocol,
         config.cluster,
         data,
-        known,
+        addresses,
         application,
         None if fixed_members else config.founders(),
         ring or certificates,
@@ -178,7 +178,7 @@ def _build_host(
     if config.trace:
         host.recorder = StepRecorder(Path(config.trace), protocol, tuple(config.founders()))
     if not fixed_members:
-        announce(host.links.book, known[-1], wall_ms())
+        announce(host.links.book, addresses[-1], wall_ms())
     return host
 
 
@@ -186,12 +186,12 @@ def options(config: Config, protocol: Protocol) -> dict[str, Any]:
     """Return the protocol options in `config`.  Text that consists of digits is converted to an
     integer, and `true` or `false` to a boolean.
     """
-    found: dict[str, Any] = {}
-    given: Mapping[str, Any] = config.options
-    for name, value in given.items():
+    parsed: dict[str, Any] = {}
+    configured: Mapping[str, Any] = config.options
+    for name, value in configured.items():
         if isinstance(value, str) and value.isdecimal():
             value = int(value)
         elif value in ("true", "false"):
             value = value == "true"
-        found[name] = value
-    return found
+        parsed[name] = value
+    return parsed

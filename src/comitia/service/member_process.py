@@ -30,7 +30,7 @@ from comitia.system import gc as collector
 from comitia.system.memory_limit import share_heap, trim_heap
 from comitia.system.systemd import notify
 
-TIME_S = 2.0
+CLOCK_WAIT_S = 2.0
 """How long a starting member waits to learn cluster time from a peer before it serves clients."""
 log = structlog.get_logger("comitia")
 
@@ -44,20 +44,22 @@ class ServerMember:
         self,
         config: Config,
         protocol: KernelProtocol,
-        front: Callable[[], Server],
+        make_server: Callable[[], Server],
         segment_bytes: int = SEGMENT_BYTES,
     ) -> None:
-        """Bind all of this member's sockets, and build its `Server` by calling the factory `front`.
+        """Bind all of this member's sockets, and build its `Server` by calling the factory
+        `make_server`.
 
         Raises PortTaken, and any exception of the constructor of `ClusterMember`.
         """
         self.config, self.protocol = config, protocol
-        self.server = front()
+        self.server = make_server()
         self.server.application.settings = config
         doors = config.opened(self.server.listeners)
-        self.doors = {name: str(at) for name, at in doors.items()}
-        self.sockets = {name: listening(name, at) for name, at in self.doors.items()}
-        self._peer, self._http_at = listening("peer", config.peer), listening("http", config.http)
+        self.doors = {name: str(address) for name, address in doors.items()}
+        self.sockets = {name: listening(name, address) for name, address in self.doors.items()}
+        self._peer_socket = listening("peer", config.peer)
+        self._http_socket = listening("http", config.http)
         self._member = ClusterMember(
             config, protocol, self.server.application, segment_bytes=segment_bytes
         )
@@ -67,23 +69,25 @@ class ServerMember:
             self.server.encrypt(self.host.certificates.clients, config.tls_optional)
         self.host.restarts = True
         self.host.served = {name: config.served_at(name) for name in self.doors}
-        self.host.passwords = lambda: fingerprints(self._passwords.found)
+        self.host.passwords = lambda: fingerprints(self._passwords.passwords)
         self.serves = False
         """Whether the member has opened its ports to clients."""
-        self._reloading: asyncio.Task[None] | None = None
+        self._password_reloader: asyncio.Task[None] | None = None
         self._events = EventLog(self.host, Path(config.data) / datadir.EVENTS)
 
     async def open(self) -> None:
         """Restore the member's state from disk, join the cluster, and begin to serve clients.
         Exceptions from `Host.start` propagate.
         """
-        self._member.serve_operators(self._http_at, self.doors, self.server.admits, self._events)
-        self._reloading = asyncio.create_task(self._passwords.keep_renewed())
+        self._member.serve_operators(
+            self._http_socket, self.doors, self.server.admits, self._events
+        )
+        self._password_reloader = asyncio.create_task(self._passwords.keep_renewed())
         await self.server.wait(self.sockets)
-        await self._member.start(self._peer)
+        await self._member.start(self._peer_socket)
         self._events.start()
         with contextlib.suppress(TimeoutError):  # without the others, only stale reads are served
-            await asyncio.wait_for(self.host.clocks.known.wait(), TIME_S)
+            await asyncio.wait_for(self.host.clocks.known.wait(), CLOCK_WAIT_S)
         await self.server.open(self.host, self.sockets)
         self.serves = True
         log.info("extension in C", node=self.host.id, state=extension.described())
@@ -94,8 +98,8 @@ class ServerMember:
         await self._member.close(self._drain)
 
     async def _drain(self) -> None:
-        if self._reloading is not None:
-            self._reloading.cancel()
+        if self._password_reloader is not None:
+            self._password_reloader.cancel()
         self._events.close()
         await self.server.close()
         for listen in self.sockets.values():  # a listener that never opened has not closed its own
@@ -106,13 +110,13 @@ def stop_signal_event() -> asyncio.Event:
     """Return an event that SIGTERM, SIGINT or SIGHUP sets."""
     stopped = asyncio.Event()
     loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        if signal.getsignal(number) is not signal.SIG_IGN:  # nohup ignores SIGHUP
-            loop.add_signal_handler(number, stopped.set)
+    for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        if signal.getsignal(signal_number) is not signal.SIG_IGN:  # nohup ignores SIGHUP
+            loop.add_signal_handler(signal_number, stopped.set)
     return stopped
 
 
-async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Server]) -> None:
+async def run(config: Config, protocol: KernelProtocol, make_server: Callable[[], Server]) -> None:
     """Run a server member until the process receives a stop signal.  If the member needs a restart,
     create it again within this process.
 
@@ -123,7 +127,7 @@ async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Serv
     share_heap()
     create_privately()
     while not stopped.is_set():
-        member = ServerMember(config, protocol, front)
+        member = ServerMember(config, protocol, make_server)
         member.host.on_settled = collector.freeze
         guard = RunawayGuard().check if protocol.lies is None else None  # PBFT cannot stall
         with HeartbeatWatchdog(member.host.at_work, guard).running():
@@ -140,30 +144,30 @@ async def serve_until(member: ServerMember, stopped: asyncio.Event) -> None:
     """
     gate = member.host.links.gate
     assert gate is not None
-    waiting: asyncio.Future[Any] = asyncio.ensure_future(stopped.wait())
-    restart = [
+    stop_request: asyncio.Future[Any] = asyncio.ensure_future(stopped.wait())
+    restart_requests = [
         asyncio.ensure_future(event.wait())
         for event in (gate.renumbered, member.host.restart_needed)
     ]
-    opening: asyncio.Future[Any] = asyncio.ensure_future(member.open())
-    ends = {waiting, *restart, member.host.failure}
+    startup: asyncio.Future[Any] = asyncio.ensure_future(member.open())
+    end_conditions = {stop_request, *restart_requests, member.host.failure}
     notifier = StatusNotifier(member.host)
     notifier.start()
     try:
-        await asyncio.wait({opening, *ends}, return_when=asyncio.FIRST_COMPLETED)
-        if opening.done():
-            opening.result()
-            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait({startup, *end_conditions}, return_when=asyncio.FIRST_COMPLETED)
+        if startup.done():
+            startup.result()
+            await asyncio.wait(end_conditions, return_when=asyncio.FIRST_COMPLETED)
     finally:
         notifier.stop()
-    if not any(event.done() for event in restart):
+    if not any(event.done() for event in restart_requests):
         notify("STOPPING=1")
     if not member.host.failure.done():
         log.info("stopping", node=member.host.id)
-        opening.cancel()
-        await asyncio.wait([opening])
+        startup.cancel()
+        await asyncio.wait([startup])
         await member.close()
     else:
         member.host.failure.result()
-    for event in (waiting, *restart):
+    for event in (stop_request, *restart_requests):
         event.cancel()

@@ -32,10 +32,10 @@ class Reason(Enum):
     @property
     def passes(self) -> bool:
         """Whether the reason is transient, so that a retry at the same member may soon succeed."""
-        return self not in _LASTING
+        return self not in _PERMANENT
 
 
-_LASTING = (Reason.NOT_A_MEMBER, Reason.DISK_FULL, Reason.ELSEWHERE, Reason.OUTDATED)
+_PERMANENT = (Reason.NOT_A_MEMBER, Reason.DISK_FULL, Reason.ELSEWHERE, Reason.OUTDATED)
 
 
 @dataclass(frozen=True, slots=True)

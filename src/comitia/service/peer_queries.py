@@ -10,8 +10,8 @@ from comitia.node.application_interface import HostAPI
 
 TIMEOUT_S = 0.5
 """How long a query waits for answers; a member that hangs is left out."""
-_TOKEN = 8
-_NO_ANSWER = bytes(_TOKEN)
+_TOKEN_BYTES = 8
+_ONE_WAY_TOKEN = bytes(_TOKEN_BYTES)
 
 AnswersCallback = Callable[[list[bytes]], None]
 
@@ -31,7 +31,7 @@ class PeerQueries:
         """Returns the answer to another member's question; that member may run a newer version."""
         self._host: HostAPI | None = None
         self._token = 0
-        self._open: dict[bytes, tuple[set[NodeId], list[bytes], AnswersCallback]] = {}
+        self._in_flight: dict[bytes, tuple[set[NodeId], list[bytes], AnswersCallback]] = {}
 
     def attach(self, host: HostAPI) -> None:
         """Set the `host` through which questions and answers are sent to other members."""
@@ -42,42 +42,42 @@ class PeerQueries:
         if self._host is None:  # this member is still starting
             asyncio.get_running_loop().call_soon(done, [])
             return
-        others = set(self._host.reachable)
+        peers = set(self._host.reachable)
         self._token += 1
-        token = self._token.to_bytes(_TOKEN)
-        self._open[token] = (others, [], done)
-        for member in others:
+        token = self._token.to_bytes(_TOKEN_BYTES)
+        self._in_flight[token] = (peers, [], done)
+        for member in peers:
             self._host.send_application(member, self._query_tag + token + question)
         loop = asyncio.get_running_loop()
-        if others:
-            loop.call_later(TIMEOUT_S, self._close, token)
+        if peers:
+            loop.call_later(TIMEOUT_S, self._finish, token)
         else:
-            loop.call_soon(self._close, token)
+            loop.call_soon(self._finish, token)
 
     def tell(self, member: NodeId, message: bytes) -> None:
         """Pass `message` to the callback `answer` of one member, unless it is lost on the way."""
         assert self._host is not None
-        self._host.send_application(member, self._query_tag + _NO_ANSWER + message)
+        self._host.send_application(member, self._query_tag + _ONE_WAY_TOKEN + message)
 
-    def _close(self, token: bytes) -> None:
-        if token in self._open:
-            _, answers, done = self._open.pop(token)
+    def _finish(self, token: bytes) -> None:
+        if token in self._in_flight:
+            _, answers, done = self._in_flight.pop(token)
             done(answers)
 
     def on_message(self, src: NodeId, payload: bytes) -> None:
         """Handle another member's question or answer."""
         assert self._host is not None
-        kind, token, text = payload[:1], payload[1 : 1 + _TOKEN], payload[1 + _TOKEN :]
-        if kind == self._query_tag and token == _NO_ANSWER:
-            self.answer(text)
-        elif kind == self._query_tag:
-            self._host.send_application(src, self._answer_tag + token + self.answer(text))
-        elif token in self._open and src in self._open[token][0]:
-            others, answers, _ = self._open[token]
-            others.remove(src)
-            answers.append(text)
-            if not others:
-                self._close(token)
+        tag, token, body = payload[:1], payload[1 : 1 + _TOKEN_BYTES], payload[1 + _TOKEN_BYTES :]
+        if tag == self._query_tag and token == _ONE_WAY_TOKEN:
+            self.answer(body)
+        elif tag == self._query_tag:
+            self._host.send_application(src, self._answer_tag + token + self.answer(body))
+        elif token in self._in_flight and src in self._in_flight[token][0]:
+            pending_peers, answers, _ = self._in_flight[token]
+            pending_peers.remove(src)
+            answers.append(body)
+            if not pending_peers:
+                self._finish(token)
 
     def handles(self, payload: bytes) -> bool:
         """Return whether the message `payload` is a question or an answer for this object, judging

@@ -32,9 +32,9 @@ class Prefetch:
     def advance(self) -> bool:
         """Continue; return whether all is loaded, so that the commands should be executed now."""
         if self.may_advance():
-            if (awaited := next(self._loading, None)) is None:
+            if (is_ready := next(self._loading, None)) is None:
                 return True
-            self.may_advance = awaited
+            self.may_advance = is_ready
         return False
 
 
@@ -80,8 +80,8 @@ class ColdReads(_Poller):
 
     def take_older(self, since_ms: int) -> list[PendingBatch]:
         """Remove and return the reads that have arrived before `since_ms`."""
-        late = [each for each, reads in self.waiting.items() if reads.since_ms < since_ms]
-        return [*map(self.waiting.pop, late)]
+        overdue = [each for each, reads in self.waiting.items() if reads.since_ms < since_ms]
+        return [*map(self.waiting.pop, overdue)]
 
 
 class ColdEntries(_Poller):
@@ -96,7 +96,7 @@ class ColdEntries(_Poller):
     ) -> None:
         """`on_delay` learns by how many seconds the waits have set the member behind its log."""
         self._machine, self._sessions = machine, sessions
-        self._pause, self._on_delay = pause, on_delay
+        self._set_paused, self._on_delay = pause, on_delay
         self._slot: Slot = 0
         self._prefetch: Prefetch | None = None
         self._delay_s = self._counted_s = 0.0
@@ -119,18 +119,18 @@ class ColdEntries(_Poller):
             self._prefetch = None
             self._count_delay()
             return True
-        self._pause(True)
+        self._set_paused(True)
         self._call_later(self._poll)
         return False
 
     def _count_delay(self) -> None:
-        before_s, self._counted_s = self._counted_s, time.monotonic()
-        self._delay_s += min(self._counted_s - before_s, LONGEST_STEP_S)
+        previous_s, self._counted_s = self._counted_s, time.monotonic()
+        self._delay_s += min(self._counted_s - previous_s, LONGEST_STEP_S)
         self._on_delay(self._delay_s)
 
     def _poll(self) -> None:
         self._count_delay()
         if self._prefetch is None or self._prefetch.may_advance():
-            self._pause(False)
+            self._set_paused(False)
         else:
             self._call_later(self._poll)

@@ -70,10 +70,10 @@ class ProposalQueue:
         self.resend_all = False
         """Whether all unanswered batches must be sent again in the next turn."""
         self._incarnation = 0  # chosen when the first batch is made
-        self._next = 1  # the sequence number of the next batch
+        self._next_sequence = 1  # the sequence number of the next batch
         self._resend_after_ms = 0  # the earliest time for the next `resend_all`
-        self._sent = 0  # bytes in `batches`
-        self._proposed = 0  # bytes proposed here for all members, and not decided yet
+        self._sent_bytes = 0  # bytes in `batches`
+        self._proposed_bytes = 0  # bytes proposed here for all members, and not decided yet
         self.held: deque[bytes] = deque()
         """The encoded batches of all members that this member, as the leader, has yet to propose.
         """
@@ -101,7 +101,7 @@ class ProposalQueue:
         """
         if leader != self.leader or self.resend_all:
             if leader != self.leader:
-                self._proposed = 0
+                self._proposed_bytes = 0
                 if self.leader == self.member:
                     self.held.clear()  # every member sends its batches to the next leader
             self.leader, self.resend_all = leader, False
@@ -113,16 +113,16 @@ class ProposalQueue:
         """Whether this member is below its limit of bytes in flight, and so may send another
         batch.
         """
-        return self._sent < MAX_SENT
+        return self._sent_bytes < MAX_SENT
 
     def send(self, pending: PendingBatch) -> None:
         """Give `pending` the next sequence number, and send it to the leader."""
-        self._sent += pending.size
+        self._sent_bytes += pending.size
         if not self._incarnation:
-            heard_of = self.sessions.incarnation(self.member)
-            self._incarnation = max(self._host.now_ms(), heard_of + 1)
-        outgoing = InFlightBatch(self._next, pending)
-        self._next += 1
+            last_incarnation = self.sessions.incarnation(self.member)
+            self._incarnation = max(self._host.now_ms(), last_incarnation + 1)
+        outgoing = InFlightBatch(self._next_sequence, pending)
+        self._next_sequence += 1
         self.batches.append(outgoing)
         self._send(outgoing)
 
@@ -151,13 +151,13 @@ class ProposalQueue:
         """
         if not self.has_proposals:
             return []
-        found: list[Propose] = []
+        proposals: list[Propose] = []
         while self.held and self._next_fits():
             value = self.held.popleft()
-            self._proposed += len(value)
-            found.append(Propose(value))
+            self._proposed_bytes += len(value)
+            proposals.append(Propose(value))
         self._progress_s = time.monotonic()
-        return found
+        return proposals
 
     @property
     def has_proposals(self) -> bool:
@@ -165,23 +165,23 @@ class ProposalQueue:
         if not self.held or self._intake.throttled:
             return False
         if time.monotonic() > self._progress_s + STUCK_S:
-            self._proposed = 0
+            self._proposed_bytes = 0
         return self._next_fits()
 
     def _next_fits(self) -> bool:
-        return not self._proposed or self._proposed + len(self.held[0]) <= MAX_PROPOSED
+        return not self._proposed_bytes or self._proposed_bytes + len(self.held[0]) <= MAX_PROPOSED
 
     def decided(self, size: int) -> None:
         """Record that a proposal of `size` bytes was decided or refused, so that it no longer
         counts against the leader's limit of bytes in flight.
         """
-        if self._proposed:
-            self._proposed = max(0, self._proposed - size)
+        if self._proposed_bytes:
+            self._proposed_bytes = max(0, self._proposed_bytes - size)
             self._progress_s = time.monotonic()
-        if not (self._proposed or self.held):
+        if not (self._proposed_bytes or self.held):
             self.for_others = False
 
-    def send_late(self, now_ms: int) -> None:
+    def resend_overdue(self, now_ms: int) -> None:
         """Resend every in-flight batch that was refused.  Also resend the oldest in-flight batch if
         its answer is overdue.
         """
@@ -202,10 +202,10 @@ class ProposalQueue:
             self.for_others = True
         elif payload.startswith(_REFUSED):
             try:
-                refused = _decode_refused(memoryview(payload)[1:])
+                refusal = _decode_refused(memoryview(payload)[1:])
             except msgspec.MsgspecError:
                 return  # from another version: the batch is sent again in time
-            self._on_refused(refused.incarnation, refused.sequence)
+            self._on_refused(refusal.incarnation, refusal.sequence)
 
     def refused(self, value: bytes) -> None:
         """Handle the consensus protocol's refusal to propose the encoded batch `value`: notify the
@@ -217,8 +217,8 @@ class ProposalQueue:
         if batch.origin == self.member:
             self._on_refused(batch.incarnation, batch.sequence)
         else:
-            refused = msgspec.msgpack.encode(_BatchRefusal(batch.incarnation, batch.sequence))
-            self._host.send_application(batch.origin, _REFUSED + refused)
+            refusal = msgspec.msgpack.encode(_BatchRefusal(batch.incarnation, batch.sequence))
+            self._host.send_application(batch.origin, _REFUSED + refusal)
 
     def _on_refused(self, incarnation: int, sequence: int) -> None:
         if incarnation == self._incarnation and self.batches:
@@ -238,17 +238,17 @@ class ProposalQueue:
         # In order: earlier batches were executed too, or have timed out.
         if not self.batches or self.batches[0].sequence != batch.sequence:
             return None
-        first = self.pop()
-        self.coalescing.answered(first.sent_s)
-        return first.pending
+        oldest = self.pop()
+        self.coalescing.answered(oldest.sent_s)
+        return oldest.pending
 
     def pop(self) -> InFlightBatch:
         """Remove and return the oldest batch, which was answered or has timed out."""
-        first = self.batches.popleft()
-        self._sent -= first.pending.size
-        return first
+        oldest = self.batches.popleft()
+        self._sent_bytes -= oldest.pending.size
+        return oldest
 
-    def settle(self, batch: Batch, status: BatchStatus) -> None:
+    def on_not_executed(self, batch: Batch, status: BatchStatus) -> None:
         """Arrange to resend this member's `batch`, which reached the log but was not executed.
 
         `status` says why it was not: either an earlier batch of this member is missing from the
@@ -276,7 +276,7 @@ class ProposalQueue:
         for sequence, outgoing in enumerate(self.batches, 1):
             outgoing.sequence = sequence
             outgoing.copies = outgoing.sends = 0
-        self._next = len(self.batches) + 1
+        self._next_sequence = len(self.batches) + 1
         self.resend_all = True
 
     def restored(self) -> Iterator[tuple[PendingBatch, Sequence[Reply]]]:

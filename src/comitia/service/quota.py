@@ -36,12 +36,13 @@ from comitia.system.process_usage import process_tree, resident_bytes
 
 GROWTH: Final = 2
 CHECK_S: Final = 1.0
-MARGIN, MARGIN_PART = 96 << 20, 16
+MARGIN, MARGIN_DIVISOR = 96 << 20, 16
 """Data without a quota must leave `MARGIN` bytes free, or a sixteenth of the memory if more."""
 MAX_RESERVED: Final = 256 << 20
 """Data without a quota must also leave the unused quotas of services free, up to this total."""
 SPARE_COPIES: Final = 2
 """The default quotas leave room on disk for this many copies of one service, as VACUUM needs."""
+BASELINE_COMMAND_BYTES: Final = 64
 
 log = Logger("comitia")
 
@@ -89,14 +90,14 @@ class Quota:
         """Why the quota is `full`."""
         return self.excess
 
-    def use_default(self, share: int, held: int) -> None:
+    def use_default(self, share: int, baseline: int) -> None:
         """Set the limit for a service without a configured quota: the larger of `share` and
-        `GROWTH` times `held`.
+        `GROWTH` times `baseline`.
 
-        `share` is the service's share of the memory.  `held` is the size that its data had when the
-        cluster was upgraded to a version with quotas, so that existing data keeps room to grow.
+        `share` is the service's share of the memory.  `baseline` is the size that its data had when
+        the cluster was upgraded to a version with quotas, so that existing data keeps room to grow.
         """
-        self.limit = max(share, GROWTH * held)
+        self.limit = max(share, GROWTH * baseline)
         if self.limit > share and not self.safe:
             log.warning(
                 f"the data are older than their quota, and may outgrow the members' "
@@ -124,11 +125,11 @@ class Quota:
         if self.full == self._logged_full:
             return
         self._logged_full = self.full
-        figures = {"service": self.name, "bytes": self.size, "quota": self.limit}
+        fields = {"service": self.name, "bytes": self.size, "quota": self.limit}
         if self.full:
-            log.error(f"out of quota: writes that need {self.resource} are refused", **figures)
+            log.error(f"out of quota: writes that need {self.resource} are refused", **fields)
         else:
-            log.info("within the quota again", **figures)
+            log.info("within the quota again", **fields)
 
 
 class DiskQuota(Quota):
@@ -165,17 +166,17 @@ class QuotaManager:
 
     def __init__(self, service: ReplicatedService) -> None:
         self._service, machine = service, service.machine
-        shared = machine if isinstance(machine, Multiplexer) else None
-        self._multiplexer = shared
+        multiplexer = machine if isinstance(machine, Multiplexer) else None
+        self._multiplexer = multiplexer
         self._quotas = {
             name: Quota(name.decode(), each)
-            for name, each in (shared.secondaries.items() if shared else ())
+            for name, each in (multiplexer.secondaries.items() if multiplexer else ())
             if isinstance(each, MemoryReporter)
         }
         self.on_disk = {
             name: DiskQuota(name, each)
             for name, each in services_of(machine).items()
-            if shared and isinstance(each, FileOwner)
+            if multiplexer and isinstance(each, FileOwner)
         }
         """The quotas of the services that can keep their data in files."""
         self.by_name = {quota.name: quota for quota in self._quotas.values()} | self.on_disk
@@ -188,12 +189,13 @@ class QuotaManager:
         self._probe: IOJob[int] | None = None
         baseline = find_machine(machine, QuotaBaseline)
         self._baseline, self._has_baseline = baseline or QuotaBaseline(), baseline is not None
-        self._seen = (0, 0)  # the numbers of used machines and of baselines, at the last check
+        # the numbers of used machines and of baselines, at the last check
+        self._counts_at_check = (0, 0)
         self._recording = False
-        self._checking = PeriodicTimer(lambda: CHECK_S, self.check)
+        self._check_timer = PeriodicTimer(lambda: CHECK_S, self.check)
 
     @property
-    def _used(self) -> Set[bytes]:
+    def _used_machines(self) -> Set[bytes]:
         """The names of the state machines, other than the primary one, that have executed at least
         one command.
         """
@@ -204,17 +206,17 @@ class QuotaManager:
         status messages that this member sends also include the report.
         """
         settings = self._service.settings
-        given = {name: getattr(settings, f"{name}_quota_bytes", 0) for name in self.by_name}
+        configured = {name: getattr(settings, f"{name}_quota_bytes", 0) for name in self.by_name}
         served = tuple(name for name in settings.listens() if name in self.by_name)
-        own = MemoryReport(
+        report = MemoryReport(
             memory_limit(),
-            {name: most for name, most in given.items() if most},
+            {name: limit for name, limit in configured.items() if limit},
             served,
             self._disk_bytes,
             tuple(name for name, quota in self.on_disk.items() if quota.is_low()),
         )
-        self._service.memory = own
-        return own
+        self._service.memory = report
+        return report
 
     def start(self) -> None:
         """Start to check the quotas, after each change and once a second."""
@@ -223,19 +225,19 @@ class QuotaManager:
             self._disk_bytes = disk.total_bytes(Path(self._service.settings.data))
         for quota in self.on_disk.values():
             quota.owner.watch_usage(partial(self._usage_changed, quota))
-        self._checking.start()
+        self._check_timer.start()
         self.check()
 
     def stop(self) -> None:
         """Stop the periodic checks of the quotas."""
-        self._checking.stop()
+        self._check_timer.stop()
 
     def check(self) -> None:
         """Recompute the quota of every service from the memory sizes and settings that the members
         last reported, and update which quotas are full.
         """
-        used, held = self._used, self._baseline.held
-        self._seen = len(used), len(held)
+        used, baselines = self._used_machines, self._baseline.held
+        self._counts_at_check = len(used), len(baselines)
         members = [self.announce(), *self._service.host.memories]
         self.memory = min(member.limit for member in members)
         served = {name.encode() for member in members for name in member.served}
@@ -249,12 +251,12 @@ class QuotaManager:
     def _set_limit(
         self, quota: Quota, members: list[MemoryReport], share: int, is_used: bool
     ) -> None:
-        given = [each.quotas[quota.name] for each in members if quota.name in each.quotas]
-        held = self._baseline.held.get(quota.name.encode())
-        if given or not share or (is_used and held is None):
-            quota.limit, quota.safe = min(given, default=0), 0
+        configured = [each.quotas[quota.name] for each in members if quota.name in each.quotas]
+        baseline = self._baseline.held.get(quota.name.encode())
+        if configured or not share or (is_used and baseline is None):
+            quota.limit, quota.safe = min(configured, default=0), 0
         else:
-            quota.use_default(share, held or 0)
+            quota.use_default(share, baseline or 0)
         quota.check()
         quota.log_change()
 
@@ -264,13 +266,13 @@ class QuotaManager:
         used = {name for name, quota in self.on_disk.items() if quota.owner.uses_files}
         # The port of the primary service does not tell whether its data are in files.
         expected = {name.decode() for name in self._multiplexer.secondaries if name in served}
-        sharing = max(len(self.on_disk.keys() & (used | expected)), 1)
-        smallest = min((each.disk_bytes for each in members if each.disk_bytes), default=0)
-        share = (smallest - disk.reserve_of(smallest)) // (sharing + SPARE_COPIES)
+        service_count = max(len(self.on_disk.keys() & (used | expected)), 1)
+        smallest_disk = min((each.disk_bytes for each in members if each.disk_bytes), default=0)
+        share = (smallest_disk - disk.reserve_of(smallest_disk)) // (service_count + SPARE_COPIES)
         host = self._service.host
         for name, quota in self.on_disk.items():
-            low = host.voters_with_low_disk(name)
-            quota.majority_low = low > 0 and 2 * low >= len(host.view.voters)
+            low_voters = host.voters_with_low_disk(name)
+            quota.majority_low = low_voters > 0 and 2 * low_voters >= len(host.view.voters)
             self._set_limit(quota, members, share, name in used)
             self._usage_changed(quota)
         if used:
@@ -286,10 +288,14 @@ class QuotaManager:
 
     def _usage_changed(self, quota: DiskQuota) -> None:
         quota.check()
-        is_due = self._has_baseline and quota.name.encode() not in self._baseline.held
-        is_due = is_due and quota.owner.uses_files and quota.name not in self._service.gate.closed
-        if is_due and quota.owner.live_bytes is not None:
-            self._begin_record(quota)
+        needs_baseline = self._has_baseline and quota.name.encode() not in self._baseline.held
+        needs_baseline = (
+            needs_baseline
+            and quota.owner.uses_files
+            and quota.name not in self._service.gate.closed
+        )
+        if needs_baseline and quota.owner.live_bytes is not None:
+            self._record_baseline(quota)
 
     def spare(self) -> int:
         """Return the bytes of memory left for data that no quota covers, after a safety margin and
@@ -299,22 +305,22 @@ class QuotaManager:
         All members hold the same data, so this member's memory use serves as an estimate for the
         member with the least memory.
         """
-        used = [quota for name, quota in self._quotas.items() if name in self._used]
+        used = [quota for name, quota in self._quotas.items() if name in self._used_machines]
         reserved = sum(max(quota.limit - quota.size, 0) for quota in used)
-        margin = max(MARGIN, self.memory // MARGIN_PART)
+        margin = max(MARGIN, self.memory // MARGIN_DIVISOR)
         return memory_left(self.memory - self.child_bytes) - margin - min(reserved, MAX_RESERVED)
 
     def _changed(self) -> None:
-        used, held = self._used, self._baseline.held
-        if self._seen != (len(used), len(held)):
+        used, baselines = self._used_machines, self._baseline.held
+        if self._counts_at_check != (len(used), len(baselines)):
             self.check()
         for name in used:
             if (quota := self._quotas.get(name)) is not None:
                 quota.check()
-                if name not in held:
-                    self._begin_record(quota)
+                if name not in baselines:
+                    self._record_baseline(quota)
 
-    def _begin_record(self, quota: Quota) -> None:
+    def _record_baseline(self, quota: Quota) -> None:
         """If this member is the leader, begin to record in the replicated log the baseline of the
         service that `quota` limits.
 
@@ -331,7 +337,7 @@ class QuotaManager:
             self._recorded(synced)
         else:
             command = [quota_baseline.NAME, b"HELD", quota.name.encode(), b"%d" % quota.size]
-            self._service.write([command], 64, self._recorded)
+            self._service.write([command], BASELINE_COMMAND_BYTES, self._recorded)
 
     def _recorded(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         self._recording = False  # after a failure, the next change tries again

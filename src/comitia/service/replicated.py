@@ -124,18 +124,18 @@ class ReplicatedService(BaseService):
         self.gate = ServiceGate(machine)
         self.contents: ContentCheck | None = None
         """Compares the contents with those of the other members, after `check_contents`."""
-        self.machine, self._stale = machine, reads == "stale"
+        self.machine, self._stale_reads = machine, reads == "stale"
         self._writes: deque[PendingBatch] = deque()  # not yet in a batch
         self._proposals = ProposalQueue(self.sessions, coalescing or Coalescing(), self.intake)
         self._reads = PendingBatch()
         self._read_requests: dict[int, PendingBatch] = {}  # reads that await their index, by token
         self._token = 0
         self._requests: list[Request] = []  # for the next turn
-        self._confirmed: list[tuple[Slot, PendingBatch]] = []  # reads, each with its read index
-        self._cold: ColdReads | None = None
-        self._outside = False  # not a member: see `_is_outside`
+        self._indexed_reads: list[tuple[Slot, PendingBatch]] = []  # reads, each with its read index
+        self._cold_reads: ColdReads | None = None
+        self._is_nonmember = False  # not a member: see `_lacks_membership`
         self._upgrading = False  # another member may lack features of this one
-        self._blocked = False  # some writes wait because too many bytes are in flight
+        self._writes_blocked = False  # some writes wait because too many bytes are in flight
         self.peer_queries = PeerQueries(b"Q", b"A")
         """The channel on which front ends query other members, for example about subscribers."""
         self.lease_queries = PeerQueries(b"L", b"T")
@@ -149,11 +149,11 @@ class ReplicatedService(BaseService):
         self.disturbances = 0
         """Counts the changes of leader and the timeouts; each may have lost a client's renewal."""
         self._leader: NodeId | None = None
-        self._renews = machine.renews if isinstance(machine, RenewalClassifier) else None
+        self._is_renewal = machine.renews if isinstance(machine, RenewalClassifier) else None
         self._key_expiry = KeyExpiry(machine, self._advance_time)
         self._changed = True  # whether the state machine has changed since the last turn
-        self._timed: TimedBatch | None = None  # our batch that is being executed
-        self._reading: TimedBatch | None = None  # the same for reads
+        self._running_writes: TimedBatch | None = None  # our batch that is being executed
+        self._running_reads: TimedBatch | None = None  # the same for reads
         self.slot: Slot = 0
         """The slot of the value that is being applied."""
         self._supervisor = Supervisor(self, machine) if isinstance(machine, Multiplexer) else None
@@ -167,15 +167,15 @@ class ReplicatedService(BaseService):
         self._node, self.member = host.node, host.node.id
         self._proposals.attach(host)
         if isinstance(self.machine, Multiplexer):
-            self._cold = ColdReads(self.machine, host.wake)
+            self._cold_reads = ColdReads(self.machine, host.wake)
         self.peer_queries.attach(host)
         self.lease_queries.attach(host)
         self.sql_queries.attach(host)
 
     def detach(self) -> None:
         self._key_expiry.stop()
-        if self._cold is not None:
-            self._cold.stop()
+        if self._cold_reads is not None:
+            self._cold_reads.stop()
 
     # -- contents: see `comitia.service.contents` --
 
@@ -238,14 +238,14 @@ class ReplicatedService(BaseService):
     @property
     def is_replying(self) -> bool:
         """Whether a front end's callback for replies is running, or has raised an exception."""
-        timed = self._reading or self._timed
-        return timed is not None and len(timed.times) % 2 == 0
+        timed = self._running_reads or self._running_writes
+        return timed is not None and timed.is_replying
 
     def abandon_replies(self, count: int) -> None:
         """See `Supervision.abandoned`."""
-        timed = self._reading or self._timed
+        timed = self._running_reads or self._running_writes
         assert timed is not None
-        timed.pending.divert(partial(self.gate.outcomes, logged=timed is self._timed))
+        timed.pending.divert(partial(self.gate.outcomes, logged=timed is self._running_writes))
         if missing := count - sum(timed.sizes):
             timed.on_replies([DEFERRED] * missing)
 
@@ -280,7 +280,7 @@ class ReplicatedService(BaseService):
             return
         writes = self._writes
         if not writes or not writes[-1].has_room(size):
-            writes.append(PendingBatch(self._begin()))
+            writes.append(PendingBatch(self._begin_batch()))
             self._upgrading = self.machine.level < self.machine.supported_level
         if self._upgrading:
             self._raise_level(writes[-1])
@@ -297,10 +297,10 @@ class ReplicatedService(BaseService):
             return False  # a refusal would overtake the earlier writes
         batches = self._proposals.batches
         oldest = batches[0].pending if batches else self._writes[0] if self._writes else None
-        recent_ms = self.host.now_ms() - PIPELINING_SHARE * self.intake.deadline_ms
-        if oldest is None or oldest.since_ms < recent_ms or self.no_writes is not None:
+        cutoff_ms = self.host.now_ms() - PIPELINING_SHARE * self.intake.deadline_ms
+        if oldest is None or oldest.since_ms < cutoff_ms or self.no_writes is not None:
             return False
-        if self._renews is not None and self._renews(commands[0]):
+        if self._is_renewal is not None and self._is_renewal(commands[0]):
             return False  # under backpressure, it would overtake the earlier writes
         self.write(commands, size, done)
         self._writes[-1].pipelined = True
@@ -314,7 +314,7 @@ class ReplicatedService(BaseService):
         if self.gate.closed and self.gate.refuses(commands, done):
             return
         if not self._reads.awaited:
-            self._reads.since_ms = self._begin()
+            self._reads.since_ms = self._begin_batch()
         self._reads.add(commands, size, done)
         self.intake.came(len(commands), size)
 
@@ -324,7 +324,7 @@ class ReplicatedService(BaseService):
         This is a read barrier; `done` gets no replies.
         """
         if not self._reads.awaited:
-            self._reads.since_ms = self._begin()
+            self._reads.since_ms = self._begin_batch()
         self._reads.add_sync(done)
         self.intake.came(1, 0)
 
@@ -403,16 +403,16 @@ class ReplicatedService(BaseService):
         """
         return bool(self.member) and self._node.leader is not None and self.no_writes is None
 
-    def _begin(self) -> int:
+    def _begin_batch(self) -> int:
         """Prepare for a new batch of commands: wake the host's event loop so that it will send the
         batch, and return the current cluster time in milliseconds.
         """
         self.host.wake()
         if not self.intake.ticking:
-            self._outside = self._is_outside()
+            self._is_nonmember = self._lacks_membership()
         return self.host.now_ms()
 
-    def _is_outside(self) -> bool:
+    def _lacks_membership(self) -> bool:
         """Return whether this node is outside the cluster: neither its leader, nor a voter or
         learner.  No leader answers the requests of such a node.
         """
@@ -451,7 +451,7 @@ class ReplicatedService(BaseService):
         The list begins with the sender of the first command that has no reply yet.  It is empty if
         the batch came from another member.
         """
-        if (timed := self._timed) is None:
+        if (timed := self._running_writes) is None:
             return ()
         return [sender for _, sender in timed.pending.with_senders()][sum(timed.sizes) :]
 
@@ -489,35 +489,39 @@ class ReplicatedService(BaseService):
         """
         if not self.member:
             return []
-        self._proposals.follow(None if self._outside else self._proposer)
+        self._proposals.follow(None if self._is_nonmember else self._proposer)
         unconfirmed = self._awaits_confirmation()
         if self._reads.awaited and not unconfirmed:
             self._submit_reads()
         if unconfirmed:  # the reply to a write shows the data too
-            self._hold_back()
-            self._blocked = False
+            self._handle_blocked_writes()
+            self._writes_blocked = False
         elif len(self._writes) != 1 or not self._proposals.answers_soon():
             while self._writes and self._proposals.has_room and self.no_writes is None:
                 self._proposals.send(self._writes.popleft())
             if self._writes:
-                self._hold_back()
-            self._blocked = bool(self._writes)
-        self._count()
-        asked, self._requests = self._requests, []
-        return asked + self._proposals.proposals() if self._proposals.held else asked
+                self._handle_blocked_writes()
+            self._writes_blocked = bool(self._writes)
+        self._count_queued()
+        read_requests, self._requests = self._requests, []
+        return (
+            read_requests + self._proposals.proposals() if self._proposals.held else read_requests
+        )
 
-    def _hold_back(self) -> None:
+    def _handle_blocked_writes(self) -> None:
         """Handle queued writes that cannot be sent now, because of backpressure or a full disk.
 
         Renewals of leases and sessions are taken out and sent anyway, so that no lease or session
         expires.  The other writes stay queued under backpressure, and fail if the disk is full.
         """
         refusal = self.no_writes
-        allowed = refusal is None or (refusal.reason is Reason.DISK_FULL and self.host.has_reserve)
-        if allowed and self._renews is not None:
+        may_renew = refusal is None or (
+            refusal.reason is Reason.DISK_FULL and self.host.has_reserve
+        )
+        if may_renew and self._is_renewal is not None:
             renewals = PendingBatch(self.host.now_ms())
             for pending in self._writes:
-                pending.move_to(renewals, self._renews)
+                pending.move_to(renewals, self._is_renewal)
             if renewals.awaited:
                 self._writes = deque(each for each in self._writes if each.awaited)
                 mark("lease.renewal-overtakes")
@@ -541,11 +545,11 @@ class ReplicatedService(BaseService):
 
         Only a batch that contains nothing but renewals of leases or sessions may, from any member.
         """
-        if self._renews is None or len(value) > MAX_BATCH or not (batch := decode_batch(value)):
+        if self._is_renewal is None or len(value) > MAX_BATCH or not (batch := decode_batch(value)):
             return False
-        return bool(batch.commands) and all(map(self._renews, batch.commands))
+        return bool(batch.commands) and all(map(self._is_renewal, batch.commands))
 
-    def _count(self) -> None:
+    def _count_queued(self) -> None:
         """Update `intake.waiting`, the number of commands that are queued but not sent yet."""
         self.intake.waiting = len(self._reads.commands) + self._reads.syncs
         for pending in self._writes:
@@ -555,12 +559,12 @@ class ReplicatedService(BaseService):
         reads, self._reads = self._reads, PendingBatch()
         now_ms = self.host.now_ms()
         # Only a batch may remove an expired key, so reads then go through the log.
-        due = self.no_writes is None and self.machine.due(now_ms)
-        if self._stale:
-            if due and not self._proposals.batches:
+        has_expired_keys = self.no_writes is None and self.machine.due(now_ms)
+        if self._stale_reads:
+            if has_expired_keys and not self._proposals.batches:
                 self._writes.append(PendingBatch(now_ms))  # an empty batch advances the time
-            self._execute(reads)
-        elif due and reads.commands:  # a mere `sync` needs a read index, not a batch
+            self._execute_reads(reads)
+        elif has_expired_keys and reads.commands:  # a mere `sync` needs a read index, not a batch
             self._writes.append(reads)
         else:
             self._request_read_index(reads, now_ms)
@@ -571,19 +575,21 @@ class ReplicatedService(BaseService):
         reads.asked_ms = now_ms
         self._requests.append(Read(self._token))
 
-    def _execute(self, reads: PendingBatch, prefetched: bool = False) -> None:
-        if self._cold is not None and not prefetched:
-            self._cold.set_aside(reads, self.host.now_ms)
+    def _execute_reads(self, reads: PendingBatch, prefetched: bool = False) -> None:
+        if self._cold_reads is not None and not prefetched:
+            self._cold_reads.set_aside(reads, self.host.now_ms)
         if not reads.commands:
             self._reply_callback(reads)(())
             return
-        timed = self._reading = self.stats.timed(reads, self._reply_callback(reads, logged=False))
+        timed = self._running_reads = self.stats.timed(
+            reads, self._reply_callback(reads, logged=False)
+        )
         replies = self.machine.read(reads.commands, self.host.now_ms(), timed.on_replies)
-        self._reading = None
+        self._running_reads = None
         assert len(replies) == len(reads.commands), (len(replies), len(reads.commands))
-        self._executed(timed, replies, reads=True)
+        self._record_execution(timed, replies, reads=True)
 
-    def _executed(self, timed: TimedBatch, replies: Sequence[Reply], reads: bool) -> None:
+    def _record_execution(self, timed: TimedBatch, replies: Sequence[Reply], reads: bool) -> None:
         self.stats.executed(timed, replies, reads)
         self.intake.worked(timed.pending.size, timed.times[-1] - timed.times[0])
 
@@ -620,7 +626,7 @@ class ReplicatedService(BaseService):
         assert isinstance(request, Read) and isinstance(result, int)
         reads = self._read_requests.pop(request.token, None)
         if reads is not None:  # otherwise the request was repeated, or has timed out
-            self._confirmed.append((result, reads))
+            self._indexed_reads.append((result, reads))
 
     def prepare(self, slot: Slot, value: bytes) -> bool:
         return self.stalls is None or self.stalls.cold_entries.is_loaded(slot, value)
@@ -643,18 +649,22 @@ class ReplicatedService(BaseService):
         if status is BatchStatus.NEXT:
             if self.stalls is not None:
                 self.stalls.history.add(slot, value)
-            waiting = self._timed = self._take_waiting(batch)
+            own_batch = self._running_writes = self._take_waiting(batch)
             if seams.simulator is not None:
                 seams.simulator.executed(len(batch.commands))
-            replies = self.sessions.execute(batch, None if waiting is None else waiting.on_replies)
-            if waiting is not None:
-                self._executed(waiting, replies, reads=False)
+            replies = self.sessions.execute(
+                batch, None if own_batch is None else own_batch.on_replies
+            )
+            if own_batch is not None:
+                self._record_execution(own_batch, replies, reads=False)
         elif batch.origin != self.member:
             return
-        elif status is BatchStatus.REPEATED and (waiting := self._take_waiting(batch)) is not None:
-            waiting.on_replies(replies)
+        elif (
+            status is BatchStatus.REPEATED and (own_batch := self._take_waiting(batch)) is not None
+        ):
+            own_batch.on_replies(replies)
         else:
-            self._proposals.settle(batch, status)
+            self._proposals.on_not_executed(batch, status)
 
     def _take_waiting(self, batch: Batch) -> TimedBatch | None:
         """Find this member's clients that wait for the decided `batch`, and return a `TimedBatch`
@@ -678,19 +688,23 @@ class ReplicatedService(BaseService):
         self.idle()
         if self._writes and self.no_writes is not None:  # a full disk may stop `requests`
             queued = len(self._writes)
-            self._hold_back()
+            self._handle_blocked_writes()
             if len(self._writes) < queued or not self._waits_for_outcome():
                 self.host.wake()
-        if self._confirmed and not self._awaits_confirmation():
-            answered, self._confirmed = self._confirmed, []
-            for slot, reads in answered:
+        if self._indexed_reads and not self._awaits_confirmation():
+            indexed_reads, self._indexed_reads = self._indexed_reads, []
+            for slot, reads in indexed_reads:
                 if slot <= self.host.applied:
-                    self._execute(reads)
+                    self._execute_reads(reads)
                 else:
-                    self._confirmed.append((slot, reads))
-        if self._cold is not None and self._cold.waiting and not self._awaits_confirmation():
-            for reads in self._cold.take_ready():
-                self._execute(reads, prefetched=True)
+                    self._indexed_reads.append((slot, reads))
+        if (
+            self._cold_reads is not None
+            and self._cold_reads.waiting
+            and not self._awaits_confirmation()
+        ):
+            for reads in self._cold_reads.take_ready():
+                self._execute_reads(reads, prefetched=True)
         if self.member and self._node.leader != self._leader:
             self._leader = self._node.leader
             self.disturbances += 1
@@ -704,15 +718,17 @@ class ReplicatedService(BaseService):
             return
         proposals = self._proposals
         self.intake.for_others = proposals.for_others
-        room = self._blocked and proposals.has_room
-        misrouted = proposals.batches and self._proposer != proposals.leader and not self._outside
+        unblocked = self._writes_blocked and proposals.has_room
+        misrouted = (
+            proposals.batches and self._proposer != proposals.leader and not self._is_nonmember
+        )
         if (
             proposals.resend_all
-            or room
+            or unblocked
             or misrouted
             or (proposals.held and proposals.has_proposals)
         ):
-            self._blocked = False
+            self._writes_blocked = False
             self.host.wake()
 
     def snapshot(self) -> Iterator[bytes]:
@@ -748,10 +764,10 @@ class ReplicatedService(BaseService):
         """
         if not self.member:
             return  # the host runs, but clients are not served yet
-        now_ms, waiting = self.host.now_ms(), self._proposals.batches
-        leads = self.proposes_expiry and self.no_writes is None
-        behind = sum(not each.pending.commands for each in waiting) >= MAX_EMPTY_BATCHES
-        if leads and not behind and self.machine.due(now_ms):
+        now_ms, in_flight = self.host.now_ms(), self._proposals.batches
+        may_propose = self.proposes_expiry and self.no_writes is None
+        at_limit = sum(not each.pending.commands for each in in_flight) >= MAX_EMPTY_BATCHES
+        if may_propose and not at_limit and self.machine.due(now_ms):
             self._writes.append(PendingBatch(now_ms))
             self.host.wake()
 
@@ -759,59 +775,61 @@ class ReplicatedService(BaseService):
         """Return a 32-byte digest that is the same for identical replicas."""
         return self.sessions.digest()
 
-    def _time_out_writes(self, sent_too_old: int, too_old: int, refusal: NotExecuted) -> None:
-        """Fail the batches that began before `too_old` with `refusal`, if they were certainly not
+    def _time_out_writes(self, sent_cutoff_ms: int, cutoff_ms: int, refusal: NotExecuted) -> None:
+        """Fail the batches that began before `cutoff_ms` with `refusal`, if they were certainly not
         executed.  Those that may be in the log fail as unknown, if they began before
-        `sent_too_old`.
+        `sent_cutoff_ms`.
 
         One failure takes all batches up to the last `pipelined` one with it.  Otherwise the next
         batch would tell the members to skip the failed one, and they would execute the rest.
         """
-        batches, chained, skipped = self._proposals.batches, False, False
+        batches, fails_with_previous, not_executed = self._proposals.batches, False, False
         while batches:
-            first = batches[0]
-            if not chained and first.pending.since_ms >= (
-                sent_too_old if first.copies else too_old
+            oldest = batches[0]
+            if not fails_with_previous and oldest.pending.since_ms >= (
+                sent_cutoff_ms if oldest.copies else cutoff_ms
             ):
                 break
             # Behind a batch that is never executed, no copy that was sent so far can be the next.
-            skipped = skipped or not first.copies
+            not_executed = not_executed or not oldest.copies
             self._proposals.pop()
             mark("batch.timed-out")
-            self.disturbances += not skipped
-            self._fail(first.pending, (self.no_writes or refusal) if skipped else UNKNOWN)
-            chained = self._is_pipelined()
+            self.disturbances += not not_executed
+            self._fail(oldest.pending, (self.no_writes or refusal) if not_executed else UNKNOWN)
+            fails_with_previous = self._is_pipelined()
         while self._writes and not self._waits_for_outcome():
-            if not chained and self._writes[0].since_ms >= too_old:
+            if not fails_with_previous and self._writes[0].since_ms >= cutoff_ms:
                 break
             self._fail(self._writes.popleft(), refusal)
-            chained = self._is_pipelined()
+            fails_with_previous = self._is_pipelined()
 
     def tick(self, now_ms: int) -> None:
         """Resend unanswered batches and reads, and time out commands that have waited too long."""
         if self.stalls is not None:
             self._overgrown = self.stalls.overgrown()
-        too_old = now_ms - self.intake.deadline_ms
+        cutoff_ms = now_ms - self.intake.deadline_ms
         refusal = NO_LEADER if self._node.leader is None else NO_ANSWER
-        sent_too_old, self._outside = too_old, self._is_outside()
-        if self._outside:
-            too_old, refusal = now_ms + 1, NO_MEMBER  # waiting would not help
-        self._time_out_writes(sent_too_old, too_old, refusal)
-        if self._reads.awaited and self._reads.since_ms < too_old:
+        sent_cutoff_ms, self._is_nonmember = cutoff_ms, self._lacks_membership()
+        if self._is_nonmember:
+            cutoff_ms, refusal = now_ms + 1, NO_MEMBER  # waiting would not help
+        self._time_out_writes(sent_cutoff_ms, cutoff_ms, refusal)
+        if self._reads.awaited and self._reads.since_ms < cutoff_ms:
             # While the disk hangs, no turn submits these reads.
             reads, self._reads = self._reads, PendingBatch()
             self._fail(reads, refusal)
-        self._proposals.send_late(now_ms)
+        self._proposals.resend_overdue(now_ms)
         for token, reads in list(self._read_requests.items()):
-            if reads.since_ms < too_old:
+            if reads.since_ms < cutoff_ms:
                 self._fail(self._read_requests.pop(token), refusal)
             elif reads.asked_ms < now_ms - RESEND_MS:
                 self._request_read_index(self._read_requests.pop(token), now_ms)
-        too_late = [reads for _, reads in self._confirmed if reads.since_ms < too_old]
-        self._confirmed = [each for each in self._confirmed if each[1].since_ms >= too_old]
-        for reads in too_late:
+        timed_out = [reads for _, reads in self._indexed_reads if reads.since_ms < cutoff_ms]
+        self._indexed_reads = [
+            each for each in self._indexed_reads if each[1].since_ms >= cutoff_ms
+        ]
+        for reads in timed_out:
             self._fail(reads, refusal)
-        for reads in self._cold.take_older(too_old) if self._cold is not None else ():
+        for reads in self._cold_reads.take_older(cutoff_ms) if self._cold_reads is not None else ():
             self._fail(reads, SLOW_DISK)
-        self._count()
+        self._count_queued()
         self.host.wake()

@@ -68,7 +68,7 @@ class Server:
             if isinstance(application.machine, LeaseOwner):
                 self.leases = LeaseExpiry(application, application.machine)
         self._lease_recovery: LeaseRecovery | None = None
-        self._waited = False
+        self._accepts_early = False
         self._preparing: dict[str, str] = {}  # what each listener that opens late waits for
 
     def _update_availability(self) -> None:
@@ -101,7 +101,9 @@ class Server:
             return False
         return self.auth.admits_operator(user, password, source)
 
-    def _bound(self, listen: ListenSockets) -> list[tuple[Listener[Any], socket.socket]]:
+    def _pair_with_sockets(
+        self, listen: ListenSockets
+    ) -> list[tuple[Listener[Any], socket.socket]]:
         """Return a (listener, socket) pair for each socket in `listen`.
 
         This also gives every listener the member's shared `ClientBudget`.
@@ -111,17 +113,17 @@ class Server:
         if isinstance(listen, socket.socket):
             (listener,) = self.listeners.values()
             return [(listener, listen)]
-        return [(self.listeners[name], at) for name, at in listen.items()]
+        return [(self.listeners[name], sock) for name, sock in listen.items()]
 
     async def wait(self, listen: ListenSockets) -> None:
         """Let clients connect to the sockets `listen` while the member is starting; they are served
         only after `open`.  Call this before the host starts.
         """
-        self._waited = True
+        self._accepts_early = True
         if self.quotas is not None:
             self.quotas.announce()
-        for listener, at in self._bound(listen):
-            await listener.wait(at)
+        for listener, sock in self._pair_with_sockets(listen):
+            await listener.wait(sock)
 
     async def open(self, host: Host, listen: ListenSockets) -> None:
         """Start the background work, and serve clients on the sockets `listen`, including those
@@ -132,12 +134,12 @@ class Server:
             self.quotas.start()
         if self.leases is not None:
             self.leases.start()
-        if self._waited:
+        if self._accepts_early:
             await self._catch_up()
         if self.leases is not None and isinstance(self.application, ReplicatedService):
-            self._lease_recovery = LeaseRecovery(self.application, self.leases.present)
+            self._lease_recovery = LeaseRecovery(self.application, self.leases.current_deadlines)
             self._lease_recovery.start()
-        cluster, sockets = ClusterInfo(host), dict(self._bound(listen))
+        cluster, sockets = ClusterInfo(host), dict(self._pair_with_sockets(listen))
 
         async def open_listener(listener: Listener[Any]) -> None:
             await listener.prepare()
@@ -145,14 +147,16 @@ class Server:
             if listener in sockets:
                 await listener.open(host, sockets[listener])
 
-        late = {name: what for name, each in self.listeners.items() if (what := each.awaited)}
+        delayed = {
+            name: reason for name, each in self.listeners.items() if (reason := each.awaited)
+        }
         for name, listener in self.listeners.items():
-            if name not in late:
+            if name not in delayed:
                 await open_listener(listener)
         # A short wait is part of the start, and no reason for an alarm.
-        timer = asyncio.get_running_loop().call_later(PREPARE_S, self._report_open, late)
+        timer = asyncio.get_running_loop().call_later(PREPARE_S, self._report_open, delayed)
         try:
-            for name in late:
+            for name in delayed:
                 await open_listener(self.listeners[name])
         finally:
             timer.cancel()
@@ -169,22 +173,22 @@ class Server:
 
         Services whose port is off are included, because they may still have data.
         """
-        found: dict[str, Reporter] = {**self.listeners}
+        reporters: dict[str, Reporter] = {**self.listeners}
         for listener in self.listeners.values():
-            found |= listener.other_services()
-        return found
+            reporters |= listener.other_services()
+        return reporters
 
     def _budget_usage(self) -> dict[str, Usage]:
         files = self.budget.files
         rejected = sum(listener.rejected for listener in self.listeners.values())
-        found = {"connections": Usage(used=files.used, limit=files.limit, refused=rejected)}
+        usage = {"connections": Usage(used=files.used, limit=files.limit, refused=rejected)}
         for pool in (self.budget.unfinished, self.budget.unread):
-            name = f"{pool.what.replace(' ', '_')}_bytes"
-            found[name] = Usage(used=pool.size, limit=pool.limit, refused=pool.disconnected)
+            name = f"{pool.description.replace(' ', '_')}_bytes"
+            usage[name] = Usage(used=pool.size, limit=pool.limit, refused=pool.disconnected)
         if self.quotas is not None and self.quotas.child_bytes:
             used = resident_bytes(os.getpid()) + self.quotas.child_bytes
-            found["memory_bytes"] = Usage(used=used, limit=shared_limit(), refused=0)
-        return found
+            usage["memory_bytes"] = Usage(used=used, limit=shared_limit(), refused=0)
+        return usage
 
     async def _catch_up(self) -> None:
         """Wait until this member has applied everything that was decided before it started.
@@ -192,8 +196,8 @@ class Server:
         The log holds the user database and the members' feature levels, so both may be out of date
         until then.  The wait ends after about `CATCH_UP_S` seconds if the cluster does not answer.
         """
-        until_s = time.monotonic() + CATCH_UP_S
-        while time.monotonic() < until_s:
+        deadline_s = time.monotonic() + CATCH_UP_S
+        while time.monotonic() < deadline_s:
             answers: asyncio.Queue[object] = asyncio.Queue()
             self.application.sync(answers.put_nowait)
             if type(await answers.get()) is not FailedOutcomes:

@@ -31,14 +31,14 @@ class SlicedReads:
         """
         loop = asyncio.get_running_loop()
         if not self._running:
-            loop.call_soon(self._work)
+            loop.call_soon(self._run_slice)
         result: asyncio.Future[T] = loop.create_future()
         self._running.append((steps, result))
         with closing(steps):  # a read that is cancelled releases its revision
             return await result
 
-    def _work(self) -> None:
-        running, until_s = self._running, time.perf_counter() + TURN_S
+    def _run_slice(self) -> None:
+        running, deadline_s = self._running, time.perf_counter() + TURN_S
         while running:
             steps, result = running.popleft()
             try:
@@ -49,7 +49,7 @@ class SlicedReads:
                 result.set_result(stop.value)
             except Exception as error:  # noqa: BLE001 - `run` raises it
                 result.set_exception(error)
-            if running and time.perf_counter() >= until_s:
+            if running and time.perf_counter() >= deadline_s:
                 mark("read.sliced")
-                asyncio.get_running_loop().call_soon(self._work)
+                asyncio.get_running_loop().call_soon(self._run_slice)
                 return

@@ -148,14 +148,14 @@ def test_a_long_read_takes_many_turns_and_no_compaction_fails_it(
     small_pages(monkeypatch, 10)
     monkeypatch.setattr("comitia.service.sliced_reads.TURN_S", 0)
     long_reads = stage.door().budget.sliced_reads
-    work = long_reads._work
+    work = long_reads._run_slice
 
     def disturbed():
         work()
         do(machine, b"PUT", key=b"k/%03d" % (199 - next(turns) % 200))
         do(machine, b"COMPACT", revision=machine.store.revision)
 
-    monkeypatch.setattr(long_reads, "_work", disturbed)
+    monkeypatch.setattr(long_reads, "_run_slice", disturbed)
     answer = client.call(method, **fields) | {"TTL": 0}
     assert answer | {"header": 0} == expected | {"header": 0}
     assert next(turns) >= 20

@@ -25,7 +25,7 @@ def decide(cluster):
 
 
 def received(stage) -> bool:
-    return any(each._kept for each in stage.front.door.connections.values())
+    return any(each._backlog_bytes for each in stage.front.door.connections.values())
 
 
 @pytest.mark.parametrize("first", [PACKED, PARSED], ids=["packed", "parsed"])

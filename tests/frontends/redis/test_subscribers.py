@@ -209,7 +209,7 @@ def test_who_cannot_subscribe_now_does_not_go_on_listening(line: bytes) -> None:
 def test_who_does_not_read_is_disconnected_and_hinders_nobody(
     connect: Callable[[], Peer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(connection, "UNREAD", 1 << 20)
+    monkeypatch.setattr(connection, "MAX_UNREAD_BYTES", 1 << 20)
     slow, reader, writer = connect(), connect(), connect()
     for client in (slow, reader):
         client.call(b"SUBSCRIBE x\r\n")

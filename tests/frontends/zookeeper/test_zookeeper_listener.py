@@ -172,7 +172,7 @@ def test_a_client_that_does_not_read_makes_the_member_hold_little(
     client.do(put(top, bytes(1_000_000)))
     connection = served(alone, client)
     client.send(*[get(top)] * 200)
-    until(lambda: connection._choked)
+    until(lambda: connection._write_blocked)
     other.do(sync())
     assert alone.inside(connection._transport.get_write_buffer_size) < 2 * (FLUSH_BYTES + 1_000_000)
     assert all(len(client.reply().body) > 1_000_000 for _ in range(200))

@@ -142,13 +142,13 @@ def test_the_story_of_a_standstill_keeps_its_liars_and_who_is_honest() -> None:
 @pytest.mark.slow
 def test_who_lags_among_liars_gets_the_state_of_the_others(monkeypatch: Any) -> None:
     taken: list[int] = []
-    take_over = PbftReplica.take_over
+    take_over = PbftReplica.install_state
 
     def noted(node: PbftReplica, *arguments: Any) -> None:
         taken.append(node.id)
         take_over(node, *arguments)
 
-    monkeypatch.setattr(PbftReplica, "take_over", noted)
+    monkeypatch.setattr(PbftReplica, "install_state", noted)
     options = {"checkpoint_every": 1, "window": 20, "snapshot_bytes": 1, "parallel": 2}
     faults = parse_faults("compact,partition,crash,loss")
     assert clean(range(8), Settings(steps=3000, options=options, faults=faults)) > 50

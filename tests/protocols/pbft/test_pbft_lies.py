@@ -248,9 +248,9 @@ def test_each_view_in_vain_gets_twice_the_time_once_a_quorum_has_left_for_it() -
         assert timers["view-change"] == (patience_ms, patience_ms)
     honest = world()
     leave(honest, 1, 2, 3, 4)
-    assert honest.nodes[4].patience() == (600, 600)
+    assert honest.nodes[4].view_change_timeout() == (600, 600)
     honest.propose(4, "x")
-    assert honest.nodes[4].patience() == (300, 300)
+    assert honest.nodes[4].view_change_timeout() == (300, 300)
 
 
 class Censored(HandWorld):
@@ -276,7 +276,7 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
         edited(
             "a PREPARE of the primary makes a batch prepared",
             R.check,
-            "if vote.replica != chosen.replica",
+            "if vote.replica != pre_prepare.replica",
             "",
         ),
         test_a_prepare_of_the_primary_is_no_vote,
@@ -329,7 +329,7 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
         edited(
             "the VIEW-CHANGEs in a NEW-VIEW are believed",
             R.on_new_view,
-            "or not all(self.is_view_change(each) for each in asking)",
+            "or not all(self.is_view_change(each) for each in view_changes)",
             "",
         ),
         test_a_view_begins_by_its_primary_alone_with_what_others_have_proved,
@@ -355,8 +355,8 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
     (
         edited(
             "a view gets its time before it can begin",
-            R.follow_others,
-            "and arrived >= self.quorum",
+            R.join_view_change,
+            "and supporters >= self.quorum",
             "",
         ),
         test_each_view_in_vain_gets_twice_the_time_once_a_quorum_has_left_for_it,

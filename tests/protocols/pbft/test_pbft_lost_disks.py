@@ -24,9 +24,9 @@ LOST = Settings(
 @pytest.fixture
 def seen(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """Count disks that are lost, and replicas that take part again."""
-    monkeypatch.setattr(lost_disk_recovery, "VIEW_TICKS", 3)
+    monkeypatch.setattr(lost_disk_recovery, "MIN_VIEW_TICKS", 3)
     counts = Counter[str]()
-    lose, remember = Simulation.lose_disk, PbftReplica.remember
+    lose, remember = Simulation.lose_disk, PbftReplica.finish_recovery_if_ready
 
     def losing(self: Any, host: Any) -> None:
         counts["lost"] += 1
@@ -38,7 +38,7 @@ def seen(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
         counts["rejoined"] += before and not self.forgotten
 
     monkeypatch.setattr(Simulation, "lose_disk", losing)
-    monkeypatch.setattr(PbftReplica, "remember", remembering)
+    monkeypatch.setattr(PbftReplica, "finish_recovery_if_ready", remembering)
     return counts
 
 
@@ -112,7 +112,7 @@ def test_who_has_forgotten_learns_the_state_and_votes_from_the_next_view_on() ->
     world.deliver(*world.find(Proposal, to=4))
     assert not [f for kind in (Prepare, Commit, ViewChange) for f in world.find(kind, src=4)]
     world.settle()
-    world.tick(lost_disk_recovery.VIEW_TICKS)
+    world.tick(lost_disk_recovery.MIN_VIEW_TICKS)
     assert {(node.view, node.entered) for node in world.nodes.values()} == {(1, True)}
     assert not world.nodes[4].forgotten
     world.crash(3)  # so the others cannot do without n4
@@ -134,11 +134,11 @@ def test_a_view_is_late_enough_when_a_quorum_of_others_has_not_been_there() -> N
     node = PbftReplica(7, tuple(range(1, 8)), *lone(7))
     node.forgotten = True
     for id, view in enumerate((3, 4, 900, 4)):
-        node.views_told = node.views_told.set(id + 1, view)
+        node.view_reports = node.view_reports.set(id + 1, view)
     assert not node.may_enter(1000)  # too few
-    node.views_told = node.views_told.set(5, 4)
+    node.view_reports = node.view_reports.set(5, 4)
     assert not node.may_enter(900)
-    node.views_told = node.views_told.set(6, 2)
+    node.view_reports = node.view_reports.set(6, 2)
     assert not node.may_enter(4)
     assert node.may_enter(5)
 
@@ -170,7 +170,7 @@ def test_who_has_left_a_view_alone_is_joined_so_that_the_next_crash_stops_nobody
     world.step(4, lambda out: world.nodes[4].start_view_change(1, out))
     world.settle()
     assert [node.view for node in world.nodes.values()] == [0, 0, 0, 1]
-    world.tick(lost_disk_recovery.VIEW_TICKS)
+    world.tick(lost_disk_recovery.MIN_VIEW_TICKS)
     assert {(node.view, node.entered) for node in world.nodes.values()} == {(1, True)}
     world.crash(3)
     world.propose(1, "x")

@@ -153,7 +153,7 @@ def test_what_others_say_of_places_far_ahead_is_not_kept() -> None:
     cluster = world()
     for number in (4097, 1 << 40):
         cluster.deliver((3, 4, CatchUp((Committed(X, (Commit(0, number, digest(X), 3),)),))))
-    assert not cluster.nodes[4].claims
+    assert not cluster.nodes[4].commit_reports
 
 
 def test_a_checkpoint_is_stable_when_one_correct_replica_says_so() -> None:
@@ -184,7 +184,7 @@ def test_what_was_accepted_in_any_view_is_told_also_after_a_restart() -> None:
     cluster.deliver((1, 2, Proposal(PrePrepare(0, 1, digest(X), 1), X)))
     cluster.step(2, partial(cluster.nodes[2].start_view_change, 1))
     cluster.restart(2)
-    assert cluster.nodes[2].account().pre_prepared == ((1, ((digest(X), 0),)),)
+    assert cluster.nodes[2].unsigned_view_change().pre_prepared == ((1, ((digest(X), 0),)),)
 
 
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
@@ -369,7 +369,7 @@ def test_a_new_view_is_passed_on_by_those_who_have_entered_it() -> None:
 
 MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
     (
-        edited("A1 is left out", R.choose_one, "no_other >= self.quorum and ", ""),
+        edited("A1 is left out", R.choose_one, "unopposed >= self.quorum and ", ""),
         test_what_has_prepared_at_a_quorum_is_carried_on_whatever_a_liar_says,
     ),
     (
@@ -380,13 +380,15 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
         edited(
             "the null request goes where too few have seen nothing",
             R.decide,
-            "elif sum(proof is None for proof in said) < self.quorum:",
+            "elif sum(proof is None for proof in p_entries) < self.quorum:",
             "elif False:",
         ),
         test_the_null_request_goes_where_a_quorum_has_seen_nothing_prepare,
     ),
     (
-        edited("the VIEW-CHANGEs of f + 1 decide", R.decide, "len(whole) < self.quorum", "False"),
+        edited(
+            "the VIEW-CHANGEs of f + 1 decide", R.decide, "len(complete) < self.quorum", "False"
+        ),
         test_the_null_request_goes_where_a_quorum_has_seen_nothing_prepare,
     ),
     (
@@ -402,8 +404,8 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
         edited(
             "the highest checkpoint that anybody names is taken",
             R.decide,
-            "told[min(self.faults, len(asking))]",
-            "told[0]",
+            "low_marks[min(self.faults, len(asking))]",
+            "low_marks[0]",
         ),
         test_a_view_goes_on_from_a_checkpoint_that_one_correct_replica_calls_stable,
     ),
@@ -419,18 +421,18 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
     (
         edited(
             "one member's word makes a batch committed",
-            R.hear_committed,
-            "any(is_one_correct(alike, members) for members in believed)",
-            "alike",
+            R.record_commit_reports,
+            "any(is_weak_certificate(matching, group) for group in trusted_groups)",
+            "matching",
         ),
         test_a_batch_is_committed_when_one_correct_replica_says_so,
     ),
     (
         edited(
             "one member's word makes a checkpoint stable",
-            R.hear_stable,
-            "told[self.faults]",
-            "told[0]",
+            R.record_stable_report,
+            "low_marks[self.faults]",
+            "low_marks[0]",
         ),
         test_a_checkpoint_is_stable_when_one_correct_replica_says_so,
     ),
@@ -438,7 +440,7 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
         edited(
             "what has prepared is forgotten at one's own checkpoint",
             R.forget_prepared,
-            "min(self.low, told[self.quorum - 1])",
+            "min(self.low, low_marks[self.quorum - 1])",
             "self.low",
         ),
         test_what_has_prepared_is_kept_until_a_quorum_calls_it_stable,
@@ -453,8 +455,8 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
     (
         edited(
             "a view begins with VIEW-CHANGEs to another",
-            R.is_right,
-            "or any(each.view != offer.view for each in asking)",
+            R.is_valid_new_view,
+            "or any(each.view != offer.view for each in view_changes)",
             "",
         ),
         test_a_view_does_not_begin_with_what_was_said_on_the_way_to_another,
@@ -469,13 +471,15 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
         test_the_new_primary_waits_until_others_have_heard_the_same,
     ),
     (
-        replaced("the new primary says who has said what", is_heard=lambda self, message, by: True),
+        replaced(
+            "the new primary says who has said what", is_authentic=lambda self, message, by: True
+        ),
         test_a_backup_enters_a_view_only_by_what_others_vouch_for,
     ),
     (
         edited(
             "anybody may begin a view",
-            R.is_right,
+            R.is_valid_new_view,
             "or not (primary in saying or len(saying) > self.faults)",
             "",
         ),

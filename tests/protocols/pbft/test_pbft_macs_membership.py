@@ -29,11 +29,11 @@ from comitia.protocols.pbft.messages import (
     Succession,
     digest,
 )
-from comitia.protocols.pbft.state import VIEWS, WISH
+from comitia.protocols.pbft.state import MEMBERSHIP_PREFIX, VIEWS_PER_EPOCH
 from comitia.sim.mutants import Mutant, edited, replaced
 
 R = PbftReplica
-W = batch(WISH.decode() + "anything")
+W = batch(MEMBERSHIP_PREFIX.decode() + "anything")
 """It may change the members, as far as can be seen before it is executed."""
 
 
@@ -75,14 +75,18 @@ def voted(cluster: HandWorld, vote: Commit, *voters: NodeId, signed: bool = Fals
     """These tell n2 that `vote` is theirs."""
     for id in voters:
         own = Commit(vote.view, vote.sequence, vote.digest, id)
-        cluster.deliver((id, 2, replica(id).shown(own) if signed else own))
+        cluster.deliver((id, 2, replica(id).with_signature(own) if signed else own))
 
 
 def test_who_has_executed_the_end_of_a_configuration_shows_it_to_the_others() -> None:
     """n1 votes among the old members no more, and n4, who had helped it, is gone."""
     cluster = world()
     cluster.start(5)
-    cluster.elapse(lambda: 5 in cluster.nodes[2].guests and 5 in cluster.nodes[1].guests)
+    cluster.elapse(
+        lambda: (
+            5 in cluster.nodes[2].nonmember_progress and 5 in cluster.nodes[1].nonmember_progress
+        )
+    )
     change(cluster, (1, 2, 3, 5), asked=[1])
     cluster.crash(5)
     cluster.ask(2, Reconfigure(102, frozenset((1, 2, 3, 5))), settle=False)
@@ -126,10 +130,10 @@ def test_only_signed_votes_count_for_what_may_end_a_configuration() -> None:
 def test_who_was_away_believes_the_last_members_that_it_has_heard_of() -> None:
     cluster = world()
     node, now = cluster.nodes[4], Configuration(1, 9, (4, 5, 6, 7))
-    told = CatchUp((Committed(X, (Commit(VIEWS, 1, digest(X), 5),)),))
+    told = CatchUp((Committed(X, (Commit(VIEWS_PER_EPOCH, 1, digest(X), 5),)),))
     cluster.deliver((5, 4, told), (6, 4, told))
     assert node.executed.sequence == 0, "who are they?"
-    votes = tuple(replica(id).shown(Succession(now, id)) for id in (1, 2))
+    votes = tuple(replica(id).with_signature(Succession(now, id)) for id in (1, 2))
     cluster.deliver((2, 4, Lineage((votes,))))
     cluster.deliver((5, 4, told))
     assert node.executed.sequence == 0
@@ -144,25 +148,30 @@ def test_a_new_view_begins_among_new_members_with_what_they_have_accepted() -> N
     change(cluster, (1, 2, 3, 4), asked=[1, 5])
     node = cluster.nodes[2]
     cluster.elapse(lambda: node.configuration.epoch == 1)
-    assert node.is_account(node.account()), "it tells nothing of the members before"
+    assert node.is_well_formed(node.unsigned_view_change()), (
+        "it tells nothing of the members before"
+    )
     members.done(cluster, 1, 5)
     cluster.propose(2, "y")
     cluster.crash(1, 5)
     cluster.propose(3, "z")
     cluster.elapse(lambda: cluster.values(4) == ["x", "y", "z"])
-    assert {cluster.nodes[id].view for id in (2, 3, 4)} == {VIEWS + 1}
+    assert {cluster.nodes[id].view for id in (2, 3, 4)} == {VIEWS_PER_EPOCH + 1}
     assert not any(node.suspects for node in cluster.nodes.values())
 
 
 MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
     (
-        replaced("nobody can show how a configuration ended", may_end=lambda self, batch: False),
+        replaced(
+            "nobody can show how a configuration ended",
+            needs_signed_commits=lambda self, batch: False,
+        ),
         test_who_has_executed_the_end_of_a_configuration_shows_it_to_the_others,
     ),
     (
         edited(
             "a replica helps to end a configuration that it has not executed",
-            R.commit_to,
+            R.make_commit,
             "if chosen.sequence <= self.executed.sequence + 1 else None",
             "",
         ),
@@ -180,7 +189,7 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
     (
         replaced(
             "who was away believes only those that it knew",
-            believed=property(lambda self: ((self.members, self.keys),)),
+            trusted_configurations=property(lambda self: ((self.members, self.keys),)),
         ),
         test_who_was_away_believes_the_last_members_that_it_has_heard_of,
     ),

@@ -23,7 +23,7 @@ def test_a_null_request_too_early_loses_what_was_executed() -> None:
     mutant = edited(
         "the null request goes where too few have seen nothing",
         Impatient.decide,
-        "elif sum(proof is None for proof in said) < self.quorum:",
+        "elif sum(proof is None for proof in p_entries) < self.quorum:",
         "elif False:",
     )
     broken = type("Broken", (Impatient,), mutant.attributes)

@@ -22,7 +22,7 @@ from comitia.protocols.pbft.messages import (
     Wish,
     digest,
 )
-from comitia.protocols.pbft.state import VIEWS, WISH
+from comitia.protocols.pbft.state import MEMBERSHIP_PREFIX, VIEWS_PER_EPOCH
 
 
 def world(size: int = 4, **options: Any) -> HandWorld:
@@ -112,7 +112,7 @@ def test_who_is_removed_has_no_vote_and_is_told_so() -> None:
     cluster.propose(1, "y", settle=False)
     cluster.crash(2, 3)  # with n5 there would be a quorum of three
     removed = cluster.nodes[5]
-    vote = removed.signed(Commit(VIEWS, cluster.nodes[1].last, b"", 5))
+    vote = removed.signed(Commit(VIEWS_PER_EPOCH, cluster.nodes[1].last_assigned, b"", 5))
     assert not cluster.nodes[1].is_signed(vote)
     cluster.elapse(lambda: cluster.time_ms > 2_000)
     assert cluster.values(1) == []
@@ -159,16 +159,16 @@ def test_what_old_members_have_committed_behind_the_end_is_void() -> None:
     node = cluster.nodes[4]
     end = node.configuration.since
     old = [PROTOCOL.make(id, (1, 2, 3, 4)) for id in (1, 2, 3, 4)]
-    void = Committed((), tuple(o.shown(Commit(0, end + 1, digest(()), o.id)) for o in old))
+    void = Committed((), tuple(o.with_signature(Commit(0, end + 1, digest(()), o.id)) for o in old))
     assert old[0].is_committed(void)
     assert not node.is_committed(void)
-    new = tuple(o.shown(Commit(VIEWS, end + 1, digest(()), o.id)) for o in old)
+    new = tuple(o.with_signature(Commit(VIEWS_PER_EPOCH, end + 1, digest(()), o.id)) for o in old)
     assert node.is_committed(Committed((), new))
     # Nor has it prepared, in what a Byzantine node reports in a view change.
-    for view, proves in ((0, False), (VIEWS, True)):
+    for view, proves in ((0, False), (VIEWS_PER_EPOCH, True)):
         place = view, end + 1, digest(())
-        chosen = old[0].shown(PrePrepare(*place, node.primary_of(view)))
-        prepares = tuple(o.shown(Prepare(*place, o.id)) for o in old[1:])
+        chosen = old[0].with_signature(PrePrepare(*place, node.primary_of(view)))
+        prepares = tuple(o.with_signature(Prepare(*place, o.id)) for o in old[1:])
         assert node.is_prepared(Prepared(chosen, (), prepares)) is proves
 
 
@@ -184,10 +184,10 @@ def test_who_was_away_during_changes_learns_of_them_in_order() -> None:
     cluster.propose(1, "x")
     cluster.heal()
     cluster.elapse(lambda: cluster.values(4) == ["x"])
-    assert cluster.nodes[4].view // VIEWS == 2
+    assert cluster.nodes[4].view // VIEWS_PER_EPOCH == 2
     cluster.restart(4)
     assert cluster.nodes[4].members == (1, 2, 3, 4)
-    assert cluster.nodes[4].view // VIEWS == 2
+    assert cluster.nodes[4].view // VIEWS_PER_EPOCH == 2
 
 
 @pytest.mark.slow
@@ -205,9 +205,9 @@ def test_requests_that_wait_when_members_change_are_ordered_by_the_new_ones() ->
 def test_a_client_cannot_choose_the_members() -> None:
     cluster = world()
     node = cluster.nodes[1]
-    operation = WISH + b"anything"
-    assert not node.may_ask(PROTOCOL.codec and _request(-1, operation))
-    assert node.may_ask(_request(2, operation))
+    operation = MEMBERSHIP_PREFIX + b"anything"
+    assert not node.is_permitted(PROTOCOL.codec and _request(-1, operation))
+    assert node.is_permitted(_request(2, operation))
     cluster.propose(1, operation.decode())
     assert "may not ask" in cluster.refusals[0][2]
 
@@ -224,9 +224,9 @@ def test_a_member_with_a_new_key_is_believed_by_it_alone() -> None:
     old = cluster.nodes[2].keys
     change(cluster, range(1, 5), asked=[1, 3], keys=((2, b"new"),))
     cluster.elapse(lambda: cluster.nodes[1].configuration.epoch == 1)
-    vote = PrePrepare(VIEWS, 9, b"", 2)
-    stolen = PROTOCOL.make(2, (1, 2, 3, 4), keys=old).shown(vote)
-    fresh = PROTOCOL.make(2, (1, 2, 3, 4), keys=type(old)(2, b"new")).shown(vote)
+    vote = PrePrepare(VIEWS_PER_EPOCH, 9, b"", 2)
+    stolen = PROTOCOL.make(2, (1, 2, 3, 4), keys=old).with_signature(vote)
+    fresh = PROTOCOL.make(2, (1, 2, 3, 4), keys=type(old)(2, b"new")).with_signature(vote)
     for id in (1, 3, 4):
         assert not cluster.nodes[id].is_signed(stolen)
         assert cluster.nodes[id].is_signed(fresh)
@@ -236,7 +236,7 @@ def test_nonsense_in_the_place_of_a_wish_changes_nothing() -> None:
     cluster = world()
     for id in (1, 2, 3):
         node = cluster.nodes[id]
-        cluster.step(id, lambda out, node=node: node.ask_for(WISH + b"\x93"))
+        cluster.step(id, lambda out, node=node: node.submit_operation(MEMBERSHIP_PREFIX + b"\x93"))
     cluster.settle()
     assert all(node.configuration.epoch == 0 for node in cluster.nodes.values())
     assert Wish(0).members == ()
@@ -262,7 +262,7 @@ def test_who_was_away_while_most_others_were_replaced_learns_whom_to_believe() -
     assert members == [3, 4, 5, 6]
     cluster.propose(3, "x")
     for id in (3, 5, 6):
-        cluster.compact(id, cluster.nodes[id].kept[-1].slot)
+        cluster.compact(id, cluster.nodes[id].requested_snapshots[-1].slot)
     cluster.crash(1, 2)
     cluster.heal()
     cluster.elapse(lambda: cluster.values(4)[-1:] == ["x"])

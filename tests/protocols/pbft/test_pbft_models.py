@@ -100,12 +100,12 @@ class Restless(Impatient):
     def start_view_change(self, view: int, out: Out) -> None:
         super().start_view_change(view, out)
         if view < 2:
-            out.set_timer("view-change", after=self.patience())
+            out.set_timer("view-change", after=self.view_change_timeout())
 
     def enter(self, stable: Stable, *more: Any) -> None:
         super().enter(stable, *more)
         if self.view < 2:
-            more[-1].set_timer("view-change", after=self.patience())
+            more[-1].set_timer("view-change", after=self.view_change_timeout())
 
 
 def overtaken(replica: type[Bounded] = Restless) -> Model:
@@ -251,7 +251,7 @@ def test_one_liar_breaks_nothing_in_any_order(model: Callable[[], Model], states
             edited(
                 "a PREPARE of the primary counts beside its PRE-PREPARE",
                 Bounded.check,
-                "if vote.replica != chosen.replica",
+                "if vote.replica != pre_prepare.replica",
                 "",
             ),
             5,
@@ -268,8 +268,8 @@ def test_one_liar_breaks_nothing_in_any_order(model: Callable[[], Model], states
             edited(
                 "of two batches that have prepared the first is chosen, not that of the later view",
                 Restless.choose,
-                "known is None or proof.pre_prepare.view > known.pre_prepare.view",
-                "known is None",
+                "best is None or proof.pre_prepare.view > best.pre_prepare.view",
+                "best is None",
             ),
             10,
         ),

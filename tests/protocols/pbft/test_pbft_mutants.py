@@ -95,7 +95,7 @@ CASES: list[tuple[Mutant, Settings]] = [
         edited(
             "a second PRE-PREPARE replaces the first",
             R.on_pre_prepare,
-            "and chosen.sequence not in self.accepted",
+            "and pre_prepare.sequence not in self.accepted",
             "",
         ),
         lying("both"),
@@ -104,7 +104,7 @@ CASES: list[tuple[Mutant, Settings]] = [
         edited(
             "the batch is not held against its digest",
             R.on_pre_prepare,
-            "and digest(message.batch) == chosen.digest",
+            "and digest(message.batch) == pre_prepare.digest",
             "",
         ),
         lying("wrong-digest"),
@@ -136,8 +136,8 @@ CASES: list[tuple[Mutant, Settings]] = [
         edited(
             "a view begins with the VIEW-CHANGEs of f + 1",
             R.begin_view,
-            "if len(asking) < self.quorum:",
-            "if len(asking) < self.faults + 1:",
+            "if len(view_changes) < self.quorum:",
+            "if len(view_changes) < self.faults + 1:",
         ),
         CHANGES,
     ),
@@ -166,9 +166,9 @@ CASES: list[tuple[Mutant, Settings]] = [
     (
         edited(
             "the timer starts anew whenever anything is executed",
-            R.be_patient,
-            "if self.awaited is not None and self.awaited in self.waiting:",
-            "if self.awaited is not None and self.failures:",
+            R.update_view_change_timer,
+            "if self.timed_request is not None and self.timed_request in self.waiting:",
+            "if self.timed_request is not None and self.consecutive_view_changes:",
         ),
         lying("censor"),
     ),
@@ -185,8 +185,8 @@ CASES: list[tuple[Mutant, Settings]] = [
         edited(
             "one member's wish is enough to change all members",
             R.with_wishes,
-            "alike > self.faults",
-            "alike > 0",
+            "supporters > self.faults",
+            "supporters > 0",
         ),
         lying("usurp"),
     ),
@@ -204,7 +204,12 @@ CASES: list[tuple[Mutant, Settings]] = [
         EARLY,
     ),
     (
-        edited("what was executed early is never taken back", R.confirm, "out.roll_back()", "pass"),
+        edited(
+            "what was executed early is never taken back",
+            R.resolve_tentative,
+            "out.roll_back()",
+            "pass",
+        ),
         EARLY,
     ),
 ]
@@ -261,8 +266,8 @@ BY_RULE = [
         edited(
             "of two batches that prepared the one of the older view is chosen",
             R.choose,
-            "proof.pre_prepare.view > known.pre_prepare.view",
-            "proof.pre_prepare.view < known.pre_prepare.view",
+            "proof.pre_prepare.view > best.pre_prepare.view",
+            "proof.pre_prepare.view < best.pre_prepare.view",
         ),
         rules.test_the_value_of_the_latest_view_is_chosen_and_the_null_request_where_there_is_none,
     ),
@@ -280,14 +285,14 @@ BY_RULE = [
             "the PRE-PREPAREs of a new view are believed",
             R.on_new_view,
             "(each.view, each.sequence, each.digest, each.replica)",
-            "(one.view, one.sequence, one.digest, one.replica)",
+            "(wanted.view, wanted.sequence, wanted.digest, wanted.replica)",
         ),
         rules.test_a_backup_enters_a_view_only_with_what_follows_from_the_view_changes,
     ),
     (
         edited(
             "only the primary hears of a request",
-            R.remind,
+            R.resend_requests,
             "out.broadcast(self.others, request)",
             "out.send(self.leader or self.id, request)",
         ),
@@ -296,7 +301,7 @@ BY_RULE = [
     (
         edited(
             "nobody follows f + 1 others into a later view",
-            R.follow_others,
+            R.join_view_change,
             "if len(higher) > self.faults:",
             "if False:",
         ),
@@ -322,7 +327,7 @@ BY_RULE = [
         edited(
             "wishes for different members are added up",
             R.with_wishes,
-            "wished == what",
+            "requested == wish_digest",
             "True",
         ),
         members.test_wishes_for_different_members_are_not_added_up,
@@ -331,7 +336,7 @@ BY_RULE = [
         edited(
             LONG,
             R.on_members_timer,
-            "if wished.members and self.has_wished(wished):",
+            "if requested.members and self.has_wished(requested):",
             "if False:",
         ),
         members.test_one_member_alone_changes_nothing_and_takes_its_wish_back,
@@ -340,7 +345,7 @@ BY_RULE = [
         edited(
             "one signature is enough to name the next members",
             R.is_succession,
-            "> (len(members) - 1) // 3",
+            "> max_faulty(len(members))",
             "> 0",
         ),
         members.test_a_lineage_takes_f_plus_one_signatures_of_the_members_of_before,
@@ -358,7 +363,7 @@ BY_RULE = [
         edited(
             "a key that was replaced is still believed",
             R.adopt,
-            "self.keys = self.first_keys.knowing(now.keys)",
+            "self.keys = self.initial_keys.knowing(current.keys)",
             "pass",
         ),
         members.test_a_member_with_a_new_key_is_believed_by_it_alone,
@@ -367,8 +372,8 @@ BY_RULE = [
         edited(
             "a batch is executed early that was accepted, and has not prepared",
             R.execute_tentatively,
-            "self.prepared.get(number)",
-            "self.accepted.get(number)",
+            "self.prepared.get(sequence)",
+            "self.accepted.get(sequence)",
         ),
         tentative.test_a_batch_is_executed_once_it_has_prepared_and_all_before_it_are_committed,
     ),
@@ -376,8 +381,8 @@ BY_RULE = [
         edited(
             "tentative replies do not name the view",
             R.execute_tentatively,
-            "chosen.view, number)",
-            "0, number)",
+            "pre_prepare.view, sequence)",
+            "0, sequence)",
         ),
         tentative.test_a_vote_names_the_view_in_which_the_batch_has_prepared,
     ),

@@ -31,7 +31,7 @@ from comitia.protocols.pbft.messages import (
     digest,
 )
 from comitia.protocols.pbft.state import CLIENT_WINDOW, LARGEST_BATCH, execute, is_new
-from comitia.protocols.pbft.state_transfer import proved_by
+from comitia.protocols.pbft.state_transfer import snapshot_digest
 
 
 def world(size: int = 4, **options: Any) -> HandWorld:
@@ -152,7 +152,7 @@ def test_a_replica_that_lags_drops_no_batch_that_a_correct_primary_orders() -> N
     cluster.isolate(1)
     for number in range(6):
         cluster.propose(1, str(number))
-    assert primary.last == primary.low + 4
+    assert primary.last_assigned == primary.low + 4
 
 
 @pytest.mark.slow
@@ -807,7 +807,7 @@ def test_options_that_do_not_go_together_are_refused(options: dict[str, int]) ->
 def test_a_snapshot_is_expected_only_ahead_and_with_the_signatures_of_f_plus_one() -> None:
     node = replica()
     ahead = Executed(sequence=5, slot=5)
-    of = proved_by(ahead, b"root")
+    of = snapshot_digest(ahead, b"root")
     proof = votes_for(Saved, 5, of, 1, 3)
     assert node.expected(1, State(ahead, proof, b"root")) == b"root"
     assert [s for s in (4, 5, 6) if node.describes(State(ahead, proof, b"root"), s)] == [5]

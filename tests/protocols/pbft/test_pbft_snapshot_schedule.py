@@ -8,7 +8,7 @@ import pytest
 from hand_world import HandWorld
 
 from comitia.protocols.pbft import PROTOCOL
-from comitia.protocols.pbft.snapshot_schedule import WAIT, Moments
+from comitia.protocols.pbft.snapshot_schedule import MAX_PROOF_WAIT, SnapshotSchedule
 
 
 class Hosts:
@@ -37,7 +37,7 @@ class Hosts:
         if slot and self.batches >= until:
             del self.writing[id]
             self.cluster.compact(id, slot)
-        kept = self.cluster.nodes[id].kept
+        kept = self.cluster.nodes[id].requested_snapshots
         if id not in self.writing and kept and kept[-1].slot == self.batches:
             self.writing[id] = self.batches, self.batches + self.speeds[id]
 
@@ -45,7 +45,7 @@ class Hosts:
         """What it was writing is lost; it begins with what it is told to keep at its start."""
         self.writing.pop(id, None)
         self.cluster.restart(id)
-        if kept := self.cluster.nodes[id].kept:
+        if kept := self.cluster.nodes[id].requested_snapshots:
             assert len(kept) == 1, "its host has time for one"
             self.writing[id] = kept[0].slot, self.batches + self.speeds[id]
 
@@ -80,10 +80,10 @@ def test_the_log_ends_of_who_is_restarted_again_and_again() -> None:
     hosts.cluster.elapse(lambda: bool(node.proof) and node.snapshot > before)
 
 
-def passed(last: int, step: int = 1, share: int = 1) -> Moments:
-    moments = Moments(share=share)
+def passed(last: int, step: int = 1, share: int = 1) -> SnapshotSchedule:
+    moments = SnapshotSchedule(stride=share)
     for slot in range(step, last + 1, step):
-        moments = moments.then(slot - step, slot)
+        moments = moments.with_due_slot(slot - step, slot)
     return moments
 
 
@@ -94,7 +94,7 @@ def test_who_has_time_for_less_takes_what_others_take_as_well() -> None:
             {
                 slot
                 for slot in range(step, 300 * step, step)
-                if passed(slot, step, share).is_taken(0)
+                if passed(slot, step, share).should_take(0)
             }
             for share in (1, 2, 3, 5, 8, 16)
         ]
@@ -103,7 +103,7 @@ def test_who_has_time_for_less_takes_what_others_take_as_well() -> None:
 
 
 def test_a_snapshot_that_others_may_still_write_is_replaced_by_what_counts_more() -> None:
-    assert not passed(13).is_taken(8)
-    assert passed(16).is_taken(8)
-    assert not passed(256 + WAIT - 1).is_taken(256)
-    assert passed(256 + WAIT + 1).is_taken(256), "they had their time"
+    assert not passed(13).should_take(8)
+    assert passed(16).should_take(8)
+    assert not passed(256 + MAX_PROOF_WAIT - 1).should_take(256)
+    assert passed(256 + MAX_PROOF_WAIT + 1).should_take(256), "they had their time"

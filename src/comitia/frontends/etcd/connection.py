@@ -221,8 +221,9 @@ class EtcdConnection(ClientConnection):
     def pause_writing(self) -> None:
         super().pause_writing()
         self.write_paused = True
-        if self._http and self._http.multiplexed and not (self.closing or self._ended):
-            self._choked = False  # renewals and cancellations must not wait for large responses
+        if self._http and self._http.multiplexed and not (self.closing or self._input_ended):
+            # renewals and cancellations must not wait for large responses
+            self._write_blocked = False
 
     def resume_writing(self) -> None:
         self.write_paused = False
@@ -364,7 +365,7 @@ class EtcdConnection(ClientConnection):
         if self._http is not None:
             self._http.flush()
         if self.write_paused:
-            self._choked = self._choked or super().unread > MAX_BUFFERED_BYTES
+            self._write_blocked = self._write_blocked or super().unread > MAX_BUFFERED_BYTES
         if self.blocked:
             for call in [call for call in self.blocked if not call.congested]:
                 self.blocked.pop(call)()
@@ -379,7 +380,7 @@ class EtcdConnection(ClientConnection):
 
         Request timeouts do not run meanwhile, because the delay is not the client's fault.
         """
-        return self._kept > 0
+        return self._backlog_bytes > 0
 
     def check_at(self, time_s: float) -> None:
         """Schedule the connection's timeout check for `time_s`, unless one is due earlier."""
@@ -421,5 +422,5 @@ class EtcdConnection(ClientConnection):
             call.end(errors.STOPPED)
         for call in list(self._held):
             call.end(NOT_SENT)
-        self.busy, self._choked = self.pending > 0, self.write_paused
+        self.busy, self._write_blocked = self.pending > 0, self.write_paused
         self.flush()

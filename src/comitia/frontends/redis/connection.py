@@ -116,7 +116,7 @@ class RedisConnection(ClientState):
 
     @property
     def unfinished(self) -> int:
-        return self._kept + self._begun + self.transaction.size
+        return self._backlog_bytes + self._begun + self.transaction.size
 
     @property
     def unread(self) -> int:
@@ -127,7 +127,7 @@ class RedisConnection(ClientState):
         return self.user is not None
 
     def flush(self) -> None:
-        if self._replies and not self._choked and self._refusing is None:
+        if self._replies and not self._write_blocked and self._refusing is None:
             replies, self._replies = list(self._replies), deque()
             self._write(replies)
             self._held = self._held and sum(
@@ -247,7 +247,7 @@ class RedisConnection(ClientState):
             return
         if type(replies) is FailedOutcomes:
             self._refuse(replies_of(replies), replies.behind)
-        elif self._choked or len(replies) > REPLIES_PER_CHUNK:
+        elif self._write_blocked or len(replies) > REPLIES_PER_CHUNK:
             self._write(replies)
         elif USED and (joined := native.join(replies, self.version)) is not None:
             self._transport.write(joined)
@@ -257,7 +257,7 @@ class RedisConnection(ClientState):
         else:
             self._write(replies)
         unfinished = not self._packed and (self._commands or self._requests.error)
-        if unfinished or self._kept or self._ended or self.closing:
+        if unfinished or self._backlog_bytes or self._input_ended or self.closing:
             self.proceed()
 
     def _write(self, replies: Sequence[Reply]) -> None:
@@ -272,7 +272,7 @@ class RedisConnection(ClientState):
         pieces: list[bytes] = []
         size = position = 0
         while position < len(replies):
-            if self._choked:
+            if self._write_blocked:
                 self._replies.extend(replies[position:])
                 break
             piece = replies[position : position + REPLIES_PER_CHUNK]
@@ -283,7 +283,7 @@ class RedisConnection(ClientState):
             pieces.append(joined)
             size, position = size + len(joined), position + len(piece)
             if size > WRITE_BYTES and self._transport is not None:
-                self._transport.write(b"".join(pieces))  # may set `_choked`
+                self._transport.write(b"".join(pieces))  # may set `_write_blocked`
                 pieces, size = [], 0
                 if position < len(replies):
                     self.defer()
@@ -293,7 +293,7 @@ class RedisConnection(ClientState):
     def push(self, messages: bytes) -> None:
         if self._transport is None or not (self._replies or self._refusing is not None):
             super().push(messages)
-        elif self._held + self._transport.get_write_buffer_size() > connection.UNREAD:
+        elif self._held + self._transport.get_write_buffer_size() > connection.MAX_UNREAD_BYTES:
             self._transport.abort()
         else:  # behind the replies that the client has yet to read
             self._held += len(messages)
@@ -391,7 +391,7 @@ class RedisConnection(ClientState):
         elif now_s - self._refused_s < ABORT_TIMEOUT_S:
             asyncio.get_running_loop().call_later(SILENCE_S / 5, self._send_refusals)
         else:
-            self._cut = True  # more is on its way
+            self._input_dropped = True  # more is on its way
             self.finish()
 
     def _end_refusing(self) -> None:
@@ -406,6 +406,6 @@ class RedisConnection(ClientState):
         self.server.subscriptions.leave(self)  # its user may have lost the right to them
         super().finish()
 
-    def _hang_up(self) -> None:
+    def _flush_and_close(self) -> None:
         self._end_refusing()
-        super()._hang_up()
+        super()._flush_and_close()

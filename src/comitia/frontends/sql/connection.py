@@ -39,7 +39,7 @@ class SqlConnection(ClientConnection):
     @property
     def writable(self) -> bool:
         """Whether the client reads its responses."""
-        return not self._choked
+        return not self._write_blocked
 
     def take(self, data: bytes) -> None:
         if self._session is None:

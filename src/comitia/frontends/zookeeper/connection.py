@@ -56,7 +56,7 @@ from comitia.machines.zookeeper.wire_records import (
 )
 from comitia.machines.zookeeper.writes import WORDS
 from comitia.service.backend import ignore_replies
-from comitia.service.connection import BUDGETED_BYTES, MAX_PIPELINED, UNREAD
+from comitia.service.connection import BUDGETED_BYTES, MAX_PIPELINED, MAX_UNREAD_BYTES
 from comitia.service.outcome import FailedOutcomes
 from comitia.system import random, time
 from comitia.system.logging import Logger
@@ -74,7 +74,7 @@ FLUSH_BYTES: Final = 256 << 10
 """Replies are flushed at this many bytes; no more are produced until the client reads."""
 MAX_INTERLEAVED_READS: Final = 32
 """The most reads among writes that go to the log together.  Their replies bypass backpressure, so
-the limit is lower if they could exceed `UNREAD` bytes.
+the limit is lower if they could exceed `MAX_UNREAD_BYTES` bytes.
 """
 CLEANUP_POLL_S: Final = 0.05
 """How often a member checks whether the ephemeral nodes of an ended session are gone."""
@@ -318,7 +318,7 @@ class ZooKeeperConnection(ClientSession):
 
     def _disconnect(self, reason: str) -> None:
         log.warning("ZooKeeper client disconnected", client=self.address, reason=reason)
-        self._cut = True
+        self._input_dropped = True
         self.finish()
 
     # -- requests --
@@ -371,11 +371,11 @@ class ZooKeeperConnection(ClientSession):
             self._write(WORDS[operation], request, prompt)
         return True
 
-    def _keep(self, data: bytes) -> None:
+    def _buffer_input(self, data: bytes) -> None:
         if self.session and self.admitted and self.last_s > self._renew_s:
             # Its ping is stuck behind a long reply.
             self.server.renewals.request(self, urgent=False)
-        super()._keep(data)
+        super()._buffer_input(data)
 
     def resume(self) -> bool:
         if not (self._requests or self._frames.fault):
@@ -389,7 +389,7 @@ class ZooKeeperConnection(ClientSession):
 
     @property
     def unfinished(self) -> int:
-        return self._kept + self._frames.pending
+        return self._backlog_bytes + self._frames.pending
 
     @property
     def unread(self) -> int:
@@ -467,7 +467,7 @@ class ZooKeeperConnection(ClientSession):
             self.busy = False
             self.server.latency.add(now_s - self.last_s)
             self.write(frame)
-        if not self.busy and (self._kept or self._ended):
+        if not self.busy and (self._backlog_bytes or self._input_ended):
             self.proceed()
 
     def _may_wait_for_election(self) -> bool:
@@ -500,7 +500,10 @@ class ZooKeeperConnection(ClientSession):
                 continue
             reads += 1
             largest = self.server.backend.settings.zookeeper_max_request_bytes
-            if reads > min(MAX_INTERLEAVED_READS, UNREAD // largest) or operation not in _SHORT:
+            if (
+                reads > min(MAX_INTERLEAVED_READS, MAX_UNREAD_BYTES // largest)
+                or operation not in _SHORT
+            ):
                 return
 
     def _next_sender(self, prompt: bool) -> bytes:

@@ -44,7 +44,7 @@ from comitia.protocols.pbft.models import normal, succession, view_change
 from comitia.protocols.pbft.options import UNIFORMITY, Options
 from comitia.protocols.pbft.pbft import PbftReplica
 from comitia.protocols.pbft.specification import SPECIFICATION
-from comitia.protocols.pbft.state import Permits, anything
+from comitia.protocols.pbft.state import Permits, permit_all
 from comitia.protocols.pbft.status_view import LOOK, view
 
 
@@ -52,7 +52,7 @@ def make(
     id: NodeId,
     voters: tuple[NodeId, ...],
     keys: Keys | None = None,
-    permits: Permits = anything,
+    permits: Permits = permit_all,
     **options: object,
 ) -> PbftReplica:
     """Return a fresh replica that signs with `keys` and executes permitted operations (`Permits`);
@@ -61,9 +61,9 @@ def make(
     Without keys the replica is fit only for simulations.  Raises TypeError for an unknown option,
     ValueError for options that do not work together.
     """
-    chosen = Options(**options)  # type: ignore[arg-type]
-    chosen.check()
-    return PbftReplica(id, voters, keys or Symbolic(id), chosen, permits)
+    replica_options = Options(**options)  # type: ignore[arg-type]
+    replica_options.check()
+    return PbftReplica(id, voters, keys or Symbolic(id), replica_options, permits)
 
 
 def lie(
@@ -78,8 +78,8 @@ def lie(
     """Return a Byzantine replica for simulations, which runs `attacks` in collusion with the
     Byzantine replicas whose ids are in `liars`.
     """
-    chosen = Options(**options)  # type: ignore[arg-type]
-    return make_liar(id, voters, keys or Symbolic(id), chosen, liars, seed, attacks)
+    replica_options = Options(**options)  # type: ignore[arg-type]
+    return make_liar(id, voters, keys or Symbolic(id), replica_options, liars, seed, attacks)
 
 
 PROTOCOL = Protocol(

@@ -27,6 +27,7 @@ clients' commands.
 
 from __future__ import annotations
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import Map, NodeId, Out, replace
 from comitia.protocols.pbft.messages import (
     Batch,
@@ -41,17 +42,18 @@ from comitia.protocols.pbft.messages import (
     digest,
 )
 from comitia.protocols.pbft.section import Section
-from comitia.protocols.pbft.state import WISH, above
+from comitia.protocols.pbft.state import MEMBERSHIP_PREFIX, above, max_faulty
 
-AHEAD = 1 << 12
+MAX_REPORTS_AHEAD = 1 << 12
 """How far beyond its last executed batch a replica records the reports of others."""
 
 
-def is_one_correct(ids: set[NodeId], members: tuple[NodeId, ...]) -> bool:
+def is_weak_certificate(ids: set[NodeId], members: tuple[NodeId, ...]) -> bool:
     """Are f + 1 of `members` among `ids`, so that at least one of them is correct?"""
-    return len(ids.intersection(members)) > (len(members) - 1) // 3
+    return len(ids.intersection(members)) > max_faulty(len(members))
 
 
+@old_members("commit_next", "commit_to", "hear_committed", "hear_stable", "may_end", "vote_again")
 class Authenticators(Section):
     """Lets replicas work with MACs instead of signatures.  A MAC proves nothing to a third party,
     so a replica believes a claim when f + 1 replicas make it.
@@ -59,89 +61,97 @@ class Authenticators(Section):
 
     # Which batches are committed.
 
-    def hear_committed(self, src: NodeId, message: CatchUp, out: Out) -> None:
+    def record_commit_reports(self, src: NodeId, message: CatchUp, out: Out) -> None:
         """Execute the batches in a `CatchUp` that f + 1 replicas have reported as committed, or
         that come with a commit certificate.
         """
-        now, believed = self.executed.sequence, [members for members, _ in self.believed]
+        last_executed = self.executed.sequence
+        trusted_groups = [members for members, _ in self.trusted_configurations]
         for committed in message.committed:
-            number = committed.commits[0].sequence if committed.commits else 0
-            is_next = number == self.executed.sequence + 1
+            sequence = committed.commits[0].sequence if committed.commits else 0
+            is_next = sequence == self.executed.sequence + 1
             if is_next and self.is_committed(committed):
-                self.perform(committed, out)
+                self.execute_batch(committed, out)
                 continue
-            if not any(src in members for members in believed) or not now < number <= now + AHEAD:
+            if (
+                not any(src in members for members in trusted_groups)
+                or not last_executed < sequence <= last_executed + MAX_REPORTS_AHEAD
+            ):
                 continue
-            of = digest(committed.batch)
-            claims = self.claims.get(number, Map()).set(src, of)
-            self.claims = self.claims.set(number, claims)
-            alike = {id for id, said in claims.items() if said == of}
-            if is_next and any(is_one_correct(alike, members) for members in believed):
-                own = Commit(self.view, number, of, self.id)
-                self.perform(Committed(committed.batch, (own,)), out)
-        self.claims = above(self.claims, self.executed.sequence)
+            batch_digest = digest(committed.batch)
+            reports = self.commit_reports.get(sequence, Map()).set(src, batch_digest)
+            self.commit_reports = self.commit_reports.set(sequence, reports)
+            matching = {id for id, reported in reports.items() if reported == batch_digest}
+            if is_next and any(is_weak_certificate(matching, group) for group in trusted_groups):
+                own_commit = Commit(self.view, sequence, batch_digest, self.id)
+                self.execute_batch(Committed(committed.batch, (own_commit,)), out)
+        self.commit_reports = above(self.commit_reports, self.executed.sequence)
         self.execute_committed(out)
 
-    def vote_again(self, to: NodeId, message: Status, out: Out) -> None:
+    def resend_executed_votes(self, to: NodeId, message: Status, out: Out) -> None:
         """Help the stalled replica `to` by resending this replica's votes for the batches that are
         executed here but not at `to`.  Only batches after the stable checkpoint are covered.
 
         A replica can also catch up on a batch that f + 1 replicas report as executed.  The votes
         are needed when fewer than f + 1 have executed it.
         """
-        for number, proposal in self.accepted.items():
-            chosen = proposal.pre_prepare
-            if not message.executed < number <= self.executed.sequence:
+        for sequence, proposal in self.accepted.items():
+            pre_prepare = proposal.pre_prepare
+            if not message.executed < sequence <= self.executed.sequence:
                 continue
             if self.is_primary:
                 out.send(to, proposal)
             else:
-                out.send(to, Prepare(chosen.view, number, chosen.digest, self.id))
-            proof = self.prepared.get(number)
+                out.send(to, Prepare(pre_prepare.view, sequence, pre_prepare.digest, self.id))
+            proof = self.prepared.get(sequence)
             if proof is not None and proof.pre_prepare.view == self.view:
-                vote = self.commit_to(chosen)
+                vote = self.make_commit(pre_prepare)
                 assert vote is not None, "it is executed here"
                 out.send(to, vote)
 
     # Batches that may change the members.
 
-    def may_end(self, batch: Batch) -> bool:
+    def needs_signed_commits(self, batch: Batch) -> bool:
         """Do the COMMITs for `batch` need signatures although replicas use MACs?  They do if it
         contains a request for a membership change, and so may end the current configuration.
         """
-        return self.by_macs and any(request.operation.startswith(WISH) for request in batch)
+        return self.by_macs and any(
+            request.operation.startswith(MEMBERSHIP_PREFIX) for request in batch
+        )
 
-    def commit_to(self, chosen: PrePrepare) -> Commit | None:
+    def make_commit(self, chosen: PrePrepare) -> Commit | None:
         """Return this replica's COMMIT for the prepared batch of the PRE-PREPARE `chosen`.
 
         Returns None if the COMMIT must be held back: the batch may change the membership, and
         earlier batches are not executed yet.
         """
         vote = Commit(chosen.view, chosen.sequence, chosen.digest, self.id)
-        if not self.may_end(self.accepted[chosen.sequence].batch):
+        if not self.needs_signed_commits(self.accepted[chosen.sequence].batch):
             return self.signed(vote)
-        return self.shown(vote) if chosen.sequence <= self.executed.sequence + 1 else None
+        return self.with_signature(vote) if chosen.sequence <= self.executed.sequence + 1 else None
 
-    def commit_next(self, out: Out) -> None:
+    def send_deferred_commit(self, out: Out) -> None:
         """Send the COMMIT for the next batch if it was held back.  With MACs, the COMMIT for a
         batch that may change the membership waits until all earlier batches are executed.
         """
         proof = self.prepared.get(self.executed.sequence + 1) if self.by_macs else None
         if proof is None or not self.entered or proof.pre_prepare.view != self.view:
             return
-        if self.may_end(proof.batch):
+        if self.needs_signed_commits(proof.batch):
             self.send_commit(proof.pre_prepare, out)
 
     # Which checkpoints are stable.
 
-    def hear_stable(self, src: NodeId, message: Status, out: Out) -> None:
+    def record_stable_report(self, src: NodeId, message: Status, out: Out) -> None:
         """Record the stable checkpoint that `src` reports in its STATUS.  Treat a checkpoint as
         stable here too once f + 1 other replicas report it or a later one.
         """
-        self.lows = self.lows.set(src, max(message.stable, self.lows.get(src, 0)))
-        told = sorted((self.lows.get(id, 0) for id in self.others), reverse=True)
-        if len(told) > self.faults:
-            self.stabilise(self.stable_at(min(told[self.faults], self.executed.sequence)))
+        self.stable_reports = self.stable_reports.set(
+            src, max(message.stable, self.stable_reports.get(src, 0))
+        )
+        low_marks = sorted((self.stable_reports.get(id, 0) for id in self.others), reverse=True)
+        if len(low_marks) > self.faults:
+            self.stabilise(self.stable_at(min(low_marks[self.faults], self.executed.sequence)))
         self.forget_prepared()
         votes = self.checkpoint.proof
         if votes and votes[0].digest and 0 <= message.stable < self.low:
@@ -161,10 +171,12 @@ class Authenticators(Section):
         start from an earlier checkpoint, and a quorum must then report all batches prepared after
         that one (`view_change_macs.py`).
         """
-        told = sorted((self.low, *(self.lows.get(id, 0) for id in self.others)), reverse=True)
-        kept = min(self.low, told[self.quorum - 1])
-        if kept > self.kept_from:
-            self.keep_from(kept)
+        low_marks = sorted(
+            (self.low, *(self.stable_reports.get(id, 0) for id in self.others)), reverse=True
+        )
+        quorum_low = min(self.low, low_marks[self.quorum - 1])
+        if quorum_low > self.kept_from:
+            self.keep_from(quorum_low)
 
     def keep_from(self, sequence: int) -> None:
         """Discard the records of prepared and pre-prepared batches with sequence numbers up to

@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 from comitia.kernel import Message, NodeId, Out, Request, Slot, Timer, replace
 from comitia.protocols.pbft import byzantine_nodes_macs as unsigned
 from comitia.protocols.pbft.keys import Keys
-from comitia.protocols.pbft.membership import operation_of
+from comitia.protocols.pbft.membership import encode_wish
 from comitia.protocols.pbft.messages import (
     UNSIGNED,
     Batch,
@@ -36,15 +36,19 @@ from comitia.protocols.pbft.messages import (
 )
 from comitia.protocols.pbft.options import Options
 from comitia.protocols.pbft.pbft import PbftReplica
-from comitia.protocols.pbft.requests import LIFE_SHIFT
+from comitia.protocols.pbft.requests import COUNTER_BITS
 from comitia.protocols.pbft.state import LARGEST_BATCH
 
-TWIN: Final = "twin "
+TWIN_PREFIX: Final = "twin "
 """The prefix for the timer names of a twin, the second replica in the attack `twins`."""
-MEMORY: Final = 40
+MESSAGES_PER_ATTACK: Final = 100
+MAX_DELAYED: Final = 1000
+UNUSED_COUNTER: Final = 1 << 30
+"""A replica's genuine requests never reach this counter in a simulation."""
+REPLAY_BUFFER: Final = 40
 """How many received messages a Byzantine node keeps to replay them."""
 
-Said = Iterable[Message]
+Messages = Iterable[Message]
 
 
 class Liar(PbftReplica):
@@ -62,16 +66,16 @@ class Liar(PbftReplica):
     ) -> None:
         super().__init__(id, members, keys, options)
         self.liars, self.seed, self.attacks = liars, seed, attacks
-        self.draws = self.words = 0
-        self.heard: tuple[Message, ...] = ()
-        self.held: tuple[tuple[NodeId, Message], ...] = ()
+        self.draws = self.messages_sent = 0
+        self.received_messages: tuple[Message, ...] = ()
+        self.delayed_messages: tuple[tuple[NodeId, Message], ...] = ()
         self.twin: PbftReplica | None = None
 
     def fresh(self) -> PbftReplica:
         """Return a correct replica with the same key and an empty state."""
-        return PbftReplica(self.id, self.founders, self.first_keys, self.options)
+        return PbftReplica(self.id, self.founders, self.initial_keys, self.options)
 
-    def below(self, n: int) -> int:
+    def random_below(self, n: int) -> int:
         """Return a pseudo-random number from 0 to n - 1, derived from the seed."""
         self.draws += 1
         drawn = blake2b(b"%d/%d/%d" % (self.seed, self.id, self.draws), digest_size=4).digest()
@@ -80,7 +84,7 @@ class Liar(PbftReplica):
     @property
     def attack(self) -> str:
         """The current attack, which changes every hundred messages."""
-        turn = (self.seed + self.words // 100) % len(self.attacks)
+        turn = (self.seed + self.messages_sent // MESSAGES_PER_ATTACK) % len(self.attacks)
         return self.attacks[turn]
 
     def is_deceived(self, member: NodeId) -> bool:
@@ -94,44 +98,44 @@ class Liar(PbftReplica):
     # All events and messages of a Byzantine node pass through here.
 
     def on_start(self, out: Out) -> None:
-        super().on_start(Mouth(self, out))
+        super().on_start(AttackOutput(self, out))
 
     def on_message(self, src: NodeId, message: Message, out: Out) -> None:
         if src not in self.liars:
-            self.heard = (*self.heard[1 - MEMORY :], message)
+            self.received_messages = (*self.received_messages[1 - REPLAY_BUFFER :], message)
             self.assent(src, message, out)
         if self.twin is not None:
-            self.twin.on_message(src, message, Whisper(self, out))
+            self.twin.on_message(src, message, TwinOutput(self, out))
         censored = isinstance(message, ClientRequest) and message.client % 2 == self.seed % 2
         if censored and self.attack == "censor":
             return
-        super().on_message(src, message, Mouth(self, out))
+        super().on_message(src, message, AttackOutput(self, out))
 
     def on_timer(self, timer: Timer, out: Out) -> None:
         if timer == "lie":
-            held, self.held = self.held, ()
-            for to, message in held:
+            delayed, self.delayed_messages = self.delayed_messages, ()
+            for to, message in delayed:
                 out.send(to, message)
-        elif timer.startswith(TWIN):
+        elif timer.startswith(TWIN_PREFIX):
             if self.twin is not None:
-                self.twin.on_timer(timer.removeprefix(TWIN), Whisper(self, out))
+                self.twin.on_timer(timer.removeprefix(TWIN_PREFIX), TwinOutput(self, out))
         else:
-            super().on_timer(timer, Mouth(self, out))
+            super().on_timer(timer, AttackOutput(self, out))
 
     def on_request(self, request: Request, out: Out) -> None:
-        super().on_request(request, Mouth(self, out))
+        super().on_request(request, AttackOutput(self, out))
 
     def on_turn(self, out: Out) -> None:
-        if self.attack == "amnesia" and self.below(20) == 0:
+        if self.attack == "amnesia" and self.random_below(20) == 0:
             vars(self).update(vars(self.fresh()))
         if self.attack != "twins":
             self.twin = None
         elif self.twin is None:
             self.twin = self.fresh()
-            self.twin.on_start(Whisper(self, out))
+            self.twin.on_start(TwinOutput(self, out))
         if self.twin is not None:
-            self.twin.on_turn(Whisper(self, out))
-        super().on_turn(Mouth(self, out))
+            self.twin.on_turn(TwinOutput(self, out))
+        super().on_turn(AttackOutput(self, out))
 
     def assent(self, src: NodeId, message: Message, out: Out) -> None:
         """Send `src` votes for whichever batch its message names, even conflicting ones."""
@@ -139,25 +143,25 @@ class Liar(PbftReplica):
             return
         vote = message.pre_prepare if isinstance(message, Proposal) else message
         if isinstance(vote, Prepare | PrePrepare | Commit):
-            place = vote.view, vote.sequence, vote.digest, self.id
+            fields = vote.view, vote.sequence, vote.digest, self.id
             if self.id != self.primary_of(vote.view):
-                out.send(src, self.signed(Prepare(*place)))
-            out.send(src, self.signed(Commit(*place)))
+                out.send(src, self.signed(Prepare(*fields)))
+            out.send(src, self.signed(Commit(*fields)))
 
-    def other(self, batch: Batch) -> Batch:
+    def conflicting_batch(self, batch: Batch) -> Batch:
         """Return `batch` shortened or reversed: a conflicting batch whose requests still have valid
         client signatures.
         """
-        return batch[:-1] if self.below(2) or len(batch) < 2 else batch[::-1]
+        return batch[:-1] if self.random_below(2) or len(batch) < 2 else batch[::-1]
 
-    def propose(self, chosen: PrePrepare, batch: Batch) -> Proposal:
+    def propose(self, pre_prepare: PrePrepare, batch: Batch) -> Proposal:
         """Return a conflicting proposal: `batch` under the view and sequence number of the
-        PRE-PREPARE `chosen`.
+        PRE-PREPARE `pre_prepare`.
         """
-        return Proposal(self.signed(replace(chosen, digest=digest(batch))), batch)
+        return Proposal(self.signed(replace(pre_prepare, digest=digest(batch))), batch)
 
 
-class Mouth(Out):
+class AttackOutput(Out):
     """The output interface (`Out`) of a Byzantine node.  The node's current attack may alter or
     drop each message before it is sent.
     """
@@ -174,16 +178,16 @@ class Mouth(Out):
         if to == liar.id:
             self.out.send(to, message)
             return
-        liar.words += 1
-        for said in ATTACKS[liar.attack](liar, to, message):
-            self.out.send(to, said)
-        if liar.held:
-            late = liar.options.view_change_timeout_ms * 4 // 5
-            self.out.set_timer("lie", after=(late, late))
+        liar.messages_sent += 1
+        for rewritten in ATTACKS[liar.attack](liar, to, message):
+            self.out.send(to, rewritten)
+        if liar.delayed_messages:
+            delay_ms = liar.options.view_change_timeout_ms * 4 // 5
+            self.out.set_timer("lie", after=(delay_ms, delay_ms))
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
-        for said in ATTACKS[self.liar.attack](self.liar, to, message):
-            self.out.send_snapshot(to, said)
+        for rewritten in ATTACKS[self.liar.attack](self.liar, to, message):
+            self.out.send_snapshot(to, rewritten)
 
     def install(self, slot: Slot) -> None:
         self.out.install(slot)
@@ -207,7 +211,7 @@ class Mouth(Out):
         self.out.refuse(request, reason)
 
 
-class Whisper(Mouth):
+class TwinOutput(AttackOutput):
     """The output interface (`Out`) for the "twins" attack, in which a Byzantine node runs a second
     replica under the same identity.  That replica's messages reach only itself and the members that
     the attack deceives.
@@ -222,10 +226,10 @@ class Whisper(Mouth):
             self.out.send(to, message)
 
     def set_timer(self, timer: Timer, after: tuple[int, int]) -> None:
-        self.out.set_timer(TWIN + timer, after)
+        self.out.set_timer(TWIN_PREFIX + timer, after)
 
     def cancel_timer(self, timer: Timer) -> None:
-        self.out.cancel_timer(TWIN + timer)
+        self.out.cancel_timer(TWIN_PREFIX + timer)
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
         """Do nothing: the duplicate replica that a Byzantine node runs in the "twins" attack has no
@@ -251,7 +255,7 @@ class Whisper(Mouth):
 # The attacks: each returns the messages that `to` receives in place of `message`.
 
 
-def equivocate(liar: Liar, to: NodeId, message: Message) -> Said:
+def equivocate(liar: Liar, to: NodeId, message: Message) -> Messages:
     """as primary, sends different batches to two groups of replicas, and votes for both"""
     if isinstance(message, Proposal) and liar.is_deceived(to):
         batch = message.batch[:-1]
@@ -259,7 +263,7 @@ def equivocate(liar: Liar, to: NodeId, message: Message) -> Said:
     return (message,)
 
 
-def both(liar: Liar, to: NodeId, message: Message) -> Said:
+def both(liar: Liar, to: NodeId, message: Message) -> Messages:
     """as primary, sends one replica two different batches for the same sequence number"""
     if isinstance(message, Proposal):
         other = liar.propose(message.pre_prepare, message.batch[:-1])
@@ -267,150 +271,164 @@ def both(liar: Liar, to: NodeId, message: Message) -> Said:
     return (message,)
 
 
-def assent(liar: Liar, to: NodeId, message: Message) -> Said:
+def assent(liar: Liar, to: NodeId, message: Message) -> Messages:
     """votes for any batch that anybody has accepted, even for two at one sequence number"""
     return (message,)
 
 
-def silence(liar: Liar, to: NodeId, message: Message) -> Said:
+def silence(liar: Liar, to: NodeId, message: Message) -> Messages:
     """says nothing at all"""
     return ()
 
 
-def choosy(liar: Liar, to: NodeId, message: Message) -> Said:
+def choosy(liar: Liar, to: NodeId, message: Message) -> Messages:
     """drops all its messages to some of the correct replicas"""
     return () if liar.is_deceived(to) else (message,)
 
 
-def slow(liar: Liar, to: NodeId, message: Message) -> Said:
+def slow(liar: Liar, to: NodeId, message: Message) -> Messages:
     """delays every message until just before the others time out"""
-    liar.held = (*liar.held[-1000:], (to, message))
+    liar.delayed_messages = (*liar.delayed_messages[-MAX_DELAYED:], (to, message))
     return ()
 
 
-def censor(liar: Liar, to: NodeId, message: Message) -> Said:
+def censor(liar: Liar, to: NodeId, message: Message) -> Messages:
     """orders the requests of some clients only"""
     return (message,)
 
 
-def wrong_digest(liar: Liar, to: NodeId, message: Message) -> Said:
+def wrong_digest(liar: Liar, to: NodeId, message: Message) -> Messages:
     """signs a digest that is not the batch's"""
     if isinstance(message, Proposal):
-        return (replace(message, batch=liar.other(message.batch)),)
+        return (replace(message, batch=liar.conflicting_batch(message.batch)),)
     return (message,)
 
 
-def forge(liar: Liar, to: NodeId, message: Message) -> Said:
+def forge(liar: Liar, to: NodeId, message: Message) -> Messages:
     """sends messages in the names of others, with its own signature"""
-    name = next(other for other in liar.members if other not in (liar.id, to))
+    victim = next(other for other in liar.members if other not in (liar.id, to))
     if isinstance(message, Prepare | Commit | Checkpoint | ViewChange | NewView):
-        return (message, liar.signed(replace(message, replica=name)))
+        return (message, liar.signed(replace(message, replica=victim)))
     if isinstance(message, ClientRequest):
-        return (message, liar.signed(replace(message, client=name)))
+        return (message, liar.signed(replace(message, client=victim)))
     return (message,)
 
 
-def recast(liar: Liar, to: NodeId, message: Message) -> Said:
+def recast(liar: Liar, to: NodeId, message: Message) -> Messages:
     """resends other replicas' PREPAREs as COMMITs, keeping their signatures"""
-    votes = [heard for heard in liar.heard if isinstance(heard, Prepare)]
-    cast = [Commit(v.view, v.sequence, v.digest, v.replica, v.signature) for v in votes[-6:]]
-    return (message, *cast)
+    votes = [earlier for earlier in liar.received_messages if isinstance(earlier, Prepare)]
+    commits = [Commit(v.view, v.sequence, v.digest, v.replica, v.signature) for v in votes[-6:]]
+    return (message, *commits)
 
 
-def replay(liar: Liar, to: NodeId, message: Message) -> Said:
+def replay(liar: Liar, to: NodeId, message: Message) -> Messages:
     """replays messages that it has received from others, of any view"""
-    return (message, liar.heard[liar.below(len(liar.heard))]) if liar.heard else (message,)
+    return (
+        (message, liar.received_messages[liar.random_below(len(liar.received_messages))])
+        if liar.received_messages
+        else (message,)
+    )
 
 
-def oversize(liar: Liar, to: NodeId, message: Message) -> Said:
+def oversize(liar: Liar, to: NodeId, message: Message) -> Messages:
     """as primary, proposes batches too large to fit into view change messages"""
-    if isinstance(message, Proposal) and liar.below(20) == 0:
+    if isinstance(message, Proposal) and liar.random_below(20) == 0:
         large = liar.signed(ClientRequest(liar.id, 1, bytes(LARGEST_BATCH)))
         return (liar.propose(message.pre_prepare, (*message.batch, large)),)
     return (message,)
 
 
-def jump(liar: Liar, to: NodeId, message: Message) -> Said:
+def jump(liar: Liar, to: NodeId, message: Message) -> Messages:
     """as primary, skips sequence numbers, even beyond the high water mark"""
     if isinstance(message, Proposal):
-        chosen = message.pre_prepare
-        far = replace(chosen, sequence=chosen.sequence + liar.below(2 * liar.options.window))
-        return (Proposal(liar.signed(far), message.batch),)
+        pre_prepare = message.pre_prepare
+        shifted = replace(
+            pre_prepare, sequence=pre_prepare.sequence + liar.random_below(2 * liar.options.window)
+        )
+        return (Proposal(liar.signed(shifted), message.batch),)
     return (message,)
 
 
-def hide(liar: Liar, to: NodeId, message: Message) -> Said:
+def hide(liar: Liar, to: NodeId, message: Message) -> Messages:
     """leaves prepared batches out of its view changes"""
     if isinstance(message, ViewChange):
-        kept = message.prepared[: liar.below(len(message.prepared) + 1)]
-        return (liar.signed(replace(message, prepared=kept)),)
+        reported = message.prepared[: liar.random_below(len(message.prepared) + 1)]
+        return (liar.signed(replace(message, prepared=reported)),)
     if isinstance(message, NewView):
         return _new_view(liar, message, message.pre_prepares[:-1])
     return (unsigned.hiding(liar, message),)
 
 
-def desert(liar: Liar, to: NodeId, message: Message) -> Said:
+def desert(liar: Liar, to: NodeId, message: Message) -> Messages:
     """tries to let only one correct replica prepare a batch, and omits the batch in view changes"""
     honest = [member for member in liar.members if member not in liar.liars]
     # with the PREPAREs of the other Byzantine nodes
-    enough = honest[: liar.quorum - len(liar.liars)]
-    if isinstance(message, Proposal) and to in honest and to not in enough:
+    recipients = honest[: liar.quorum - len(liar.liars)]
+    if isinstance(message, Proposal) and to in honest and to not in recipients:
         return ()
     if isinstance(message, Prepare) and to in honest[1:]:
         return ()
     return () if isinstance(message, Commit) else hide(liar, to, message)
 
 
-def fabricate(liar: Liar, to: NodeId, message: Message) -> Said:
+def fabricate(liar: Liar, to: NodeId, message: Message) -> Messages:
     """sends view change messages with forged proofs: too few votes, duplicates, a wrong batch"""
     if isinstance(message, ViewChange) and message.prepared:
-        at = liar.below(len(message.prepared))
-        proof = message.prepared[at]
-        batch = liar.other(proof.batch)
-        chosen = replace(proof.pre_prepare, digest=digest(batch), view=message.view - 1)
-        own = liar.signed(Prepare(chosen.view, chosen.sequence, chosen.digest, liar.id))
-        votes = (own,) * len(proof.prepares) if liar.below(2) else (own,)
-        false = replace(proof, pre_prepare=liar.signed(chosen), batch=batch, prepares=votes)
-        prepared = (*message.prepared[:at], false, *message.prepared[at + 1 :])
+        index = liar.random_below(len(message.prepared))
+        proof = message.prepared[index]
+        batch = liar.conflicting_batch(proof.batch)
+        pre_prepare = replace(proof.pre_prepare, digest=digest(batch), view=message.view - 1)
+        own_prepare = liar.signed(
+            Prepare(pre_prepare.view, pre_prepare.sequence, pre_prepare.digest, liar.id)
+        )
+        votes = (own_prepare,) * len(proof.prepares) if liar.random_below(2) else (own_prepare,)
+        forged = replace(proof, pre_prepare=liar.signed(pre_prepare), batch=batch, prepares=votes)
+        prepared = (*message.prepared[:index], forged, *message.prepared[index + 1 :])
         return (liar.signed(replace(message, prepared=prepared)),)
     if isinstance(message, NewView):
-        null = tuple(
-            liar.signed(replace(each, digest=digest(()))) if liar.below(2) else each
+        pre_prepares = tuple(
+            liar.signed(replace(each, digest=digest(()))) if liar.random_below(2) else each
             for each in message.pre_prepares
         )
-        return _new_view(liar, message, null)
+        return _new_view(liar, message, pre_prepares)
     return (unsigned.fabricated(liar, message),)
 
 
-def outdate(liar: Liar, to: NodeId, message: Message) -> Said:
+def outdate(liar: Liar, to: NodeId, message: Message) -> Messages:
     """sends NEW-VIEW with too few VIEW-CHANGEs, or with those of older views"""
     if isinstance(message, NewView):
-        old = tuple(heard for heard in liar.heard if isinstance(heard, ViewChange))
-        fewer = message.view_changes[: liar.faults + 1]
-        told = replace(message, view_changes=(*old[:1], *fewer), pre_prepares=())
-        return (liar.signed(told),)
+        stale = tuple(
+            earlier for earlier in liar.received_messages if isinstance(earlier, ViewChange)
+        )
+        too_few = message.view_changes[: liar.faults + 1]
+        forged = replace(message, view_changes=(*stale[:1], *too_few), pre_prepares=())
+        return (liar.signed(forged),)
     return (unsigned.outdated(liar, message),)
 
 
-def misstate(liar: Liar, to: NodeId, message: Message) -> Said:
+def misstate(liar: Liar, to: NodeId, message: Message) -> Messages:
     """lies about its checkpoints, and sends lagging replicas wrong batches and snapshot metadata"""
     if isinstance(message, Checkpoint):
         return (liar.signed(replace(message, digest=digest(liar.seed))),)
     if isinstance(message, Stable) and message.proof:
-        false = [replace(vote, digest=digest(liar.seed)) for vote in message.proof]
-        return (Stable(tuple(map(liar.signed, false))),)
+        forged = [replace(vote, digest=digest(liar.seed)) for vote in message.proof]
+        return (Stable(tuple(map(liar.signed, forged))),)
     if isinstance(message, CatchUp):
-        return (CatchUp(tuple(replace(c, batch=liar.other(c.batch)) for c in message.committed)),)
+        return (
+            CatchUp(
+                tuple(replace(c, batch=liar.conflicting_batch(c.batch)) for c in message.committed)
+            ),
+        )
     if isinstance(message, Saved):
         return (liar.signed(replace(message, digest=digest(liar.seed))),)
     if isinstance(message, State):
         return (replace(message, executed=replace(message.executed, clients=())),)
     if isinstance(message, Status):
-        return (replace(message, executed=liar.below(1000), stable=liar.below(1000)),)
+        return (replace(message, executed=liar.random_below(1000), stable=liar.random_below(1000)),)
     return (message,)
 
 
-def repeat_timestamp(liar: Liar, to: NodeId, message: Message) -> Said:
+def repeat_timestamp(liar: Liar, to: NodeId, message: Message) -> Messages:
     """as a client, sends two different operations with the same timestamp"""
     if isinstance(message, ClientRequest) and liar.is_deceived(to):
         others = [
@@ -423,60 +441,65 @@ def repeat_timestamp(liar: Liar, to: NodeId, message: Message) -> Said:
     return (message,)
 
 
-def usurp(liar: Liar, to: NodeId, message: Message) -> Said:
+def usurp(liar: Liar, to: NodeId, message: Message) -> Messages:
     """asks for a configuration whose only members are Byzantine"""
     if isinstance(message, Status):
         epoch = liar.configuration.epoch
-        wish = operation_of(Wish(epoch, tuple(sorted(liar.liars))))
-        at = (liar.lifetime << LIFE_SHIFT) + (1 << 30) + epoch
-        return (message, liar.signed(ClientRequest(liar.id, at, wish)))
+        wish = encode_wish(Wish(epoch, tuple(sorted(liar.liars))))
+        timestamp = (liar.lifetime << COUNTER_BITS) + UNUSED_COUNTER + epoch
+        return (message, liar.signed(ClientRequest(liar.id, timestamp, wish)))
     return (message,)
 
 
-def amnesia(liar: Liar, to: NodeId, message: Message) -> Said:
+def amnesia(liar: Liar, to: NodeId, message: Message) -> Messages:
     """repeatedly forgets all its state, and otherwise behaves correctly"""
     return (message,)
 
 
-def twins(liar: Liar, to: NodeId, message: Message) -> Said:
+def twins(liar: Liar, to: NodeId, message: Message) -> Messages:
     """runs two correct replicas with one key, which talk to different members"""
     return () if liar.twin is not None and liar.is_deceived(to) else (message,)
 
 
-def mutate(liar: Liar, to: NodeId, message: Message) -> Said:
+def mutate(liar: Liar, to: NodeId, message: Message) -> Messages:
     """alters view or sequence numbers by one, and duplicates or drops messages"""
-    chance = liar.below(6)
+    chance = liar.random_below(6)
     if chance < 2:
         return (message,) * chance * 2
-    by = liar.below(3) - 1
+    offset = liar.random_below(3) - 1
     if isinstance(message, Proposal):
-        chosen = message.pre_prepare
-        return (replace(message, pre_prepare=liar.signed(_moved(chosen, liar.below(2), by))),)
+        pre_prepare = message.pre_prepare
+        return (
+            replace(
+                message,
+                pre_prepare=liar.signed(_shifted(pre_prepare, liar.random_below(2), offset)),
+            ),
+        )
     if isinstance(message, Prepare | Commit):
-        return (liar.signed(_moved(message, liar.below(2), by)),)
+        return (liar.signed(_shifted(message, liar.random_below(2), offset)),)
     if isinstance(message, ViewChange | NewView):
-        return (liar.signed(replace(message, view=message.view + by)),)
+        return (liar.signed(replace(message, view=message.view + offset)),)
     if isinstance(message, UNSIGNED):
-        return (replace(message, view=message.view + by),)
+        return (replace(message, view=message.view + offset),)
     if isinstance(message, Checkpoint):
-        return (liar.signed(replace(message, sequence=message.sequence + by)),)
+        return (liar.signed(replace(message, sequence=message.sequence + offset)),)
     return (message,)
 
 
 P = TypeVar("P", bound=PrePrepare | Prepare | Commit)
 
 
-def _moved(vote: P, view: int, by: int) -> P:
-    if view:
-        return replace(vote, view=vote.view + by)
-    return replace(vote, sequence=vote.sequence + by)
+def _shifted(vote: P, shifts_view: int, offset: int) -> P:
+    if shifts_view:
+        return replace(vote, view=vote.view + offset)
+    return replace(vote, sequence=vote.sequence + offset)
 
 
-def _new_view(liar: Liar, message: NewView, chosen: tuple[PrePrepare, ...]) -> Said:
-    return (liar.signed(replace(message, pre_prepares=chosen)),)
+def _new_view(liar: Liar, message: NewView, pre_prepares: tuple[PrePrepare, ...]) -> Messages:
+    return (liar.signed(replace(message, pre_prepares=pre_prepares)),)
 
 
-ATTACKS: Final[Mapping[str, Callable[[Liar, NodeId, Message], Said]]] = {
+ATTACKS: Final[Mapping[str, Callable[[Liar, NodeId, Message], Messages]]] = {
     attack.__name__.replace("_", "-"): attack
     for attack in (
         equivocate,

@@ -23,8 +23,8 @@ def hiding(liar: Liar, message: Message) -> Message:
     they were prepared.  Other messages are returned unchanged.
     """
     if isinstance(message, UnsignedViewChange):
-        kept = message.prepared[: liar.below(len(message.prepared) + 1)]
-        return replace(message, prepared=kept, pre_prepared=())
+        reported = message.prepared[: liar.random_below(len(message.prepared) + 1)]
+        return replace(message, prepared=reported, pre_prepared=())
     if isinstance(message, UnsignedNewView):
         return replace(message, pre_prepares=message.pre_prepares[:-1])
     return message
@@ -38,24 +38,24 @@ def fabricated(liar: Liar, message: Message) -> Message:
     if isinstance(message, UnsignedViewChange):
         view = message.view - 1
         prepared = {proof.pre_prepare.sequence: proof for proof in message.prepared}
-        for number, proposal in [*prepared.items(), (message.stable + 1, None)]:
-            batch = liar.other(proposal.batch) if proposal is not None else ()
-            place = PrePrepare(view, number, digest(batch), liar.primary_of(view))
-            prepared[number] = Prepared(place, batch, ())
-        seen = tuple(
-            (number, ((proof.pre_prepare.digest, view),)) for number, proof in prepared.items()
+        for sequence, proposal in [*prepared.items(), (message.stable + 1, None)]:
+            batch = liar.conflicting_batch(proposal.batch) if proposal is not None else ()
+            pre_prepare = PrePrepare(view, sequence, digest(batch), liar.primary_of(view))
+            prepared[sequence] = Prepared(pre_prepare, batch, ())
+        pre_prepared = tuple(
+            (sequence, ((proof.pre_prepare.digest, view),)) for sequence, proof in prepared.items()
         )
         return replace(
             message,
-            stable=message.stable + liar.below(2) * liar.below(100),
+            stable=message.stable + liar.random_below(2) * liar.random_below(100),
             prepared=tuple(proof for _, proof in sorted(prepared.items())),
-            pre_prepared=seen,
+            pre_prepared=pre_prepared,
         )
     if isinstance(message, ViewChangeAck):
-        return replace(message, digest=digest(liar.below(2)))
+        return replace(message, digest=digest(liar.random_below(2)))
     if isinstance(message, UnsignedNewView):
-        null = tuple(replace(each, digest=digest(())) for each in message.pre_prepares)
-        return replace(message, pre_prepares=null)
+        null_requests = tuple(replace(each, digest=digest(())) for each in message.pre_prepares)
+        return replace(message, pre_prepares=null_requests)
     return message
 
 
@@ -64,6 +64,6 @@ def outdated(liar: Liar, message: Message) -> Message:
     PRE-PREPAREs.  Other messages are returned unchanged.
     """
     if isinstance(message, UnsignedNewView):
-        fewer = message.view_changes[: liar.faults + 1]
-        return replace(message, view_changes=fewer, pre_prepares=())
+        too_few = message.view_changes[: liar.faults + 1]
+        return replace(message, view_changes=too_few, pre_prepares=())
     return message

@@ -8,45 +8,47 @@ duplicate requests.
 
 from __future__ import annotations
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import Map, NodeId, Out, received, replace
 from comitia.protocols.pbft.messages import Checkpoint, Committed, Stable, digest
 from comitia.protocols.pbft.section import Section
-from comitia.protocols.pbft.state import WISH, above, execute
+from comitia.protocols.pbft.state import MEMBERSHIP_PREFIX, above, execute
 
 
+@old_members("answer_asked", "execute_again", "hand_over", "keep_state", "pass_moment", "perform")
 class Checkpoints(Section):
     """Executes batches, takes checkpoints, and discards batches that are no longer needed."""
 
-    def perform(self, committed: Committed, out: Out) -> None:
+    def execute_batch(self, committed: Committed, out: Out) -> None:
         """Execute the batch in `committed`, a commit certificate for the next sequence number."""
-        self.confirm(committed, out)
+        self.resolve_tentative(committed, out)
         self.unwritten += (committed,)
         epoch = self.configuration.epoch
-        self.hand_over(committed, out)
+        self.deliver_batch(committed, out)
         self.committed = above(self.committed, self.executed.sequence)
         if self.configuration.epoch != epoch:
             self.begin_configuration(out)
 
-    def hand_over(self, committed: Committed, out: Out) -> None:
+    def deliver_batch(self, committed: Committed, out: Out) -> None:
         """Deliver the operations of a committed batch to the state machine, skipping duplicates.
         Answer the reads that waited for this batch, and take a checkpoint if one is due.
         """
         slot = self.executed.slot
-        executed, new = execute(self.executed, committed.batch)
-        self.adopt(self.with_wishes(executed, new))
-        for request in new:
+        executed, new_requests = execute(self.executed, committed.batch)
+        self.adopt(self.with_wishes(executed, new_requests))
+        for request in new_requests:
             if request.operation:
                 slot += 1
                 if slot > self.snapshot:
-                    ours = request.operation.startswith(WISH)
-                    out.deliver(slot, b"" if ours else request.operation)
+                    is_membership = request.operation.startswith(MEMBERSHIP_PREFIX)
+                    out.deliver(slot, b"" if is_membership else request.operation)
             elif request.client == self.id:
-                self.answer_asked(request.timestamp, slot, out)
-        self.forget_executed({request.client for request in new})
+                self.answer_reads_after_no_op(request.timestamp, slot, out)
+        self.forget_executed({request.client for request in new_requests})
         if self.is_checkpoint_due():
             self.write_archive()
             self.executed = replace(self.executed, unchecked=0)
-            self.keep_state(out)
+            self.request_snapshot_if_due(out)
             self.send_checkpoint(out)
 
     def is_checkpoint_due(self) -> bool:
@@ -54,11 +56,11 @@ class Checkpoints(Section):
         batches, after enough bytes, and after a membership change.  All replicas reach the same
         answer.
         """
-        every, now = self.options.checkpoint_every, self.executed
-        due = now.sequence % every == 0 or now.unchecked >= self.window_bytes // 4
-        return due or self.has_ended
+        period, executed = self.options.checkpoint_every, self.executed
+        due = executed.sequence % period == 0 or executed.unchecked >= self.window_bytes // 4
+        return due or self.at_configuration_end
 
-    def keep_state(self, out: Out) -> None:
+    def request_snapshot_if_due(self, out: Out) -> None:
         """At a checkpoint, ask the runtime (`Host`) for a snapshot if one is due.  One is due when
         enough bytes were executed since the last snapshot.  One is also due after a membership
         change, for the new members to start from.
@@ -67,30 +69,35 @@ class Checkpoints(Section):
         checkpoint on all replicas.  A replica that writes too slowly skips some snapshots
         (`snapshot_schedule.py`).
         """
-        if not self.pass_moment():
+        if not self.record_due_snapshot():
             return
-        now = self.executed
-        again = self.resumed is not None
-        taken = now.slot == self.resumed if again else self.moments.is_taken(self.unproved)
-        taken = taken or (self.has_ended and not again)  # newcomers need it, if the host has time
-        if now.slot > self.snapshot and taken:
-            self.kept = (*self.kept, now)
-            out.keep(now.slot)
+        executed = self.executed
+        is_replaying = self.replay_snapshot_slot is not None
+        should_take = (
+            executed.slot == self.replay_snapshot_slot
+            if is_replaying
+            else self.snapshot_schedule.should_take(self.unproved)
+        )
+        # newcomers need it, if the host has time
+        should_take = should_take or (self.at_configuration_end and not is_replaying)
+        if executed.slot > self.snapshot and should_take:
+            self.requested_snapshots = (*self.requested_snapshots, executed)
+            out.keep(executed.slot)
 
-    def pass_moment(self) -> bool:
+    def record_due_snapshot(self) -> bool:
         """If a snapshot is due at the checkpoint just reached, record that in the snapshot schedule
         and return True.  One is due after `snapshot_bytes` of batches, and after a membership
         change.
         """
-        now = self.executed
-        large = now.weight >= self.options.snapshot_bytes or self.has_ended
-        if not large or now.slot == now.kept:
+        executed = self.executed
+        is_due = executed.weight >= self.options.snapshot_bytes or self.at_configuration_end
+        if not is_due or executed.slot == executed.kept:
             return False
-        self.moments = self.moments.then(now.kept, now.slot)
-        self.executed = replace(now, kept=now.slot, weight=0)
+        self.snapshot_schedule = self.snapshot_schedule.with_due_slot(executed.kept, executed.slot)
+        self.executed = replace(executed, kept=executed.slot, weight=0)
         return True
 
-    def execute_again(self, out: Out) -> None:
+    def replay_archive(self, out: Out) -> None:
         """After a restart, deliver the executed batches that are stored on disk (`archive`) to the
         state machine again.
 
@@ -99,55 +106,60 @@ class Checkpoints(Section):
         priority.
         """
         self.adopt(self.base)
-        self.moments = begun = self.moments.after(self.base.slot)
+        self.snapshot_schedule = initial_schedule = self.snapshot_schedule.starting_at(
+            self.base.slot
+        )
         for committed in self.archive:
-            executed, new = execute(self.executed, committed.batch)
-            self.adopt(self.with_wishes(executed, new))
+            executed, new_requests = execute(self.executed, committed.batch)
+            self.adopt(self.with_wishes(executed, new_requests))
             if self.is_checkpoint_due():
                 self.executed = replace(self.executed, unchecked=0)
-                self.pass_moment()
-        self.resumed, self.moments = self.moments.highest(self.snapshot), begun
+                self.record_due_snapshot()
+        self.replay_snapshot_slot = self.snapshot_schedule.highest_ranked(self.snapshot)
+        self.snapshot_schedule = initial_schedule
         self.adopt(self.base)
         self.send_checkpoint(out)
         for committed in self.archive:
-            self.hand_over(committed, out)
-        self.resumed = None
+            self.deliver_batch(committed, out)
+        self.replay_snapshot_slot = None
 
-    def answer_asked(self, timestamp: int, slot: int, out: Out) -> None:
+    def answer_reads_after_no_op(self, timestamp: int, slot: int, out: Out) -> None:
         """Answer the reads that waited for this replica's no-op request with `timestamp`, which has
         now been executed.  Their read index is `slot`.
         """
-        for asked, question in self.asked:
-            if asked == timestamp:
-                self.answer_questions(question, slot, out)
-        self.asked = tuple(item for item in self.asked if item[0] > timestamp)
+        for no_op_timestamp, last_read in self.read_no_ops:
+            if no_op_timestamp == timestamp:
+                self.answer_questions(last_read, slot, out)
+        self.read_no_ops = tuple(item for item in self.read_no_ops if item[0] > timestamp)
 
     def send_checkpoint(self, out: Out) -> None:
         sequence = self.executed.sequence
         if sequence <= self.low:
             return  # executed again after a restart
-        told = self.signed(Checkpoint(sequence, digest(self.executed), self.id))
-        out.broadcast(self.members, told)
+        checkpoint = self.signed(Checkpoint(sequence, digest(self.executed), self.id))
+        out.broadcast(self.members, checkpoint)
 
     @received(Checkpoint)
     def on_checkpoint(self, src: NodeId, message: Checkpoint, out: Out) -> None:
         sequence = message.sequence
-        there = self.checkpoints.get(sequence, Map())
+        by_replica = self.checkpoints.get(sequence, Map())
         # A replica repeats its own until it is stable, even after installing a state far ahead.
         if (
             not (self.is_in_window(sequence) or (self.low < sequence and src == self.id))
-            or message.replica in there
+            or message.replica in by_replica
             or not self.is_from(src, message)
         ):
             return
-        there = there.set(message.replica, message)
-        self.checkpoints = self.checkpoints.set(sequence, there)
-        alike = tuple(vote for _, vote in sorted(there.items()) if vote.digest == message.digest)
-        if len(alike) >= self.quorum:
-            for member, vote in there.items():
+        by_replica = by_replica.set(message.replica, message)
+        self.checkpoints = self.checkpoints.set(sequence, by_replica)
+        matching = tuple(
+            vote for _, vote in sorted(by_replica.items()) if vote.digest == message.digest
+        )
+        if len(matching) >= self.quorum:
+            for member, vote in by_replica.items():
                 if vote.digest != message.digest:
                     self.suspect(member, "has another state than a quorum")
-            self.stabilise(Stable(alike[: self.quorum]))
+            self.stabilise(Stable(matching[: self.quorum]))
 
     @received(Stable)
     def on_stable(self, src: NodeId, message: Stable, out: Out) -> None:

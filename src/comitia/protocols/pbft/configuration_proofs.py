@@ -12,13 +12,15 @@ A member agrees to a further change only when it holds the proof of the previous
 
 from __future__ import annotations
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import NodeId, Out, received, replace
 from comitia.protocols.pbft.keys import Keys
 from comitia.protocols.pbft.messages import Configuration, Lineage, Status, Succession
 from comitia.protocols.pbft.section import Section
-from comitia.protocols.pbft.state import VIEWS
+from comitia.protocols.pbft.state import VIEWS_PER_EPOCH, max_faulty
 
 
+@old_members("believed", "former", "proved", "tell_succession")
 class Successions(Section):
     """Collects and verifies signed proofs of membership changes, from which a replica that missed
     some can learn the current members.
@@ -30,27 +32,27 @@ class Successions(Section):
         signatures from f + 1 members of the previous configuration.  The result is also True if the
         replica knows of no previous configuration.
         """
-        return len(self.lineage) >= self.configuration.epoch or self.former is None
+        return len(self.lineage) >= self.configuration.epoch or self.previous_configuration is None
 
     @property
-    def believed(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
+    def trusted_configurations(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
         """Return the configurations that this replica trusts, each as (members, public keys): the
         current one, and the newest one for which it has a proof.  The replica accepts a claim as
         true if f + 1 members of one of these configurations make it.
         """
-        present = self.members, self.keys
+        current = self.members, self.keys
         if len(self.lineage) <= self.configuration.epoch:
-            return (present,)
-        last = self.proved(len(self.lineage))
-        return present, (last.members, self.first_keys.knowing(last.keys))
+            return (current,)
+        newest = self.proved_configuration(len(self.lineage))
+        return current, (newest.members, self.initial_keys.knowing(newest.keys))
 
     @property
-    def former(self) -> Configuration | None:
+    def previous_configuration(self) -> Configuration | None:
         """The configuration before the present one, if this replica knows it."""
         epoch = self.configuration.epoch
-        return self.proved(epoch - 1) if 0 < epoch <= len(self.lineage) + 1 else None
+        return self.proved_configuration(epoch - 1) if 0 < epoch <= len(self.lineage) + 1 else None
 
-    def proved(self, epoch: int) -> Configuration:
+    def proved_configuration(self, epoch: int) -> Configuration:
         """Return configuration number `epoch`: the initial one for 0, otherwise one whose proof is
         stored in `lineage`.
         """
@@ -59,57 +61,57 @@ class Successions(Section):
     def is_succession(self, votes: tuple[Succession, ...], before: Configuration) -> bool:
         """Have f + 1 members of `before` signed the configuration that follows it?"""
         members = before.members or self.founders
-        keys = self.first_keys.knowing(before.keys)
+        keys = self.initial_keys.knowing(before.keys)
         voters = {vote.replica for vote in votes}
         return (
-            len(voters) == len(votes) > (len(members) - 1) // 3
+            len(voters) == len(votes) > max_faulty(len(members))
             and voters.issubset(members)
             and all(vote.configuration == votes[0].configuration for vote in votes)
             and votes[0].configuration.epoch == before.epoch + 1
             and all(self.is_signed_by(keys, vote) for vote in votes)
         )
 
-    def tell_succession(self, out: Out) -> None:
+    def send_succession(self, out: Out) -> None:
         """Broadcast a signed statement (SUCCESSION) that the current configuration replaced the
         previous one.  Only members of the previous configuration do so, and only until they have
         collected enough such signatures for a proof.
         """
-        before = self.former
-        if before is None or self.is_proved:
+        previous = self.previous_configuration
+        if previous is None or self.is_proved:
             return
-        members = before.members or self.founders
+        members = previous.members or self.founders
         if self.id in members:
-            now = replace(self.configuration, wishes=())
-            vote = self.signed(Succession(now, self.id))
+            current = replace(self.configuration, wishes=())
+            vote = self.signed(Succession(current, self.id))
             out.broadcast(sorted({*members, *self.members}), vote)
 
     @received(Succession)
     def on_succession(self, src: NodeId, message: Succession, out: Out) -> None:
-        before = self.former
-        if before is None or message.configuration != replace(self.configuration, wishes=()):
+        previous = self.previous_configuration
+        if previous is None or message.configuration != replace(self.configuration, wishes=()):
             return  # it is about another configuration
         if self.is_proved:
             out.send(src, Lineage(self.lineage))
-        elif self.is_succession_of_one(message, before):
-            self.successors = self.successors.set(message.replica, message)
-            votes = tuple(vote for _, vote in sorted(self.successors.items()))
-            if self.is_succession(votes, before):
+        elif self.is_succession_of_one(message, previous):
+            self.succession_votes = self.succession_votes.set(message.replica, message)
+            votes = tuple(vote for _, vote in sorted(self.succession_votes.items()))
+            if self.is_succession(votes, previous):
                 self.lineage += (votes,)
 
     def is_succession_of_one(self, vote: Succession, before: Configuration) -> bool:
-        keys = self.first_keys.knowing(before.keys)
+        keys = self.initial_keys.knowing(before.keys)
         return vote.replica in (before.members or self.founders) and self.is_signed_by(keys, vote)
 
     def send_lineage(self, src: NodeId, message: Status, out: Out) -> None:
         """Send `src` the proofs of all membership changes, if its STATUS shows an outdated
         configuration.
         """
-        if message.view // VIEWS < min(self.configuration.epoch, len(self.lineage)):
+        if message.view // VIEWS_PER_EPOCH < min(self.configuration.epoch, len(self.lineage)):
             out.send(src, Lineage(self.lineage))
 
     @received(Lineage)
     def on_lineage(self, src: NodeId, message: Lineage, out: Out) -> None:
         for votes in message.successions[len(self.lineage) :]:
-            if not self.is_succession(votes, self.proved(len(self.lineage))):
+            if not self.is_succession(votes, self.proved_configuration(len(self.lineage))):
                 return
             self.lineage += (votes,)

@@ -18,11 +18,11 @@ class ViewsNeverGoBack(Invariant):
 
     def __init__(self) -> None:
         self.views: Map[NodeId, tuple[int, bool]] = Map()
-        self.forgetful: frozenset[NodeId] = frozenset()
+        self.lost_disk: frozenset[NodeId] = frozenset()
 
     def on_restart(self, node: Any) -> None:
         if node.forgotten and not (node.lifetime and node.entered):
-            self.forgetful |= {node.id}
+            self.lost_disk |= {node.id}
             return  # keep the view recorded before the disk was lost
         # No message revealed the state that the crash lost: messages wait for the disk.
         self.views = self.views.set(node.id, (node.view, node.entered))
@@ -30,11 +30,11 @@ class ViewsNeverGoBack(Invariant):
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
         if node.forgotten and not node.entered:
             return  # it takes part in no view
-        now, before = (node.view, node.entered), self.views.get(node.id, (0, False))
-        if now < before or (now == before and node.id in self.forgetful):
-            raise Broken(f"n{node.id} went from view {before} back to {now}")
-        self.forgetful -= {node.id}
-        self.views = self.views.set(node.id, now)
+        current, previous = (node.view, node.entered), self.views.get(node.id, (0, False))
+        if current < previous or (current == previous and node.id in self.lost_disk):
+            raise Broken(f"n{node.id} went from view {previous} back to {current}")
+        self.lost_disk -= {node.id}
+        self.views = self.views.set(node.id, current)
 
 
 class OnePreparedAView(Invariant):
@@ -46,40 +46,42 @@ class OnePreparedAView(Invariant):
 
     def __init__(self) -> None:
         self.digests: Map[tuple[int, int], Digest] = Map()
-        self.seen: Map[NodeId, Any] = Map()
+        self.last_prepared: Map[NodeId, Any] = Map()
 
     def on_restart(self, node: Any) -> None:
         """When `node` restarts, discard this invariant's records of the prepared batches that the
         crash erased and that no other replica has prepared.
         """
-        before = self.seen.get(node.id)
-        if before is None or node.forgotten:
+        previous = self.last_prepared.get(node.id)
+        if previous is None or node.forgotten:
             return
-        self.seen = self.seen.set(node.id, node.prepared)
-        for number, proof in before.items():
-            place = proof.pre_prepare.view, number
-            held = [prepared.get(number) for prepared in self.seen.values()]
-            if place in self.digests and not any(
-                other is not None and other.pre_prepare.view == place[0] for other in held
+        self.last_prepared = self.last_prepared.set(node.id, node.prepared)
+        for sequence, proof in previous.items():
+            position = proof.pre_prepare.view, sequence
+            certificates = [prepared.get(sequence) for prepared in self.last_prepared.values()]
+            if position in self.digests and not any(
+                other is not None and other.pre_prepare.view == position[0]
+                for other in certificates
             ):
-                self.digests = self.digests.delete(place)
+                self.digests = self.digests.delete(position)
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
-        before = self.seen.get(node.id)
-        self.seen = self.seen.set(node.id, node.prepared)
-        _, new = (
-            node.prepared.difference(before) if before is not None else ((), node.prepared.items())
+        previous = self.last_prepared.get(node.id)
+        self.last_prepared = self.last_prepared.set(node.id, node.prepared)
+        _, newly_prepared = (
+            node.prepared.difference(previous)
+            if previous is not None
+            else ((), node.prepared.items())
         )
-        for number, proof in new:
-            chosen = proof.pre_prepare
-            place = chosen.view, number
-            known = self.digests.get(place)
-            if known is None:
-                self.digests = self.digests.set(place, chosen.digest)
-            elif known != chosen.digest:
-                raise Broken(
-                    f"n{node.id} has another batch prepared at {number} of view {chosen.view}"
-                )
+        for sequence, proof in newly_prepared:
+            pre_prepare = proof.pre_prepare
+            position = pre_prepare.view, sequence
+            recorded = self.digests.get(position)
+            if recorded is None:
+                self.digests = self.digests.set(position, pre_prepare.digest)
+            elif recorded != pre_prepare.digest:
+                where = f"{sequence} of view {pre_prepare.view}"
+                raise Broken(f"n{node.id} has another batch prepared at {where}")
 
 
 class ExecutedAgree(DeliveriesAgree):
@@ -97,7 +99,7 @@ class StatesAgree(Invariant):
 
     def __init__(self) -> None:
         self.states: Map[int, Executed] = Map()
-        self.reached: Map[NodeId, int] = Map()
+        self.last_executed: Map[NodeId, int] = Map()
 
     def on_restart(self, node: Any) -> None:
         """When `node` restarts, discard this invariant's records for the sequence numbers that only
@@ -106,19 +108,19 @@ class StatesAgree(Invariant):
         The invariant `ExecutedAgree` still checks the operations that `node` delivered before the
         crash.
         """
-        before = self.reached.get(node.id, 0)
-        self.reached = self.reached.set(node.id, node.executed.sequence)
-        for number in range(max(self.reached.values()) + 1, before + 1):
-            if number in self.states:
-                self.states = self.states.delete(number)
+        previous = self.last_executed.get(node.id, 0)
+        self.last_executed = self.last_executed.set(node.id, node.executed.sequence)
+        for sequence in range(max(self.last_executed.values()) + 1, previous + 1):
+            if sequence in self.states:
+                self.states = self.states.delete(sequence)
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
         state = node.executed
-        self.reached = self.reached.set(node.id, state.sequence)
-        known = self.states.get(state.sequence)
-        if known is None:
+        self.last_executed = self.last_executed.set(node.id, state.sequence)
+        recorded = self.states.get(state.sequence)
+        if recorded is None:
             self.states = self.states.set(state.sequence, state)
-        elif known != state:
+        elif recorded != state:
             raise Broken(f"n{node.id} has another state than others after {state.sequence}")
 
 

@@ -21,6 +21,8 @@ import msgspec
 from comitia.kernel import NodeId, Record, replace
 from comitia.protocols.pbft.messages import S
 
+SIGNATURE_BYTES = 64
+
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
 
 
@@ -63,23 +65,23 @@ class Symbolic(Record):
     """The current `own` of each other replica that has had several keys."""
 
     def sign(self, statement: bytes) -> bytes:
-        return _seal(self.id, self.own, statement)
+        return _symbolic_signature(self.id, self.own, statement)
 
     def verify(self, signer: NodeId, statement: bytes, signature: bytes) -> bool:
-        return signature == _seal(signer, self.public_of(signer), statement)
+        return signature == _symbolic_signature(signer, self.public_of(signer), statement)
 
     def knowing(self, public: Iterable[tuple[NodeId, bytes]]) -> Symbolic:
-        return replace(self, public=_renewed(self.public, public))
+        return replace(self, public=_merge_keys(self.public, public))
 
     def public_of(self, member: NodeId) -> bytes:
         return next((key for id, key in self.public if id == member), b"")
 
 
-def _seal(signer: NodeId, key: bytes, statement: bytes) -> bytes:
+def _symbolic_signature(signer: NodeId, key: bytes, statement: bytes) -> bytes:
     return blake2b(statement, key=b"%d" % signer + key, digest_size=8).digest()
 
 
-def _renewed(
+def _merge_keys(
     known: tuple[tuple[NodeId, bytes], ...], newer: Iterable[tuple[NodeId, bytes]]
 ) -> tuple[tuple[NodeId, bytes], ...]:
     return tuple(sorted({**dict(known), **dict(newer)}.items()))
@@ -111,7 +113,7 @@ class Ed25519(Record):
         return public is not None and _is_signed(public, _digest(statement), signature)
 
     def knowing(self, public: Iterable[tuple[NodeId, bytes]]) -> Ed25519:
-        return replace(self, public=_renewed(self.public, public))
+        return replace(self, public=_merge_keys(self.public, public))
 
     def public_of(self, member: NodeId) -> bytes | None:
         return next((key for id, key in self.public if id == member), None)
@@ -139,7 +141,7 @@ def _is_signed(public: bytes, digest: bytes, signature: bytes) -> bool:
     from nacl.bindings import crypto_sign_open
     from nacl.exceptions import CryptoError
 
-    if len(signature) != 64:
+    if len(signature) != SIGNATURE_BYTES:
         return False
     try:
         crypto_sign_open(signature + digest, public)

@@ -22,22 +22,24 @@ replica that was away, and after a while the others start a view change, so that
 
 from __future__ import annotations
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import NodeId, Out
 from comitia.protocols.pbft.messages import Status
 from comitia.protocols.pbft.section import Section
 
-VIEW_TICKS = 100
+MIN_VIEW_TICKS = 100
 """The fewest ticks that a view lasts before replicas change it to let one member rejoin.
 
 A Byzantine node can ask for that as well.
 """
-LIVES = 1 << 10
+MAX_RESTARTS = 1 << 10
 """The assumed bound on a replica's restarts since its last executed request.
 
 A replica that has lost its disk does not know how often it had started.
 """
 
 
+@old_members("hear_of_view", "remember")
 class Rejoining(Section):
     """Lets a replica that has lost its disk vote again, once it can no longer contradict the votes
     that it has forgotten.
@@ -49,10 +51,10 @@ class Rejoining(Section):
         """
         if not self.forgotten:
             return True
-        told = sorted(self.views_told.values())
-        return len(told) >= self.quorum and view > told[self.quorum - 1]
+        reported_views = sorted(self.view_reports.values())
+        return len(reported_views) >= self.quorum and view > reported_views[self.quorum - 1]
 
-    def hear_of_view(self, src: NodeId, message: Status, out: Out) -> None:
+    def record_view_report(self, src: NodeId, message: Status, out: Out) -> None:
         """Handle the view that `src` reports in a STATUS message.
 
         `src` may be unable to vote in the current view, because it lost its disk or left the view
@@ -62,33 +64,33 @@ class Rejoining(Section):
         If this replica has lost its own disk, it only records the reported view.
         """
         if self.forgotten:
-            if not message.forgotten and src not in self.views_told:
-                self.views_told = self.views_told.set(src, message.view)
+            if not message.forgotten and src not in self.view_reports:
+                self.view_reports = self.view_reports.set(src, message.view)
         elif (
             self.entered
             and self.is_current(message.view)
             and not message.entered
             and (message.forgotten or message.view > self.view)
             and message.executed >= self.low
-            and self.ticks - self.entered_at >= VIEW_TICKS
+            and self.ticks - self.entered_tick >= MIN_VIEW_TICKS
         ):
             self.start_view_change(self.view + 1, out)
 
-    def remember(self) -> None:
+    def finish_recovery_if_ready(self) -> None:
         """End this replica's recovery from a lost disk, if it has prepared and executed all batches
         that the current view took over from earlier views.
         """
         if not self.forgotten or not self.entered or self.new_view is None:
             return
-        first = self.start_of(self.new_view)
-        last = first + len(self.new_view.pre_prepares)
-        if self.low < first or self.executed.sequence < last:
+        min_s = self.start_of(self.new_view)
+        max_s = min_s + len(self.new_view.pre_prepares)
+        if self.low < min_s or self.executed.sequence < max_s:
             return
-        for number in range(self.low + 1, last + 1):
-            proof = self.prepared.get(number)
+        for sequence in range(self.low + 1, max_s + 1):
+            proof = self.prepared.get(sequence)
             if proof is None or proof.pre_prepare.view < self.view:
                 return
         self.forgotten = False
         if self.by_macs:
             self.keep_from(self.low)
-        self.begin_life(LIVES)
+        self.advance_lifetime(MAX_RESTARTS)

@@ -8,7 +8,7 @@ The batch that completes a change is the last batch of the old configuration, an
 takes a checkpoint there.  The executed batches determine the members, so a replica that executes
 this batch knows the new ones.  Any later batches that the old members accepted or even committed
 are void, and their requests are ordered again.  Each configuration has its own range of view
-numbers (`VIEWS`), so old votes count for nothing in the new configuration.
+numbers (`VIEWS_PER_EPOCH`), so old votes count for nothing in the new configuration.
 
 A newcomer copies the state before it becomes a member.  A removed member keeps serving its data to
 lagging replicas until its operator stops it.  Neither has a vote.
@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import msgspec
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import Map, NodeId, Out, Reconfigure, Table, fired, replace
 from comitia.protocols.pbft.messages import (
     ClientRequest,
@@ -31,11 +32,11 @@ from comitia.protocols.pbft.messages import (
     digest,
 )
 from comitia.protocols.pbft.section import Section
-from comitia.protocols.pbft.state import FORGOTTEN, VIEWS, WISH
+from comitia.protocols.pbft.state import LOST_DISK_REFUSAL, MEMBERSHIP_PREFIX, VIEWS_PER_EPOCH
 
-PATIENCE_MS = 10_000
+CHANGE_TIMEOUT_MS = 10_000
 """The timeout for new members to catch up, and then for other members to agree."""
-GUESTS = 64
+MAX_NONMEMBERS = 64
 """The most non-members ("guests") whose progress a replica records."""
 
 
@@ -43,21 +44,26 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Wish).decode
 
 
-def operation_of(wish: Wish) -> bytes:
+def encode_wish(wish: Wish) -> bytes:
     """Encode `wish`, a member's request for a membership change, as an operation for the log."""
-    return WISH + _encode(wish)
+    return MEMBERSHIP_PREFIX + _encode(wish)
 
 
-def wish_in(operation: bytes) -> Wish | None:
+def decode_wish(operation: bytes) -> Wish | None:
     """Decode the request for a membership change in `operation`; None if it is any other
     operation.
     """
     try:
-        return _decode(operation.removeprefix(WISH)) if operation.startswith(WISH) else None
+        return (
+            _decode(operation.removeprefix(MEMBERSHIP_PREFIX))
+            if operation.startswith(MEMBERSHIP_PREFIX)
+            else None
+        )
     except msgspec.MsgspecError:
         return None
 
 
+@old_members("cold", "hear_of_member", "see_change_through")
 class Membership(Section):
     """Changes the members of the cluster."""
 
@@ -68,19 +74,19 @@ class Membership(Section):
         newly executed requests `new`.  A change takes effect once f + 1 members have requested it.
         """
         for request in new:
-            wish, now = wish_in(request.operation), executed.configuration
-            if wish is None or wish.epoch != now.epoch:
+            wish, current = decode_wish(request.operation), executed.configuration
+            if wish is None or wish.epoch != current.epoch:
                 continue  # it was meant for another configuration
-            what = digest(wish)
-            wishes = {**dict(now.wishes), request.client: what}
-            alike = sum(wished == what for wished in wishes.values())
-            if wish.members and alike > self.faults:
-                keys = tuple(sorted({**dict(now.keys), **dict(wish.keys)}.items()))
+            wish_digest = digest(wish)
+            wishes = {**dict(current.wishes), request.client: wish_digest}
+            supporters = sum(requested == wish_digest for requested in wishes.values())
+            if wish.members and supporters > self.faults:
+                keys = tuple(sorted({**dict(current.keys), **dict(wish.keys)}.items()))
                 members = tuple(sorted(set(wish.members)))
-                after = Configuration(now.epoch + 1, executed.sequence, members, keys)
+                updated = Configuration(current.epoch + 1, executed.sequence, members, keys)
             else:
-                after = replace(now, wishes=tuple(sorted(wishes.items())))
-            executed = replace(executed, configuration=after)
+                updated = replace(current, wishes=tuple(sorted(wishes.items())))
+            executed = replace(executed, configuration=updated)
         return executed
 
     def begin_configuration(self, out: Out) -> None:
@@ -89,24 +95,26 @@ class Membership(Section):
         A replica that has lost its disk does not enter the configuration's first view, since it may
         have voted there before the loss; it enters a later view.
         """
-        self.view = self.configuration.epoch * VIEWS
-        self.entered, self.new_view, self.told = not self.forgotten, None, None
+        self.view = self.configuration.epoch * VIEWS_PER_EPOCH
+        self.entered, self.new_view, self.own_view_change = not self.forgotten, None, None
         self.accepted, self.prepared, self.pre_prepared = Table(), Table(), Table()
         self.checkpoint = Stable()
         if self.by_macs:
             self.kept_from = self.configuration.since
         self.prepares, self.commits, self.checkpoints = Map(), Map(), Map()
         self.committed, self.view_changes = Map(), Map()
-        self.forget_accounts()
-        self.saves = Map({id: said for id, said in self.saves.items() if id in self.members})
-        self.views_told = Map(
-            {id: view for id, view in self.views_told.items() if id in self.members}
+        self.discard_view_change_messages()
+        self.snapshot_votes = Map(
+            {id: votes for id, votes in self.snapshot_votes.items() if id in self.members}
         )
-        self.timed, self.awaited, self.failures = False, None, 0
-        self.last, self.entered_at = self.executed.sequence, self.ticks
-        self.successors = Map()
-        self.tell_succession(out)
-        self.begun = frozenset({self.id}.intersection(self.members))
+        self.view_reports = Map(
+            {id: view for id, view in self.view_reports.items() if id in self.members}
+        )
+        self.new_view_timer_set, self.timed_request, self.consecutive_view_changes = False, None, 0
+        self.last_assigned, self.entered_tick = self.executed.sequence, self.ticks
+        self.succession_votes = Map()
+        self.send_succession(out)
+        self.members_in_configuration = frozenset({self.id}.intersection(self.members))
         out.cancel_timer("view-change")
         is_member = self.id in self.members
         self.waiting = Map(
@@ -117,57 +125,61 @@ class Membership(Section):
             }
         )
         if not is_member:
-            self.question_due, self.asked = False, ()
+            self.read_no_op_due, self.read_no_ops = False, ()
             self.refuse_questions("this replica is no member any more", out)
         self.queue_again()
 
     # The progress of members and guests.
 
-    def hear_of_member(self, src: NodeId, message: Status, out: Out) -> None:
+    def record_member_progress(self, src: NodeId, message: Status, out: Out) -> None:
         """Record the progress in a STATUS from `src`, which may be a member or a replica that is
         about to join.
         """
         self.send_lineage(src, message, out)
         if self.is_current(message.view) and src in self.members:
-            self.begun |= {src}
-        is_guest = src not in self.members and self.id in self.members
-        if is_guest and (src in self.guests or len(self.guests) < GUESTS):
-            self.guests = self.guests.set(src, message.executed)
+            self.members_in_configuration |= {src}
+        is_nonmember = src not in self.members and self.id in self.members
+        if is_nonmember and (
+            src in self.nonmember_progress or len(self.nonmember_progress) < MAX_NONMEMBERS
+        ):
+            self.nonmember_progress = self.nonmember_progress.set(src, message.executed)
 
-    def cold(self, members: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
+    def lagging_newcomers(self, members: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
         """Return the joining replicas among `members` that have not caught up: they have not
         reported their progress, or lag by more than `options.window` batches.
         """
-        warm = self.executed.sequence - self.options.window
+        min_executed = self.executed.sequence - self.options.window
         newcomers = [id for id in members if id not in self.members]
-        return tuple(id for id in newcomers if self.guests.get(id, -1) < max(warm, 0))
+        return tuple(
+            id for id in newcomers if self.nonmember_progress.get(id, -1) < max(min_executed, 0)
+        )
 
     # Requests of this member's operator.
 
     def on_reconfigure(self, request: Reconfigure, out: Out) -> None:
-        told = dict(request.keys)
-        unknown = [
+        new_keys = dict(request.keys)
+        without_key = [
             id
             for id in sorted(request.voters)
-            if id not in told and self.keys.public_of(id) is None
+            if id not in new_keys and self.keys.public_of(id) is None
         ]
         if self.id not in self.members:
             out.refuse(request, "this replica is no member")
         elif self.forgotten:
-            out.refuse(request, FORGOTTEN)
+            out.refuse(request, LOST_DISK_REFUSAL)
         elif request.learners:
             out.refuse(request, "PBFT has no learners: add it as a voter")
         elif not request.voters or min(request.voters) < 1:
             out.refuse(request, "a cluster needs members, with numbers from 1")
-        elif unknown:
-            out.refuse(request, f"n{self.id} has no key of n{unknown[0]}")
+        elif without_key:
+            out.refuse(request, f"n{self.id} has no key of n{without_key[0]}")
         elif self.reconfigure is not None:
             out.refuse(request, "a change of membership is under way")
         else:
-            self.reconfigure, self.wished = request, None
-            out.set_timer("members", after=(PATIENCE_MS, PATIENCE_MS))
+            self.reconfigure, self.requested_change = request, None
+            out.set_timer("members", after=(CHANGE_TIMEOUT_MS, CHANGE_TIMEOUT_MS))
 
-    def see_change_through(self, out: Out) -> None:
+    def advance_membership_change(self, out: Out) -> None:
         """At the end of an event-loop turn, advance the operator's pending membership change:
         submit it once the new replicas have caught up, and answer the operator once it has
         succeeded or failed.
@@ -180,24 +192,24 @@ class Membership(Section):
         keys = tuple(sorted(item for item in request.keys if item[0] in members))
         if members == self.members and all(self.keys.public_of(id) == key for id, key in keys):
             if (
-                self.is_proved and len(self.begun) >= self.quorum
+                self.is_proved and len(self.members_in_configuration) >= self.quorum
             ):  # then the removed members may be stopped
                 self.end_change(out)
                 out.answer(request, None)
-        elif self.wished is None:
-            if self.is_proved and not self.cold(members):
+        elif self.requested_change is None:
+            if self.is_proved and not self.lagging_newcomers(members):
                 self.wish(Wish(self.configuration.epoch, members, keys))
-        elif self.wished.epoch != self.configuration.epoch:
+        elif self.requested_change.epoch != self.configuration.epoch:
             self.end_change(out)
             out.refuse(request, "another change of membership came first")
-        elif not self.wished.members and self.has_wished(self.wished):
+        elif not self.requested_change.members and self.has_wished(self.requested_change):
             self.end_change(out)
             others = f"{self.faults} more" if self.faults else "no other"
             out.refuse(request, f"{others} members must be asked for the same; nothing was changed")
 
     def wish(self, wish: Wish) -> None:
-        self.wished = wish
-        self.ask_for(operation_of(wish))
+        self.requested_change = wish
+        self.submit_operation(encode_wish(wish))
 
     def has_wished(self, wish: Wish) -> bool:
         """Is `wish` the membership change that this member has most recently requested, according
@@ -206,7 +218,7 @@ class Membership(Section):
         return dict(self.configuration.wishes).get(self.id) == digest(wish)
 
     def end_change(self, out: Out) -> None:
-        self.reconfigure = self.wished = None
+        self.reconfigure = self.requested_change = None
         out.cancel_timer("members")
 
     @fired("members")
@@ -218,15 +230,17 @@ class Membership(Section):
         A vote that stayed in the log would let a Byzantine node complete the change long
         afterwards, by adding its own.
         """
-        request, wished = self.reconfigure, self.wished
+        request, requested = self.reconfigure, self.requested_change
         if request is None:
             return
-        if wished is None:
-            names = ", ".join(f"n{id}" for id in self.cold(tuple(sorted(request.voters))))
+        if requested is None:
+            names = ", ".join(
+                f"n{id}" for id in self.lagging_newcomers(tuple(sorted(request.voters)))
+            )
             self.end_change(out)
-            late = f"{names} did not catch up; is it running?" if names else ""
-            out.refuse(request, late or "the change before is not over; try again")
+            lag_reason = f"{names} did not catch up; is it running?" if names else ""
+            out.refuse(request, lag_reason or "the change before is not over; try again")
             return
-        out.set_timer("members", after=(PATIENCE_MS, PATIENCE_MS))
-        if wished.members and self.has_wished(wished):
-            self.wish(Wish(wished.epoch))
+        out.set_timer("members", after=(CHANGE_TIMEOUT_MS, CHANGE_TIMEOUT_MS))
+        if requested.members and self.has_wished(requested):
+            self.wish(Wish(requested.epoch))

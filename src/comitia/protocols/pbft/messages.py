@@ -65,7 +65,7 @@ def size_of(request: ClientRequest) -> int:
     return len(request.operation) + len(request.signature)
 
 
-def weight_of(batch: Batch) -> int:
+def batch_bytes(batch: Batch) -> int:
     """Return the approximate size of `batch` with its proof, in bytes."""
     return sum(map(size_of, batch), PROOF_BYTES)
 
@@ -328,11 +328,11 @@ class UnsignedNewView(Message):
     replica: NodeId
 
 
-def carried_by(view_changes: Iterable[ViewChange | UnsignedViewChange]) -> int:
+def prepared_bytes(view_changes: Iterable[ViewChange | UnsignedViewChange]) -> int:
     """Return the total size in bytes of the prepared batches in `view_changes`; a NEW-VIEW has to
     carry all of them.
     """
-    return sum(weight_of(proof.batch) for each in view_changes for proof in each.prepared)
+    return sum(batch_bytes(proof.batch) for each in view_changes for proof in each.prepared)
 
 
 # Repeating lost messages (TOCS 2002, section 5.2).
@@ -378,7 +378,7 @@ Signed = (
     | ViewChange
     | NewView
 )
-SHOWN = (ClientRequest, Saved, Succession)
+ALWAYS_SIGNED = (ClientRequest, Saved, Succession)
 """Messages that are signed even where replicas use MACs, because others must be
 able to show them.
 """

@@ -15,7 +15,7 @@ from typing import ClassVar
 from comitia.kernel import Message, Model, Node, NodeId, Out, Propose
 from comitia.kernel.model import Fate, Nodes
 from comitia.protocols.pbft.keys import Symbolic
-from comitia.protocols.pbft.membership import operation_of
+from comitia.protocols.pbft.membership import encode_wish
 from comitia.protocols.pbft.messages import (
     CatchUp,
     ClientRequest,
@@ -34,7 +34,7 @@ from comitia.protocols.pbft.messages import (
 )
 from comitia.protocols.pbft.options import Options
 from comitia.protocols.pbft.pbft import PbftReplica
-from comitia.protocols.pbft.state import VIEWS
+from comitia.protocols.pbft.state import VIEWS_PER_EPOCH
 
 MEMBERS = (1, 2, 3, 4)
 OPTIONS = Options()
@@ -49,12 +49,12 @@ class Bounded(PbftReplica):
 
     def on_start(self, out: Out) -> None:
         if not self.patient:
-            out.set_timer("view-change", after=self.patience())
+            out.set_timer("view-change", after=self.view_change_timeout())
 
     def on_view_change_timer(self, out: Out) -> None:
         self.start_view_change(self.view + 1, out)
 
-    def be_patient(self, out: Out) -> None:
+    def update_view_change_timer(self, out: Out) -> None:
         """Do nothing instead of setting the view change timer: the model decides when a replica
         times out.
         """
@@ -86,7 +86,7 @@ class Remaining(Bounded):
     def others(self) -> tuple[NodeId, ...]:
         return {2: (3,), 3: (2,)}.get(self.id, ())
 
-    def tell_succession(self, out: Out) -> None:
+    def send_succession(self, out: Out) -> None:
         """Send nothing: in this model no replica misses a membership change."""
 
 
@@ -115,12 +115,12 @@ def normal(replica: type[Bounded] = Bounded) -> Model:
     """
     liar = _signer(1)
     script: list[tuple[NodeId, Message]] = []
-    for number, operation in enumerate((b"a", b"b"), 1):
-        batch = (liar.signed(ClientRequest(1, number, operation)),)
-        chosen = liar.signed(PrePrepare(0, 1, digest(batch), 1))
+    for timestamp, operation in enumerate((b"a", b"b"), 1):
+        batch = (liar.signed(ClientRequest(1, timestamp, operation)),)
+        pre_prepare = liar.signed(PrePrepare(0, 1, digest(batch), 1))
         commit = liar.signed(Commit(0, 1, digest(batch), 1))
-        for to in (number + 1, 4):  # n2 receives one batch, n3 the other, n4 both
-            script += [(to, Proposal(chosen, batch))]
+        for to in (timestamp + 1, 4):  # n2 receives one batch, n3 the other, n4 both
+            script += [(to, Proposal(pre_prepare, batch))]
         for to in (2, 3, 4):
             script += [(to, commit)]
     return _model(replica, 1, tuple(script), {"a request is executed": _executed})
@@ -138,32 +138,32 @@ def view_change(replica: type[Bounded] = Impatient) -> Model:
     votes for a different batch at the same sequence number.
     """
     liar = _signer(4)
-    first = (_signer(1).signed(ClientRequest(1, 1, b"x")),)
-    other = (liar.signed(ClientRequest(4, 1, b"y")),)
+    executed_batch = (_signer(1).signed(ClientRequest(1, 1, b"x")),)
+    other_batch = (liar.signed(ClientRequest(4, 1, b"y")),)
     script: list[tuple[NodeId, Message]] = [
-        (2, other[0]),
+        (2, other_batch[0]),
         (2, liar.signed(ViewChange(1, Stable(), (), 4))),
     ]
     for kind in (Prepare, Commit):
-        script += [(1, liar.signed(kind(0, 1, digest(first), 4)))]
-        for batch in (first, other):
+        script += [(1, liar.signed(kind(0, 1, digest(executed_batch), 4)))]
+        for batch in (executed_batch, other_batch):
             vote = liar.signed(kind(1, 1, digest(batch), 4))
             script += [(2, vote), (3, vote)]
-    helping = liar.signed(Prepare(0, 1, digest(first), 4))
-    script += [(3, helping)]
+    liar_prepare = liar.signed(Prepare(0, 1, digest(executed_batch), 4))
+    script += [(3, liar_prepare)]
     return replace(
-        _model(replica, 4, tuple(script), {"the next view executes": _succeeded}),
+        _model(replica, 4, tuple(script), {"the next view executes": _new_view_executed}),
         clients=(((1, Propose(b"x")),),),
         prologue=(
             (1, Propose(b"x")),
             (3, Proposal),
-            (3, helping),
+            (3, liar_prepare),
             (1, Prepare, 3),
             (1, Prepare, 4),
             (1, Commit, 3),
             (1, Commit, 4),
             (1, Fate.STOP),
-            (2, other[0]),
+            (2, other_batch[0]),
             (2, "view-change"),
             (3, "view-change"),
         ),
@@ -178,55 +178,57 @@ def acknowledged(replica: type[Bounded] = Impatient, hides: bool = False) -> Mod
     n1 executed.  With `hides`, n4 omits this report.  Too few replicas then vouch for the batch, so
     the next view must not begin.
     """
-    first = (_signer(1).signed(ClientRequest(1, 1, b"x")),)
-    other = (_signer(4).signed(ClientRequest(4, 1, b"y")),)
-    chosen = PrePrepare(0, 1, digest(first), 1)
-    seen = ((1, ((chosen.digest, 0),)),)
-    honest = UnsignedViewChange(1, 0, 0, (Prepared(chosen, first, ()),), seen, 3)
-    told = UnsignedViewChange(1, 0, 0, (), () if hides else seen, 4)
+    executed_batch = (_signer(1).signed(ClientRequest(1, 1, b"x")),)
+    other_batch = (_signer(4).signed(ClientRequest(4, 1, b"y")),)
+    pre_prepare = PrePrepare(0, 1, digest(executed_batch), 1)
+    pre_prepared = ((1, ((pre_prepare.digest, 0),)),)
+    honest_view_change = UnsignedViewChange(
+        1, 0, 0, (Prepared(pre_prepare, executed_batch, ()),), pre_prepared, 3
+    )
+    liar_view_change = UnsignedViewChange(1, 0, 0, (), () if hides else pre_prepared, 4)
     script: list[tuple[NodeId, Message]] = [
-        (2, other[0]),
-        (2, ViewChangeAck(1, 3, digest(honest), 4)),
-        (2, told),
-        (3, told),
-        (1, Prepare(0, 1, chosen.digest, 4)),
-        (1, Commit(0, 1, chosen.digest, 4)),
+        (2, other_batch[0]),
+        (2, ViewChangeAck(1, 3, digest(honest_view_change), 4)),
+        (2, liar_view_change),
+        (3, liar_view_change),
+        (1, Prepare(0, 1, pre_prepare.digest, 4)),
+        (1, Commit(0, 1, pre_prepare.digest, 4)),
     ]
-    for batch in (first, other):
+    for batch in (executed_batch, other_batch):
         script += [(to, Prepare(1, 1, digest(batch), 4)) for to in (2, 3)]
         script += [(to, Commit(1, 1, digest(batch), 4)) for to in (2, 3)]
-    reached: dict[str, Callable[[Nodes], bool]] = {}
+    goals: dict[str, Callable[[Nodes], bool]] = {}
     if not hides:
-        reached = {"the next view executes": _succeeded}
-    helping = Prepare(0, 1, chosen.digest, 4)
-    script += [(3, helping)]
+        goals = {"the next view executes": _new_view_executed}
+    liar_prepare = Prepare(0, 1, pre_prepare.digest, 4)
+    script += [(3, liar_prepare)]
     return replace(
-        _model(replica, 4, tuple(script), reached, MACS),
+        _model(replica, 4, tuple(script), goals, MACS),
         clients=(((1, Propose(b"x")),),),
         ends=lambda nodes: True,  # n4 may ignore n2 and n3, which are too few alone
         prologue=(
             (1, Propose(b"x")),
             (3, Proposal),
-            (3, helping),
+            (3, liar_prepare),
             (1, Prepare, 3),
             (1, Prepare, 4),
             (1, Commit, 3),
             (1, Commit, 4),
             (1, Fate.STOP),
-            (2, other[0]),
+            (2, other_batch[0]),
             (2, "view-change"),
             (3, "view-change"),
             (2, UnsignedViewChange, 2),
             (2, UnsignedViewChange, 3),
             (3, UnsignedViewChange, 3),
             (3, UnsignedViewChange, 2),
-            (3, told),
-            (2, ViewChangeAck(1, 3, digest(honest), 4)),
+            (3, liar_view_change),
+            (2, ViewChangeAck(1, 3, digest(honest_view_change), 4)),
         ),
     )
 
 
-def _succeeded(nodes: Nodes) -> bool:
+def _new_view_executed(nodes: Nodes) -> bool:
     return any(node.entered and node.view and node.executed.slot for node in nodes.values())
 
 
@@ -238,32 +240,32 @@ def succession(replica: type[Bounded] = Remaining) -> Model:
     form a quorum of the new one.
     """
     liar = _signer(1)
-    wish = operation_of(Wish(0, (2, 3, 4)))
-    last = tuple(_signer(id).signed(ClientRequest(id, 9, wish)) for id in (2, 3))
-    void = (liar.signed(ClientRequest(1, 1, b"x")),)
+    wish = encode_wish(Wish(0, (2, 3, 4)))
+    removal_batch = tuple(_signer(id).signed(ClientRequest(id, 9, wish)) for id in (2, 3))
+    void_batch = (liar.signed(ClientRequest(1, 1, b"x")),)
     proposed: list[tuple[NodeId, Message]] = []
     voted: list[tuple[NodeId, Message]] = []
     prepared: list[tuple[NodeId, Message]] = []
-    shown: list[Committed] = []
-    for number, batch, voters in ((1, last, (1, 2, 3)), (2, void, (2, 3))):
-        place = 0, number, digest(batch)
-        chosen = liar.signed(PrePrepare(*place, 1))
+    certificates: list[Committed] = []
+    for sequence, batch, voters in ((1, removal_batch, (1, 2, 3)), (2, void_batch, (2, 3))):
+        fields = 0, sequence, digest(batch)
+        pre_prepare = liar.signed(PrePrepare(*fields, 1))
         for to, other in ((2, 3), (3, 2)):
-            proposed += [(to, Proposal(chosen, batch))]
-            voted += [(to, liar.signed(Commit(*place, 1)))]
-            prepared += [(to, _signer(other).signed(Prepare(*place, other)))]
-        votes = tuple(_signer(id).signed(Commit(*place, id)) for id in voters)
-        shown += [Committed(batch, votes)]
-    script = (*proposed, *voted, (4, CatchUp(tuple(shown))))
+            proposed += [(to, Proposal(pre_prepare, batch))]
+            voted += [(to, liar.signed(Commit(*fields, 1)))]
+            prepared += [(to, _signer(other).signed(Prepare(*fields, other)))]
+        votes = tuple(_signer(id).signed(Commit(*fields, id)) for id in voters)
+        certificates += [Committed(batch, votes)]
+    script = (*proposed, *voted, (4, CatchUp(tuple(certificates))))
     return replace(
-        _model(replica, 1, script, {"those who remain go on": _went_on}),
+        _model(replica, 1, script, {"those who remain go on": _new_configuration_executed}),
         clients=(((3, Propose(b"y")),),),
-        within=lambda node: node.view <= VIEWS,
+        within=lambda node: node.view <= VIEWS_PER_EPOCH,
         prologue=(*proposed, *prepared),
     )
 
 
-def _went_on(nodes: Nodes) -> bool:
+def _new_configuration_executed(nodes: Nodes) -> bool:
     return any(node.executed.sequence > node.configuration.since > 0 for node in nodes.values())
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import TypeVar
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import Map, Message, NodeId, Out, received
 from comitia.protocols.pbft.messages import (
     Batch,
@@ -28,15 +29,18 @@ from comitia.protocols.pbft.section import Section
 V = TypeVar("V", Prepare, Commit)
 
 
-def is_lie(known: Prepare | Commit | PrePrepare, other: Prepare | Commit | PrePrepare) -> bool:
+def is_equivocation(
+    earlier: Prepare | Commit | PrePrepare, other: Prepare | Commit | PrePrepare
+) -> bool:
     """Are these two votes for one sequence number an equivocation: from the same replica in the
     same view, but for different batches?
     """
-    return (known.view, known.replica) == (other.view, other.replica) and (
-        known.digest != other.digest
+    return (earlier.view, earlier.replica) == (other.view, other.replica) and (
+        earlier.digest != other.digest
     )
 
 
+@old_members("counted")
 class NormalCase(Section):
     """Handles PRE-PREPARE, PREPARE and COMMIT."""
 
@@ -46,7 +50,7 @@ class NormalCase(Section):
         """At the end of the primary's event-loop turn, send PRE-PREPAREs for the queued
         requests.
         """
-        self.last = max(self.last, self.executed.sequence)
+        self.last_assigned = max(self.last_assigned, self.executed.sequence)
         while self.queue and self.is_primary and self.may_order():
             batch = self.next_batch()
             if not self.has_room(batch, self.window_bytes // 2):
@@ -54,12 +58,14 @@ class NormalCase(Section):
                     break
                 batch = ()
             self.queue = self.queue[len(batch) :]
-            self.last += 1
-            chosen = self.signed(PrePrepare(self.view, self.last, digest(batch), self.id))
-            proposal = Proposal(chosen, batch)
+            self.last_assigned += 1
+            pre_prepare = self.signed(
+                PrePrepare(self.view, self.last_assigned, digest(batch), self.id)
+            )
+            proposal = Proposal(pre_prepare, batch)
             self.accept(proposal)
             out.broadcast(self.others, proposal)
-            self.check(self.last, out)
+            self.check(self.last_assigned, out)
 
     def lacks_checkpoint(self) -> bool:
         """Should the primary propose null requests (no-ops) to reach the next checkpoint?
@@ -68,9 +74,12 @@ class NormalCase(Section):
         executing more batches leads to a checkpoint, so without the no-ops an idle primary would
         wait for ever.
         """
-        if self.last % self.options.checkpoint_every == 0 or not self.executed.unchecked:
+        if self.last_assigned % self.options.checkpoint_every == 0 or not self.executed.unchecked:
             return False
-        return self.last == self.executed.sequence or not self.accepted[self.last].batch
+        return (
+            self.last_assigned == self.executed.sequence
+            or not self.accepted[self.last_assigned].batch
+        )
 
     def may_order(self) -> bool:
         """May the primary propose another batch?  It limits the batches in flight, and uses only
@@ -79,9 +88,9 @@ class NormalCase(Section):
         The upper half is a margin for backups whose water marks lag: they drop batches above their
         high water mark.
         """
-        under_way = self.last - self.executed.sequence
-        room = self.last < self.low + self.options.window // 2
-        return room and under_way < self.options.parallel
+        in_flight = self.last_assigned - self.executed.sequence
+        in_window = self.last_assigned < self.low + self.options.window // 2
+        return in_window and in_flight < self.options.parallel
 
     def next_batch(self) -> Batch:
         size = count = 0
@@ -99,24 +108,28 @@ class NormalCase(Section):
         """Accept a valid PRE-PREPARE and send PREPARE, unless one was already accepted for this
         view and sequence number.
         """
-        chosen = message.pre_prepare
+        pre_prepare = message.pre_prepare
         if (
             self.entered
-            and chosen.view == self.view
-            and chosen.replica == self.primary_of(self.view) != self.id
-            and self.is_in_window(chosen.sequence)
-            and chosen.sequence not in self.accepted
+            and pre_prepare.view == self.view
+            and pre_prepare.replica == self.primary_of(self.view) != self.id
+            and self.is_in_window(pre_prepare.sequence)
+            and pre_prepare.sequence not in self.accepted
             and self.has_room(message.batch, self.window_bytes)
-            and digest(message.batch) == chosen.digest
-            and self.is_from(src, chosen)
-            and self.is_genuine(message.batch)
+            and digest(message.batch) == pre_prepare.digest
+            and self.is_from(src, pre_prepare)
+            and self.has_signed_requests(message.batch)
         ):
             self.accept(message)
-            self.send_prepare(chosen, out)
+            self.send_prepare(pre_prepare, out)
             return
-        known = self.accepted.get(chosen.sequence)
-        if known is not None and is_lie(known.pre_prepare, chosen) and self.is_from(src, chosen):
-            self.suspect(chosen.replica, "gave two batches one sequence number")
+        earlier = self.accepted.get(pre_prepare.sequence)
+        if (
+            earlier is not None
+            and is_equivocation(earlier.pre_prepare, pre_prepare)
+            and self.is_from(src, pre_prepare)
+        ):
+            self.suspect(pre_prepare.replica, "gave two batches one sequence number")
 
     def send_prepare(self, chosen: PrePrepare, out: Out) -> None:
         vote = self.signed(Prepare(chosen.view, chosen.sequence, chosen.digest, self.id))
@@ -129,14 +142,14 @@ class NormalCase(Section):
     def on_prepare(self, src: NodeId, message: Prepare, out: Out) -> None:
         proof = self.prepared.get(message.sequence)
         late = proof is not None and proof.pre_prepare.view >= message.view
-        self.prepares = self.counted(self.prepares, src, message, late)
+        self.prepares = self.with_vote(self.prepares, src, message, late)
         if not late:
             self.check(message.sequence, out)
 
     @received(Commit)
     def on_commit(self, src: NodeId, message: Commit, out: Out) -> None:
         late = message.sequence <= self.executed.sequence
-        self.commits = self.counted(self.commits, src, message, late)
+        self.commits = self.with_vote(self.commits, src, message, late)
         if not late:
             self.check(message.sequence, out)
 
@@ -148,13 +161,13 @@ class NormalCase(Section):
         """
         if not isinstance(message, Prepare | Commit):
             return isinstance(message, Status) and not message.stuck
-        number, proof = message.sequence, self.prepared.get(message.sequence)
+        sequence, proof = message.sequence, self.prepared.get(message.sequence)
         has_prepared = proof is not None and proof.pre_prepare.view >= message.view
         if isinstance(message, Prepare):
-            return has_prepared or number not in self.accepted
-        return not has_prepared or number <= self.executed.sequence
+            return has_prepared or sequence not in self.accepted
+        return not has_prepared or sequence <= self.executed.sequence
 
-    def counted(
+    def with_vote(
         self, votes: Map[int, Map[NodeId, V]], src: NodeId, vote: V, late: bool
     ) -> Map[int, Map[NodeId, V]]:
         """Return `votes` with `vote` added if it is valid, even if its PRE-PREPARE or NEW-VIEW has
@@ -164,27 +177,27 @@ class NormalCase(Section):
         `late` means that there are enough votes already.  Then `vote` is not added, but only
         checked for a conflict with its sender's earlier vote (equivocation).
         """
-        there = votes.get(vote.sequence, Map())
-        known = there.get(vote.replica)
-        if known is not None and is_lie(known, vote) and self.is_from(src, vote):
+        by_replica = votes.get(vote.sequence, Map())
+        earlier = by_replica.get(vote.replica)
+        if earlier is not None and is_equivocation(earlier, vote) and self.is_from(src, vote):
             self.suspect(vote.replica, "voted for two batches at one sequence number")
-        if late or (known is not None and known.view >= vote.view):
+        if late or (earlier is not None and earlier.view >= vote.view):
             return votes
         current = vote.view >= self.view and self.is_current(vote.view)
         if not current or not self.is_in_window(vote.sequence):
             return votes
         if not (vote.replica == src == self.id or self.is_from(src, vote)):
             return votes
-        return votes.set(vote.sequence, there.set(vote.replica, vote))
+        return votes.set(vote.sequence, by_replica.set(vote.replica, vote))
 
     def matching(self, votes: Map[int, Map[NodeId, V]], chosen: PrePrepare) -> tuple[V, ...]:
         """Return those of `votes` that match the view, sequence number and digest of the
         PRE-PREPARE `chosen`.
         """
-        there = votes.get(chosen.sequence, Map())
+        by_replica = votes.get(chosen.sequence, Map())
         return tuple(
             vote
-            for _, vote in sorted(there.items())
+            for _, vote in sorted(by_replica.items())
             if vote.view == chosen.view and vote.digest == chosen.digest
         )
 
@@ -195,27 +208,27 @@ class NormalCase(Section):
         proposal = self.accepted.get(sequence)
         if proposal is None or not self.entered:
             return
-        chosen, proof = proposal.pre_prepare, self.prepared.get(sequence)
+        pre_prepare, proof = proposal.pre_prepare, self.prepared.get(sequence)
         if proof is None or proof.pre_prepare.view < self.view:
-            prepares = self.matching(self.prepares, chosen)
-            prepares = tuple(vote for vote in prepares if vote.replica != chosen.replica)
+            prepares = self.matching(self.prepares, pre_prepare)
+            prepares = tuple(vote for vote in prepares if vote.replica != pre_prepare.replica)
             if len(prepares) < self.quorum - 1:
                 return
-            proof = Prepared(chosen, proposal.batch, self.proof_of(prepares, self.quorum - 1))
+            proof = Prepared(pre_prepare, proposal.batch, self.proof_of(prepares, self.quorum - 1))
             self.prepared = self.prepared.set(sequence, proof)
-            self.send_commit(chosen, out)
+            self.send_commit(pre_prepare, out)
         if sequence <= self.executed.sequence:
             return
-        commits = self.matching(self.commits, chosen)
-        if self.may_end(proposal.batch):
+        commits = self.matching(self.commits, pre_prepare)
+        if self.needs_signed_commits(proposal.batch):
             commits = tuple(filter(self.is_signed, commits))
         if len(commits) >= self.quorum:
-            done = Committed(proposal.batch, self.proof_of(commits, self.quorum))
-            self.committed = self.committed.set(sequence, done)
+            certificate = Committed(proposal.batch, self.proof_of(commits, self.quorum))
+            self.committed = self.committed.set(sequence, certificate)
             self.execute_committed(out)
 
     def send_commit(self, chosen: PrePrepare, out: Out) -> None:
-        vote = self.commit_to(chosen)
+        vote = self.make_commit(chosen)
         if vote is not None:
             self.write_archive()  # the vote may imply that all earlier batches are executed
             out.broadcast(self.others, vote)
@@ -223,8 +236,8 @@ class NormalCase(Section):
 
     def execute_committed(self, out: Out) -> None:
         """Execute committed batches in order, each only after all lower sequence numbers."""
-        while (done := self.committed.get(self.executed.sequence + 1)) is not None:
+        while (certificate := self.committed.get(self.executed.sequence + 1)) is not None:
             if self.entered:
-                self.failures = 0
-            self.perform(done, out)
-        self.commit_next(out)
+                self.consecutive_view_changes = 0
+            self.execute_batch(certificate, out)
+        self.send_deferred_commit(out)

@@ -57,15 +57,15 @@ class PbftReplica(
             )
         if self.forgotten and not self.lifetime:
             self.entered = False
-        self.begin_life()
-        self.execute_again(out)
-        self.last = max((self.low, self.executed.sequence, *self.accepted))
-        self.executed_before = self.executed.sequence
+        self.advance_lifetime()
+        self.replay_archive(out)
+        self.last_assigned = max((self.low, self.executed.sequence, *self.accepted))
+        self.executed_at_last_tick = self.executed.sequence
         out.set_timer("status", after=(self.options.status_ms, self.options.status_ms))
         if self.id not in self.members:
             return
         if self.entered:  # the timer has no effect if nothing waits when it fires
-            out.set_timer("view-change", after=self.patience())
+            out.set_timer("view-change", after=self.view_change_timeout())
         else:
             self.send_view_change(self.members, out)
 
@@ -84,12 +84,11 @@ class PbftReplica(
             super().on_request(request, out)
 
     def on_turn(self, out: Out) -> None:
-        self.remember()
+        self.finish_recovery_if_ready()
         self.answer_read_only(out)
-        self.see_change_through(out)
+        self.advance_membership_change(out)
         self.send_requests(out)
         self.order(out)
-        self.be_patient(out)
-        self.execute_tentatively(
-            out
-        )  # after the reads were answered, since they must not see its effects
+        self.update_view_change_timer(out)
+        # After the reads were answered, since they must not see its effects.
+        self.execute_tentatively(out)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypeVar
 
+from comitia._deprecated.members import old_members
 from comitia.protocols.pbft.messages import (
     Batch,
     Checkpoint,
@@ -28,6 +29,7 @@ from comitia.protocols.pbft.state import State
 V = TypeVar("V", Prepare, Commit)
 
 
+@old_members("is_genuine")
 class Proofs(State):
     """Verifies certificates: the sets of signed votes that prove a batch prepared or committed, or
     a checkpoint stable.  A valid certificate counts no matter which replica forwards it.
@@ -54,7 +56,7 @@ class Proofs(State):
         provable = not self.by_macs or all(vote.signature for vote in votes)
         return votes[: needed if provable else 1]
 
-    def is_genuine(self, batch: Batch) -> bool:
+    def has_signed_requests(self, batch: Batch) -> bool:
         """Is every request of `batch` signed by its client?
 
         Requests that are already queued at this replica are not verified again.
@@ -65,8 +67,8 @@ class Proofs(State):
         """Is an identical request already waiting for execution here?  If so, its signature need
         not be verified again.
         """
-        _, known = self.waiting.get((request.client, request.timestamp), (0, None))
-        return known == request
+        _, queued = self.waiting.get((request.client, request.timestamp), (0, None))
+        return queued == request
 
     def is_prepared(self, proof: Prepared) -> bool:
         """Is `proof` a valid prepared certificate: the primary's PRE-PREPARE and matching PREPAREs
@@ -74,16 +76,16 @@ class Proofs(State):
 
         A PREPARE from the primary is invalid, since its PRE-PREPARE already counts as its vote.
         """
-        chosen, prepares = proof.pre_prepare, proof.prepares
-        primary = self.primary_of(chosen.view)
+        pre_prepare, prepares = proof.pre_prepare, proof.prepares
+        primary = self.primary_of(pre_prepare.view)
         return (
-            self.is_current(chosen.view)
-            and chosen.replica == primary
-            and self.is_signed(chosen)
-            and digest(proof.batch) == chosen.digest
+            self.is_current(pre_prepare.view)
+            and pre_prepare.replica == primary
+            and self.is_signed(pre_prepare)
+            and digest(proof.batch) == pre_prepare.digest
             and self.are_votes(prepares, self.quorum - 1)
             and all(vote.replica != primary for vote in prepares)
-            and all(_subject(vote) == _subject(chosen) for vote in prepares)
+            and all(_subject(vote) == _subject(pre_prepare) for vote in prepares)
         )
 
     def is_committed(self, proof: Committed) -> bool:
@@ -107,7 +109,7 @@ class Proofs(State):
         """Is this VIEW-CHANGE signed, with valid proofs of its stable checkpoint and of every
         prepared batch (section 4.4)?
         """
-        low = self.height(message.stable)
+        low = self.checkpoint_sequence(message.stable)
         sequences = [proof.pre_prepare.sequence for proof in message.prepared]
         return (
             self.is_current(message.view)
@@ -131,15 +133,15 @@ class Proofs(State):
         stable = max(
             (message.stable for message in view_changes), key=lambda stable: stable.sequence
         )
-        low = self.height(stable)
+        min_s = self.checkpoint_sequence(stable)
         latest: dict[int, Prepared] = {}
         for message in view_changes:
             for proof in message.prepared:
-                known = latest.get(proof.pre_prepare.sequence)
-                if known is None or proof.pre_prepare.view > known.pre_prepare.view:
+                best = latest.get(proof.pre_prepare.sequence)
+                if best is None or proof.pre_prepare.view > best.pre_prepare.view:
                     latest[proof.pre_prepare.sequence] = proof
-        top = max((low, *latest))
-        batches = (latest[n].batch if n in latest else () for n in range(low + 1, top + 1))
+        max_s = max((min_s, *latest))
+        batches = (latest[n].batch if n in latest else () for n in range(min_s + 1, max_s + 1))
         return stable, tuple(batches)
 
 

@@ -24,7 +24,7 @@ from comitia.kernel import MAX_READS, Out
 from comitia.protocols.pbft.messages import ReadOnly
 from comitia.protocols.pbft.section import Section
 
-OTHERS = "the members are others than the client knows"
+WRONG_CONFIGURATION = "the members are others than the client knows"
 
 
 class ReadOnlyRequests(Section):
@@ -42,23 +42,23 @@ class ReadOnlyRequests(Section):
             out.refuse(request, "this replica is no member")
         elif self.forgotten:
             out.refuse(request, "this replica has lost its disk, and with it what had prepared")
-        elif len(self.looks) >= MAX_READS:
+        elif len(self.read_only_requests) >= MAX_READS:
             out.refuse(request, "too many reads are waiting")
         else:
-            self.looks += ((self.known, request),)
+            self.read_only_requests += ((self.known, request),)
 
     def answer_read_only(self, out: Out) -> None:
         """At the end of an event-loop turn, answer each read-only request for which this replica
         has now executed all batches that were prepared when the request arrived.
         """
-        if not self.looks:
+        if not self.read_only_requests:
             return
-        now, waiting = self.executed, []
-        for known, request in self.looks:
+        executed, waiting = self.executed, []
+        for required_sequence, request in self.read_only_requests:
             if request.epoch != self.configuration.epoch:
-                out.refuse(request, OTHERS)
-            elif known <= now.sequence:
-                out.answer(request, now.slot)
+                out.refuse(request, WRONG_CONFIGURATION)
+            elif required_sequence <= executed.sequence:
+                out.answer(request, executed.slot)
             else:
-                waiting.append((known, request))
-        self.looks = tuple(waiting)
+                waiting.append((required_sequence, request))
+        self.read_only_requests = tuple(waiting)

@@ -10,15 +10,23 @@ the primary is dead, the others have already begun to wait.
 
 from __future__ import annotations
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import BYTES_A_MS, MAX_READS, NodeId, Out, Propose, Read, received
 from comitia.protocols.pbft.messages import PROOF_BYTES, ClientRequest, size_of
 from comitia.protocols.pbft.section import Section
-from comitia.protocols.pbft.state import CLIENT_WINDOW, FORGOTTEN, LARGEST_BATCH, WISH, is_new
+from comitia.protocols.pbft.state import (
+    CLIENT_WINDOW,
+    LARGEST_BATCH,
+    LOST_DISK_REFUSAL,
+    MEMBERSHIP_PREFIX,
+    is_new,
+)
 
-LIFE_SHIFT = 40
+COUNTER_BITS = 40
 """A timestamp holds the replica's number of starts above a counter of this many bits."""
 
 
+@old_members("ask_for", "be_patient", "begin_life", "is_open", "patience")
 class Requests(Section):
     """Tracks client requests from their arrival until they are executed, and runs the timer that
     starts a view change if one waits too long.
@@ -36,8 +44,8 @@ class Requests(Section):
         With more requests in flight, they could mistake this replica's oldest waiting request for a
         duplicate.
         """
-        own = [timestamp for client, timestamp in self.waiting if client == self.id]
-        return bool(own) and self.timestamp + 1 - min(own) >= CLIENT_WINDOW
+        own_timestamps = [timestamp for client, timestamp in self.waiting if client == self.id]
+        return bool(own_timestamps) and self.timestamp + 1 - min(own_timestamps) >= CLIENT_WINDOW
 
     def on_propose(self, request: Propose, out: Out) -> None:
         if not request.value:
@@ -45,8 +53,8 @@ class Requests(Section):
         elif self.id not in self.members:
             out.refuse(request, "this replica is no member")
         elif self.forgotten:
-            out.refuse(request, FORGOTTEN)
-        elif request.value.startswith(WISH) or not self.may_ask(
+            out.refuse(request, LOST_DISK_REFUSAL)
+        elif request.value.startswith(MEMBERSHIP_PREFIX) or not self.is_permitted(
             ClientRequest(self.id, 0, request.value)
         ):
             out.refuse(request, "this replica may not ask for that")
@@ -55,14 +63,14 @@ class Requests(Section):
         elif self.is_full:
             out.refuse(request, "too many requests wait for a quorum")
         else:
-            self.ask_for(request.value)
+            self.submit_operation(request.value)
 
-    def begin_life(self, lives: int = 1) -> None:
-        known = dict(self.executed.clients).get(self.id, (0,))[-1] >> LIFE_SHIFT
-        self.lifetime = max(self.lifetime, known if lives > 1 else 0) + lives
-        self.timestamp = self.lifetime << LIFE_SHIFT
+    def advance_lifetime(self, lives: int = 1) -> None:
+        executed_lifetime = dict(self.executed.clients).get(self.id, (0,))[-1] >> COUNTER_BITS
+        self.lifetime = max(self.lifetime, executed_lifetime if lives > 1 else 0) + lives
+        self.timestamp = self.lifetime << COUNTER_BITS
 
-    def ask_for(self, operation: bytes) -> None:
+    def submit_operation(self, operation: bytes) -> None:
         self.timestamp += 1
         request = self.signed(ClientRequest(self.id, self.timestamp, operation))
         self.unsent += (request,)
@@ -75,21 +83,21 @@ class Requests(Section):
         if self.id not in self.members:
             out.refuse(request, "this replica is no member")
         elif self.forgotten:
-            out.refuse(request, FORGOTTEN)
+            out.refuse(request, LOST_DISK_REFUSAL)
         elif len(self.questions) >= MAX_READS:
             out.refuse(request, "too many reads are waiting")
         else:
             self.put_question(request)
-            self.question_due = True
+            self.read_no_op_due = True
 
     def send_requests(self, out: Out) -> None:
         """At the end of an event-loop turn, broadcast this replica's new client requests.  If reads
         are waiting, add one no-op request; the reads are served once that no-op is executed.
         """
-        if self.question_due and not self.is_full:
-            self.question_due = False
-            self.ask_for(b"")
-            self.asked += ((self.timestamp, self.sequence),)
+        if self.read_no_op_due and not self.is_full:
+            self.read_no_op_due = False
+            self.submit_operation(b"")
+            self.read_no_ops += ((self.timestamp, self.sequence),)
         unsent, self.unsent = self.unsent, ()
         if not self.is_primary:
             for request in unsent:
@@ -101,10 +109,10 @@ class Requests(Section):
     def on_client_request(self, src: NodeId, message: ClientRequest, out: Out) -> None:
         if (message.client, message.timestamp) in self.waiting or not self.is_signed(message):
             return
-        if self.is_open(message) and size_of(message) < LARGEST_BATCH - PROOF_BYTES:
-            own = sum(client == message.client for client, _ in self.waiting)
+        if self.is_unexecuted(message) and size_of(message) < LARGEST_BATCH - PROOF_BYTES:
+            client_in_flight = sum(client == message.client for client, _ in self.waiting)
             # a window each for the client's current and previous process
-            if own < 2 * CLIENT_WINDOW:
+            if client_in_flight < 2 * CLIENT_WINDOW:
                 self.wait_for(message)
 
     def wait_for(self, request: ClientRequest) -> None:
@@ -114,7 +122,7 @@ class Requests(Section):
         if self.is_primary:
             self.queue += (request,)
 
-    def is_open(self, request: ClientRequest) -> bool:
+    def is_unexecuted(self, request: ClientRequest) -> bool:
         """Is `request` not executed yet?"""
         return is_new(dict(self.executed.clients).get(request.client, ()), request.timestamp)
 
@@ -126,7 +134,7 @@ class Requests(Section):
         """In a new view, queue the waiting requests for ordering again, except those in the batches
         that the view has carried over.
         """
-        placed = {
+        ordered = {
             (request.client, request.timestamp)
             for _, proposal in self.accepted.items()
             for request in proposal.batch
@@ -134,7 +142,7 @@ class Requests(Section):
         self.queue = tuple(
             request
             for request in self.in_order()
-            if (request.client, request.timestamp) not in placed
+            if (request.client, request.timestamp) not in ordered
         )
         self.unsent = tuple(request for request in self.in_order() if request.client == self.id)
 
@@ -142,12 +150,12 @@ class Requests(Section):
         """Remove the already executed requests of `clients` from the requests that wait for
         execution.
         """
-        done = [
+        executed_keys = [
             key
             for key, (_, request) in self.waiting.items()
-            if request.client in clients and not self.is_open(request)
+            if request.client in clients and not self.is_unexecuted(request)
         ]
-        for key in done:
+        for key in executed_keys:
             self.waiting = self.waiting.delete(key)
         self.queue = tuple(
             request for request in self.queue if (request.client, request.timestamp) in self.waiting
@@ -155,16 +163,16 @@ class Requests(Section):
 
     # Section 4.5.2: the timer.
 
-    def patience(self, weight: int = 0) -> tuple[int, int]:
+    def view_change_timeout(self, weight: int = 0) -> tuple[int, int]:
         """Return the timeout range for a waiting request or a view change.  The timeout doubles
         with each consecutive view change, and is reset when a batch is executed.  It also grows
         with `weight`, the number of bytes in flight.
         """
-        doublings = min(self.failures, self.options.most_doublings)
-        after = (self.options.view_change_timeout_ms << doublings) + weight // BYTES_A_MS
-        return after, after
+        doublings = min(self.consecutive_view_changes, self.options.most_doublings)
+        timeout_ms = (self.options.view_change_timeout_ms << doublings) + weight // BYTES_A_MS
+        return timeout_ms, timeout_ms
 
-    def be_patient(self, out: Out) -> None:
+    def update_view_change_timer(self, out: Out) -> None:
         """Start the view change timer for the oldest client request that is not executed yet.  If
         the timer is already running for an unexecuted request, leave it running.
 
@@ -173,16 +181,18 @@ class Requests(Section):
         """
         if not self.entered:
             return
-        if self.awaited is not None and self.awaited in self.waiting:
+        if self.timed_request is not None and self.timed_request in self.waiting:
             return
-        before, self.awaited = self.awaited, None
+        previous, self.timed_request = self.timed_request, None
         if self.waiting:
-            self.awaited = min(self.waiting.items(), key=lambda item: item[1][0])[0]
-            weight = sum(size_of(request) for _, request in self.waiting.values())
+            self.timed_request = min(self.waiting.items(), key=lambda item: _arrival(item[1]))[0]
+            waiting_bytes = sum(size_of(request) for _, request in self.waiting.values())
             # At most the time for one batch, or Byzantine clients could make all replicas wait for
             # long.
-            out.set_timer("view-change", after=self.patience(min(weight, LARGEST_BATCH)))
-        elif before is not None:
+            out.set_timer(
+                "view-change", after=self.view_change_timeout(min(waiting_bytes, LARGEST_BATCH))
+            )
+        elif previous is not None:
             out.cancel_timer("view-change")
 
 

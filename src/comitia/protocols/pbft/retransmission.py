@@ -12,34 +12,38 @@ queued behind them, until the replicas believed the primary dead.
 
 from __future__ import annotations
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import BYTES_A_MS, NodeId, Out, fired, received
 from comitia.protocols.pbft.messages import (
     CatchUp,
     Committed,
     State,
     Status,
-    carried_by,
+    batch_bytes,
+    prepared_bytes,
     size_of,
-    weight_of,
 )
 from comitia.protocols.pbft.section import Section
-from comitia.protocols.pbft.state import LONGEST_BEATS
+from comitia.protocols.pbft.state import MAX_RESEND_TICKS
 
 SOURCE_TICKS = 30
 """How many ticks a replica asks the same member for a snapshot before it tries another."""
 
-REMINDERS = 16
+MAX_RESENT_REQUESTS = 16
 """The most requests resent at once, the oldest first: many may wait in a view change."""
 SAVED_TICKS = 10
 """The ticks between repeated SAVEDs, for replicas that cannot yet prove their snapshots."""
+MAX_BACKOFF_DOUBLINGS = 6
+"""Limits the growth of the pause between two copies of a VIEW-CHANGE."""
 
 
-def weight(committed: Committed) -> int:
+def certificate_bytes(committed: Committed) -> int:
     """Return the size of a batch with its proof, in bytes."""
     signatures = sum(len(vote.signature) + len(vote.digest) for vote in committed.commits)
     return signatures + sum(map(size_of, committed.batch))
 
 
+@old_members("is_time", "remind", "repeat", "tell_again", "tell_where_we_are")
 class CatchingUp(Section):
     """Exchanges STATUS messages, and resends what other replicas lack."""
 
@@ -47,24 +51,25 @@ class CatchingUp(Section):
     def on_status_timer(self, out: Out) -> None:
         out.set_timer("status", after=(self.options.status_ms, self.options.status_ms))
         self.write_archive()
-        at = self.executed.sequence
-        stuck, self.executed_before = at == self.executed_before, at
+        last_executed = self.executed.sequence
+        stuck = last_executed == self.executed_at_last_tick
+        self.executed_at_last_tick = last_executed
         self.ticks += 1
         # Include non-members, but never answer them at once: two replicas that regard each other as
         # non-members would exchange STATUS for ever.
-        out.broadcast(sorted({*self.others, *self.guests}), self.status(stuck))
-        self.tell_succession(out)
+        out.broadcast(sorted({*self.others, *self.nonmember_progress}), self.status(stuck))
+        self.send_succession(out)
         if self.id not in self.members:
             return
-        self.remind(out)
+        self.resend_requests(out)
         if not self.entered:
-            self.tell_again(out)
+            self.resend_view_change(out)
         elif stuck:
-            self.repeat(out)
-        for _, told in sorted(self.checkpoints.items()):
-            if self.id in told:
-                out.broadcast(self.others, told[self.id])
-        if self.offered is not None or not self.proof or self.ticks % SAVED_TICKS == 0:
+            self.resend_pending_votes(out)
+        for _, votes in sorted(self.checkpoints.items()):
+            if self.id in votes:
+                out.broadcast(self.others, votes[self.id])
+        if self.unproved_snapshot is not None or not self.proof or self.ticks % SAVED_TICKS == 0:
             self.send_saved(out)
         if self.ticks % SAVED_TICKS == 0:
             self.repeat_saved(self.ticks // SAVED_TICKS, out)
@@ -91,9 +96,9 @@ class CatchingUp(Section):
         """Return how many ticks of the status timer a message of `weight` bytes may take to
         arrive.
         """
-        return min(1 + weight // (BYTES_A_MS * self.options.status_ms), LONGEST_BEATS)
+        return min(1 + weight // (BYTES_A_MS * self.options.status_ms), MAX_RESEND_TICKS)
 
-    def is_time(self, weight: int) -> bool:
+    def is_resend_tick(self, weight: int) -> bool:
         """Should a message of `weight` bytes be retransmitted now?  The larger the message, the
         more ticks of the periodic STATUS timer pass between retransmissions.
         """
@@ -103,38 +108,41 @@ class CatchingUp(Section):
         """Has a client request waited long enough to be resent now?  `arrival` is its position in
         the order of arrival, and `weight` its size in bytes; larger requests wait longer.
         """
-        return self.is_time(weight) and arrival <= self.arrived[self.beats(weight) - 1]
+        return (
+            self.is_resend_tick(weight) and arrival <= self.arrivals_at_tick[self.beats(weight) - 1]
+        )
 
-    def tell_again(self, out: Out) -> None:
+    def resend_view_change(self, out: Out) -> None:
         """Resend this replica's VIEW-CHANGE with exponential backoff, since it may be large.
         Called on each tick of the status timer.
         """
-        self.waits += 1
-        carried = 0 if self.told is None else carried_by([self.told])
-        if self.waits >= max(1 << min(self.tellings, 6) >> 1, self.beats(carried)):
-            self.waits = 0
+        self.ticks_since_view_change += 1
+        size = 0 if self.own_view_change is None else prepared_bytes([self.own_view_change])
+        backoff_ticks = 2 ** min(self.view_change_sends, MAX_BACKOFF_DOUBLINGS) // 2
+        if self.ticks_since_view_change >= max(backoff_ticks, self.beats(size)):
+            self.ticks_since_view_change = 0
             self.send_view_change(self.others, out)
 
-    def repeat(self, out: Out) -> None:
+    def resend_pending_votes(self, out: Out) -> None:
         """Repeat this replica's votes for batches that are not executed yet."""
-        for number, proposal in self.accepted.items():
-            if number <= self.executed.sequence:
+        for sequence, proposal in self.accepted.items():
+            if sequence <= self.executed.sequence:
                 continue
-            chosen = proposal.pre_prepare
+            pre_prepare = proposal.pre_prepare
             if self.is_primary:
                 keys = [(request.client, request.timestamp) for request in proposal.batch]
                 arrival = max(
                     (self.waiting[key][0] for key in keys if key in self.waiting), default=0
                 )
-                if self.is_overdue(arrival, weight_of(proposal.batch)):
+                if self.is_overdue(arrival, batch_bytes(proposal.batch)):
                     out.broadcast(self.others, proposal)
             else:
-                self.send_prepare(chosen, out)
-            proof = self.prepared.get(number)
+                self.send_prepare(pre_prepare, out)
+            proof = self.prepared.get(sequence)
             if proof is not None and proof.pre_prepare.view == self.view:
-                self.send_commit(chosen, out)
+                self.send_commit(pre_prepare, out)
 
-    def remind(self, out: Out) -> None:
+    def resend_requests(self, out: Out) -> None:
         """Resend client requests that have waited too long for execution (section 4.1).
 
         This replica forwards other clients' requests to the primary.  It does so even if a request
@@ -143,45 +151,46 @@ class CatchingUp(Section):
         The replica broadcasts its own requests, because it may have started a view change alone and
         so have no primary, while the others continue in the old view.
         """
-        passes_on, told = self.entered and not self.is_primary, 0
+        forwards, resent = self.entered and not self.is_primary, 0
         for arrival, request in sorted(self.waiting.values(), key=lambda item: item[0]):
-            if arrival > self.arrived[0] or told == REMINDERS:
+            if arrival > self.arrivals_at_tick[0] or resent == MAX_RESENT_REQUESTS:
                 break
             if not self.is_overdue(arrival, size_of(request)):
                 continue
             if request.client == self.id:
                 out.broadcast(self.others, request)
-            elif passes_on:
+            elif forwards:
                 out.send(self.primary_of(self.view), request)
-            told += passes_on or request.client == self.id
-        self.arrived = (self.arrivals, *self.arrived[:-1])
+            resent += forwards or request.client == self.id
+        self.arrivals_at_tick = (self.arrivals, *self.arrivals_at_tick[:-1])
 
     @received(Status)
     def on_status(self, src: NodeId, message: Status, out: Out) -> None:
-        tick, before = self.whereabouts.get(src, (-1, -1))
-        self.whereabouts = self.whereabouts.set(src, (self.ticks, message.executed))
-        self.hear_of_member(src, message, out)
-        if tick != self.ticks:  # otherwise `src` has just received all but the next batches
-            self.tell_where_we_are(src, message, out)
+        last_report_tick, executed_before = self.progress_reports.get(src, (-1, -1))
+        self.progress_reports = self.progress_reports.set(src, (self.ticks, message.executed))
+        self.record_member_progress(src, message, out)
+        if last_report_tick != self.ticks:
+            # otherwise `src` has just received all but the next batches
+            self.answer_status(src, message, out)
         if message.stuck:
-            self.send_executed(src, message, message.executed > before, out)
+            self.send_executed(src, message, message.executed > executed_before, out)
 
-    def tell_where_we_are(self, src: NodeId, message: Status, out: Out) -> None:
+    def answer_status(self, src: NodeId, message: Status, out: Out) -> None:
         """Answer a STATUS from `src` with whatever `src` lacks: the proof of the stable checkpoint,
         the current NEW-VIEW, and (if replicas use MACs) this replica's votes.
         """
         if src in self.members and self.id in self.members:
-            self.hear_of_view(src, message, out)
+            self.record_view_report(src, message, out)
             if self.by_macs:
-                self.hear_stable(src, message, out)
+                self.record_stable_report(src, message, out)
             elif message.stable < self.low and self.checkpoint.proof:
                 out.send(src, self.checkpoint)
             behind = message.view < self.view or (message.view == self.view and not message.entered)
-            begun = self.new_view if behind else None
-            if begun is not None and self.is_time(carried_by(begun.view_changes)):
-                out.send(src, begun)
+            new_view = self.new_view if behind else None
+            if new_view is not None and self.is_resend_tick(prepared_bytes(new_view.view_changes)):
+                out.send(src, new_view)
         if message.stuck and self.by_macs and self.entered and message.view == self.view:
-            self.vote_again(src, message, out)
+            self.resend_executed_votes(src, message, out)
 
     def send_executed(self, src: NodeId, message: Status, goes_on: bool, out: Out) -> None:
         """Send the lagging replica `src` the executed batches that it lacks, or a snapshot if they
@@ -193,9 +202,9 @@ class CatchingUp(Section):
         first = message.executed + 1
         self.write_archive()
         if self.archive.first <= first <= self.archive.last:
-            last, _ = self.archive.fitting(first, weight, self.options.max_message_bytes)
+            last, _ = self.archive.fitting(first, certificate_bytes, self.options.max_message_bytes)
             batches = self.archive.slice(first, last)
-            if last > first or goes_on or self.is_time(weight(batches[0])):
+            if last > first or goes_on or self.is_resend_tick(certificate_bytes(batches[0])):
                 out.send(src, CatchUp(batches))
         elif first < self.archive.first and message.source == self.id and self.proof:
             out.send_snapshot(src, State(self.saved, self.proof, self.content))
@@ -205,15 +214,15 @@ class CatchingUp(Section):
         """Catch up by executing the committed batches that another replica has sent.  A commit
         certificate is valid whichever view this replica is in.
         """
-        before = self.executed.sequence
+        executed_before = self.executed.sequence
         if self.by_macs:
-            self.hear_committed(src, message, out)
+            self.record_commit_reports(src, message, out)
         else:
             for committed in message.committed:
-                number = committed.commits[0].sequence if committed.commits else 0
-                if number == self.executed.sequence + 1 and self.is_committed(committed):
-                    self.perform(committed, out)
+                sequence = committed.commits[0].sequence if committed.commits else 0
+                if sequence == self.executed.sequence + 1 and self.is_committed(committed):
+                    self.execute_batch(committed, out)
             self.execute_committed(out)
         # without proofs f + 1 replicas must report the next batch
-        if self.executed.sequence > before:
+        if self.executed.sequence > executed_before:
             out.broadcast(self.others if self.by_macs else (src,), self.status(stuck=True))

@@ -34,7 +34,7 @@ class Section(Proofs, ABC):
     # requests.py
 
     @abstractmethod
-    def begin_life(self, lives: int = 1) -> None:
+    def advance_lifetime(self, lives: int = 1) -> None:
         """Increase this replica's restart counter by `lives`.  The timestamps of its requests are
         based on that counter, so new ones then exceed all earlier ones.
 
@@ -55,13 +55,13 @@ class Section(Proofs, ABC):
         """
 
     @abstractmethod
-    def patience(self, weight: int = 0) -> tuple[int, int]:
+    def view_change_timeout(self, weight: int = 0) -> tuple[int, int]:
         """Return the timeout range for a request or a view change.  It grows with `weight`, the
         number of bytes in flight.
         """
 
     @abstractmethod
-    def ask_for(self, operation: bytes) -> None:
+    def submit_operation(self, operation: bytes) -> None:
         """Create and sign a request for `operation` with this replica as the client, and queue it
         for sending.
         """
@@ -91,23 +91,23 @@ class Section(Proofs, ABC):
     # tentative.py
 
     @abstractmethod
-    def confirm(self, committed: Committed, out: Out) -> None:
+    def resolve_tentative(self, committed: Committed, out: Out) -> None:
         """Roll back the tentatively executed batch if it differs from the `committed` one."""
 
     # checkpoints.py
 
     @abstractmethod
-    def perform(self, committed: Committed, out: Out) -> None:
+    def execute_batch(self, committed: Committed, out: Out) -> None:
         """Execute the batch in `committed`, a commit certificate for the next sequence number."""
 
     @abstractmethod
-    def execute_again(self, out: Out) -> None:
+    def replay_archive(self, out: Out) -> None:
         """After a restart, deliver the executed batches that are stored on disk (`archive`) to the
         state machine again.
         """
 
     @abstractmethod
-    def answer_asked(self, timestamp: int, slot: int, out: Out) -> None:
+    def answer_reads_after_no_op(self, timestamp: int, slot: int, out: Out) -> None:
         """Answer the reads that waited for this replica's no-op request with `timestamp`, which has
         now been executed.  Their read index is `slot`.
         """
@@ -156,7 +156,7 @@ class Section(Proofs, ABC):
         """Switch to the new configuration, discarding the old members' votes and proposals."""
 
     @abstractmethod
-    def hear_of_member(self, src: NodeId, message: Status, out: Out) -> None:
+    def record_member_progress(self, src: NodeId, message: Status, out: Out) -> None:
         """Record the progress in a STATUS from `src`, which may be a member or a replica that is
         about to join.
         """
@@ -165,7 +165,7 @@ class Section(Proofs, ABC):
 
     @property
     @abstractmethod
-    def believed(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
+    def trusted_configurations(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
         """Return the configurations that this replica trusts, each as (members, public keys).  The
         replica accepts a claim as true if f + 1 members of one of these configurations make it.
         """
@@ -176,7 +176,7 @@ class Section(Proofs, ABC):
         """Does this replica hold the signatures that prove its current configuration to others?"""
 
     @abstractmethod
-    def tell_succession(self, out: Out) -> None:
+    def send_succession(self, out: Out) -> None:
         """Broadcast this replica's signed statement (`Succession`) that the last membership change
         led to the current configuration.
         """
@@ -201,7 +201,7 @@ class Section(Proofs, ABC):
         """May this replica enter `view` without contradicting votes that it lost with its disk?"""
 
     @abstractmethod
-    def hear_of_view(self, src: NodeId, message: Status, out: Out) -> None:
+    def record_view_report(self, src: NodeId, message: Status, out: Out) -> None:
         """Handle the view number in a STATUS from `src`.  A replica that has lost its disk uses
         these reports to find a view in which it may vote again.
         """
@@ -217,7 +217,7 @@ class Section(Proofs, ABC):
         """Send this replica's VIEW-CHANGE, with its proofs."""
 
     @abstractmethod
-    def follow_others(self, out: Out) -> None:
+    def join_view_change(self, out: Out) -> None:
         """Join a view change once f + 1 replicas have asked for a later view."""
 
     @abstractmethod
@@ -229,7 +229,7 @@ class Section(Proofs, ABC):
         """
 
     @abstractmethod
-    def follow(
+    def enter_as_backup(
         self,
         new_view: NewView | UnsignedNewView,
         stable: Stable,
@@ -241,13 +241,13 @@ class Section(Proofs, ABC):
     # authenticators.py
 
     @abstractmethod
-    def may_end(self, batch: Batch) -> bool:
+    def needs_signed_commits(self, batch: Batch) -> bool:
         """Do the COMMITs for `batch` need signatures although replicas use MACs?  They do if it
         contains a request for a membership change, and so may end the current configuration.
         """
 
     @abstractmethod
-    def commit_to(self, chosen: PrePrepare) -> Commit | None:
+    def make_commit(self, chosen: PrePrepare) -> Commit | None:
         """Return this replica's COMMIT for the prepared batch of the PRE-PREPARE `chosen`.
 
         Returns None if the COMMIT must be held back: the batch may change the membership, and
@@ -255,23 +255,23 @@ class Section(Proofs, ABC):
         """
 
     @abstractmethod
-    def commit_next(self, out: Out) -> None:
+    def send_deferred_commit(self, out: Out) -> None:
         """Send the COMMIT for the next batch if it was held back.  With MACs, the COMMIT for a
         batch that may change the membership waits until all earlier batches are executed.
         """
 
     @abstractmethod
-    def hear_committed(self, src: NodeId, message: CatchUp, out: Out) -> None:
+    def record_commit_reports(self, src: NodeId, message: CatchUp, out: Out) -> None:
         """Execute the batches in a `CatchUp` that f + 1 replicas have reported as committed, or
         that come with a commit certificate.
         """
 
     @abstractmethod
-    def hear_stable(self, src: NodeId, message: Status, out: Out) -> None:
+    def record_stable_report(self, src: NodeId, message: Status, out: Out) -> None:
         """Record the stable checkpoint that replica `src` reports in its STATUS `message`."""
 
     @abstractmethod
-    def vote_again(self, to: NodeId, message: Status, out: Out) -> None:
+    def resend_executed_votes(self, to: NodeId, message: Status, out: Out) -> None:
         """Resend this replica's votes to the stalled replica `to`, for the batches that `to` has
         not executed yet.
         """
@@ -295,13 +295,13 @@ class Section(Proofs, ABC):
     # view_change_macs.py
 
     @abstractmethod
-    def account(self) -> UnsignedViewChange:
+    def unsigned_view_change(self) -> UnsignedViewChange:
         """Return this replica's unsigned VIEW-CHANGE, which is used when replicas authenticate with
         MACs.
         """
 
     @abstractmethod
-    def forget_accounts(self) -> None:
+    def discard_view_change_messages(self) -> None:
         """After entering a view, discard the stored view change messages for that view and earlier
         ones.
         """

@@ -19,14 +19,14 @@ from __future__ import annotations
 
 from comitia.kernel import Record, Slot
 
-HIGHEST = 64
+MAX_RANK = 64
 """The rank of the moment from which a replica starts: all later ones are lower."""
-REMEMBERED = 256
-WAIT = 32
+MAX_DUE_POINTS = 256
+MAX_PROOF_WAIT = 32
 """The most moments for which a host waits until others have written the snapshot that it has."""
 
 
-class Moments(Record):
+class SnapshotSchedule(Record):
     """Decides which snapshots a replica takes, when it writes them too slowly to take all that are
     due.
 
@@ -35,30 +35,30 @@ class Moments(Record):
     have snapshots in common.
     """
 
-    passed: tuple[tuple[Slot, int], ...] = ()
+    due_points: tuple[tuple[Slot, int], ...] = ()
     """The slot and the rank of each moment."""
-    share: int = 1
+    stride: int = 1
     """The host has time for one snapshot in this many moments."""
 
-    def after(self, slot: Slot) -> Moments:
+    def starting_at(self, slot: Slot) -> SnapshotSchedule:
         """Return a fresh snapshot schedule, for a replica that has just loaded the snapshot at
         `slot`.
         """
-        return Moments(((slot, HIGHEST),), self.share)
+        return SnapshotSchedule(((slot, MAX_RANK),), self.stride)
 
-    def then(self, before: Slot, slot: Slot) -> Moments:
-        """Return a copy of this snapshot schedule, with one more snapshot due at `slot`.  `before`
-        is the slot at which the previous snapshot was due.  The two slots determine the new
-        snapshot's priority, by which slow replicas choose which snapshots to skip.
+    def with_due_slot(self, previous_slot: Slot, slot: Slot) -> SnapshotSchedule:
+        """Return a copy of this snapshot schedule, with one more snapshot due at `slot`.
+        `previous_slot` is the slot at which the previous snapshot was due.  The two slots determine
+        the new snapshot's priority, by which slow replicas choose which snapshots to skip.
         """
-        rank = (before ^ slot).bit_length()
-        return Moments((*self.passed, (slot, rank))[-REMEMBERED:], self.share)
+        rank = (previous_slot ^ slot).bit_length()
+        return SnapshotSchedule((*self.due_points, (slot, rank))[-MAX_DUE_POINTS:], self.stride)
 
-    def since(self, slot: Slot) -> int:
+    def count_due_after(self, slot: Slot) -> int:
         """Return how many snapshots have become due after `slot`."""
-        return sum(later > slot for later, _ in self.passed)
+        return sum(later > slot for later, _ in self.due_points)
 
-    def is_taken(self, unproved: Slot) -> bool:
+    def should_take(self, unproved: Slot) -> bool:
         """Should this replica take the snapshot that has just become due, or skip it?
 
         Every due snapshot has a priority.  A slow replica takes this one only if it outranks the
@@ -68,23 +68,25 @@ class Moments(Record):
         signatures, or 0.  Unless that wait has lasted too long, the new snapshot must also outrank
         the waiting one and all that became due in between.
         """
-        waited = self.since(unproved) if unproved else 0
-        among = max(self.share, waited + 1 if waited <= WAIT else 1)
-        rank = self.passed[-1][1]
-        return all(rank > other for _, other in self.passed[-among:-1])
+        waited = self.count_due_after(unproved) if unproved else 0
+        rivals = max(self.stride, waited + 1 if waited <= MAX_PROOF_WAIT else 1)
+        rank = self.due_points[-1][1]
+        return all(rank > other for _, other in self.due_points[-rivals:-1])
 
-    def written(self, slot: Slot) -> Moments:
+    def after_write(self, slot: Slot) -> SnapshotSchedule:
         """Return a copy of this snapshot schedule, adapted to how long the snapshot at `slot` took
         to write.
 
         If n more snapshots became due during the write, this replica is too slow to take them all.
         From now on it takes only one in every n + n // 4 + 1; the extra quarter is a safety margin.
         """
-        missed = self.since(slot)
-        return Moments(self.passed, missed + missed // 4 + 1)
+        missed = self.count_due_after(slot)
+        return SnapshotSchedule(self.due_points, missed + missed // 4 + 1)
 
-    def highest(self, after: Slot) -> Slot:
+    def highest_ranked(self, after: Slot) -> Slot:
         """Among the slots later than `after` at which a snapshot was due, return the one with the
         highest priority, or 0 if there is none.
         """
-        return max(((rank, slot) for slot, rank in self.passed if slot > after), default=(0, 0))[1]
+        return max(
+            ((rank, slot) for slot, rank in self.due_points if slot > after), default=(0, 0)
+        )[1]

@@ -12,7 +12,7 @@ from comitia.protocols.pbft.byzantine_nodes import Liar
 from comitia.protocols.pbft.messages import Batch, Commit, PrePrepare, digest
 from comitia.protocols.pbft.models import Traitor
 from comitia.protocols.pbft.pbft import PbftReplica
-from comitia.protocols.pbft.state import VIEWS
+from comitia.protocols.pbft.state import VIEWS_PER_EPOCH
 
 
 def is_correct(node: Node) -> bool:
@@ -26,7 +26,7 @@ def constants(nodes: Mapping[int, Node]) -> dict[str, Any]:
         "Faulty": {id for id, node in nodes.items() if not is_correct(node)},
         "Founders": {*replica.members},
         "Group": frozenset,
-        "Views": VIEWS,
+        "Views": VIEWS_PER_EPOCH,
         "View": int,
         "Sequence": int,
         "Digest": str,
@@ -34,36 +34,42 @@ def constants(nodes: Mapping[int, Node]) -> dict[str, Any]:
 
 
 @lru_cache(maxsize=10_000)
-def text_of(batch: Batch) -> str:
+def short_digest(batch: Batch) -> str:
     return digest(batch).hex()[:16]
 
 
-def triples(chosen: Iterable[PrePrepare | Commit]) -> set[tuple[int, int, str]]:
-    return {(each.view, each.sequence, each.digest.hex()[:16]) for each in chosen}
+def triples(votes: Iterable[PrePrepare | Commit]) -> set[tuple[int, int, str]]:
+    return {(each.view, each.sequence, each.digest.hex()[:16]) for each in votes}
 
 
 def variables(replica: Node, former: Mapping[str, Any]) -> dict[str, Any]:
     if not isinstance(replica, PbftReplica) or not is_correct(replica):
         return {}
     accepted = triples(proposal.pre_prepare for _, proposal in replica.accepted.items())
-    if (new := replica.new_view) is not None and new.replica == replica.id:
+    if (new_view := replica.new_view) is not None and new_view.replica == replica.id:
         # The primary keeps no batch below its checkpoint, but its NEW-VIEW has proposed them.
-        accepted |= triples(new.pre_prepares)
+        accepted |= triples(new_view.pre_prepares)
     prepared = triples(proof.pre_prepare for _, proof in replica.prepared.items())
-    configurations, now = former["configurations"], replica.configuration
+    configurations, configuration = former["configurations"], replica.configuration
     executed, archive = former["executed"], replica.archive
     if replica.executed.sequence > len(executed):
         # A checkpoint has replaced the batches before the archive.
         executed = former["decided"][: archive.first - 1]
         batches = (*archive, *replica.unwritten)
-        executed += tuple(text_of(done.batch) for done in batches)
-        if now.since > len(former["executed"]):
+        executed += tuple(short_digest(each.batch) for each in batches)
+        if configuration.since > len(former["executed"]):
             # A new configuration has emptied the tables, but the proofs show this replica's votes.
-            own = triples(v for done in batches for v in done.commits if v.replica == replica.id)
-            accepted, prepared = accepted | own, prepared | own
-    if now.epoch:
-        known = ((now.since, frozenset(now.members)),)
-        configurations = configurations[: now.epoch] + known + configurations[now.epoch + 1 :]
+            own_commits = triples(
+                v for each in batches for v in each.commits if v.replica == replica.id
+            )
+            accepted, prepared = accepted | own_commits, prepared | own_commits
+    if configuration.epoch:
+        current = ((configuration.since, frozenset(configuration.members)),)
+        configurations = (
+            configurations[: configuration.epoch]
+            + current
+            + configurations[configuration.epoch + 1 :]
+        )
     return {
         # A replica that has lost its disk takes part again only in a later view.
         "view": max(replica.view, former["view"]) if replica.forgotten else replica.view,

@@ -12,10 +12,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, ClassVar, TypeVar
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import Log, Map, NodeId, Reconfigure, Replica, Slot, Table
 from comitia.protocols.pbft.keys import Keys, signed, statement
 from comitia.protocols.pbft.messages import (
-    SHOWN,
+    ALWAYS_SIGNED,
     Batch,
     Checkpoint,
     ClientRequest,
@@ -40,11 +41,11 @@ from comitia.protocols.pbft.messages import (
     ViewChange,
     ViewChangeAck,
     Wish,
+    batch_bytes,
     digest,
-    weight_of,
 )
 from comitia.protocols.pbft.options import Options
-from comitia.protocols.pbft.snapshot_schedule import Moments
+from comitia.protocols.pbft.snapshot_schedule import SnapshotSchedule
 from comitia.quorums.byzantine import quorum_size
 
 NEW_VIEW_BYTES = 30 << 20
@@ -55,14 +56,14 @@ next has accepted.
 """
 LARGEST_BATCH = 6 << 20
 """The size limit of a batch; it exceeds the longest command with all its overhead."""
-FORGOTTEN = "this replica has lost its disk and does not take part again yet"
-WISH = b"\0members\0"
+LOST_DISK_REFUSAL = "this replica has lost its disk and does not take part again yet"
+MEMBERSHIP_PREFIX = b"\0members\0"
 """The prefix of operations by which members request a change of membership."""
-VIEWS = 10**9
+VIEWS_PER_EPOCH = 10**9
 """How many view numbers each configuration owns: 2000000003 is the fourth view of the third
 configuration.  So a vote for a view never counts in another configuration.
 """
-LONGEST_BEATS = 16
+MAX_RESEND_TICKS = 16
 """The most ticks that a replica waits before it resends a large message."""
 CLIENT_WINDOW = 256
 """The most requests that a client may have in flight, and how many timestamps replicas keep."""
@@ -78,9 +79,14 @@ another client.
 """
 
 
-def anything(client: NodeId, operation: bytes) -> bool:
+def permit_all(client: NodeId, operation: bytes) -> bool:
     """Permit every client every operation."""
     return True
+
+
+def max_faulty(replicas: int) -> int:
+    """Return the paper's f: how many of so many replicas may be Byzantine (section 3)."""
+    return (replicas - 1) // 3
 
 
 def is_new(latest: tuple[int, ...], timestamp: int) -> bool:
@@ -101,13 +107,13 @@ def take_new(clients: dict[NodeId, tuple[int, ...]], batch: Batch) -> Batch:
     """Return the requests of `batch` that were not executed before, and record their timestamps in
     `clients`, the table that detects duplicates.
     """
-    new: list[ClientRequest] = []
+    new_requests: list[ClientRequest] = []
     for request in batch:
         latest = clients.get(request.client, ())
         if is_new(latest, request.timestamp):
-            new.append(request)
+            new_requests.append(request)
             clients[request.client] = tuple(sorted((*latest, request.timestamp))[-CLIENT_WINDOW:])
-    return tuple(new)
+    return tuple(new_requests)
 
 
 def execute(executed: Executed, batch: Batch) -> tuple[Executed, Batch]:
@@ -115,18 +121,18 @@ def execute(executed: Executed, batch: Batch) -> tuple[Executed, Batch]:
     requests of `batch` that are not duplicates.
     """
     clients = dict(executed.clients)
-    new = take_new(clients, batch)
-    after = Executed(
-        executed.sequence + 1,
-        executed.slot + sum(bool(request.operation) for request in new),
-        digest((executed.history, batch)),
-        tuple(sorted(clients.items())),
-        executed.kept,
-        executed.weight + weight_of(batch),
-        executed.unchecked + weight_of(batch),
-        executed.configuration,
+    new_requests = take_new(clients, batch)
+    next_state = Executed(
+        sequence=executed.sequence + 1,
+        slot=executed.slot + sum(bool(request.operation) for request in new_requests),
+        history=digest((executed.history, batch)),
+        clients=tuple(sorted(clients.items())),
+        kept=executed.kept,
+        weight=executed.weight + batch_bytes(batch),
+        unchecked=executed.unchecked + batch_bytes(batch),
+        configuration=executed.configuration,
     )
-    return after, new
+    return next_state, new_requests
 
 
 def above(items: M, sequence: int) -> M:
@@ -138,6 +144,7 @@ def above(items: M, sequence: int) -> M:
     return items
 
 
+@old_members("has_ended", "height", "may_ask", "shown")
 class State(Replica):
     """The state of a PBFT replica, with methods that authenticate the senders of messages and check
     their permissions.
@@ -202,12 +209,12 @@ class State(Replica):
         members: tuple[NodeId, ...],
         keys: Keys,
         options: Options,
-        permits: Permits = anything,
+        permits: Permits = permit_all,
     ) -> None:
         super().__init__(id)
         self.permits = permits
         self.members = self.founders = tuple(sorted(members))
-        self.keys, self.first_keys, self.options = keys, keys, options
+        self.keys, self.initial_keys, self.options = keys, keys, options
         self.lifetime = self.view = 0
         self.entered, self.forgotten = True, False
         self.new_view = None
@@ -230,20 +237,21 @@ class State(Replica):
         self.arrivals = 0
         self.unsent: tuple[ClientRequest, ...] = ()  # made in this turn
         self.queue: tuple[ClientRequest, ...] = ()  # primary: requests without a sequence number
-        self.question_due = False
+        self.read_no_op_due = False
         # (timestamp, read number) of the requests for reads
-        self.asked: tuple[tuple[int, int], ...] = ()
-        self.awaited: Key | None = None  # the request that the view-change timer runs for
-        self.failures = 0  # view changes since something was executed
+        self.read_no_ops: tuple[tuple[int, int], ...] = ()
+        self.timed_request: Key | None = None  # the request that the view-change timer runs for
+        self.consecutive_view_changes = 0  # view changes since something was executed
 
         # Read-only requests (section 5.1), each with the last sequence number that it waits for.
-        self.looks: tuple[tuple[int, ReadOnly], ...] = ()
+        self.read_only_requests: tuple[tuple[int, ReadOnly], ...] = ()
 
         # Tentative execution: section 5.1.
-        self.foreseen: Digest | None = None  # the next batch, if the host has already received it
+        # the next batch, if the host has already received it
+        self.tentative_digest: Digest | None = None
 
         # The normal case: section 4.2.
-        self.last = 0  # primary: the last sequence number that has a batch
+        self.last_assigned = 0  # primary: the last sequence number that has a batch
         self.prepares: Map[int, Map[NodeId, Prepare]] = Map()
         self.commits: Map[int, Map[NodeId, Commit]] = Map()
         self.committed: Map[int, Committed] = Map()  # batches that wait for earlier ones
@@ -251,48 +259,52 @@ class State(Replica):
         # Checkpoints: section 4.3.
         self.checkpoints: Map[int, Map[NodeId, Checkpoint]] = Map()
         # states of which the host was asked to take a snapshot
-        self.kept: tuple[Executed, ...] = ()
-        self.moments = Moments()  # when snapshots were due
-        self.resumed: Slot | None = None  # the moment for a snapshot while the archive is executed
+        self.requested_snapshots: tuple[Executed, ...] = ()
+        self.snapshot_schedule = SnapshotSchedule()  # when snapshots were due
+        # the moment for a snapshot while the archive is executed
+        self.replay_snapshot_slot: Slot | None = None
 
         # State transfer.
-        self.saves: Map[NodeId, tuple[Saved, ...]] = Map()  # the latest of each member
-        self.offered: tuple[Executed, Digest] | None = None  # a later snapshot, not proved yet
+        self.snapshot_votes: Map[NodeId, tuple[Saved, ...]] = Map()  # the latest of each member
+        # a later snapshot, not proved yet
+        self.unproved_snapshot: tuple[Executed, Digest] | None = None
 
         # View changes (section 4.4): the last VIEW-CHANGE of each replica.
         self.view_changes: Map[NodeId, ViewChange | UnsignedViewChange] = Map()
-        self.timed = False  # the timer of the next view is running
+        self.new_view_timer_set = False  # the timer of the next view is running
         # This replica's own VIEW-CHANGE, and how often it was sent.
-        self.told: ViewChange | UnsignedViewChange | None = None
-        self.tellings = 0
+        self.own_view_change: ViewChange | UnsignedViewChange | None = None
+        self.view_change_sends = 0
 
         # View changes without signatures.
-        self.accounts: Map[NodeId, Digest] = Map()  # the digests of `view_changes`
+        self.view_change_digests: Map[NodeId, Digest] = Map()  # the digests of `view_changes`
         self.acks: Map[tuple[NodeId, NodeId], ViewChangeAck] = Map()  # by (receiver, sender)
-        self.offers: Map[NodeId, UnsignedNewView] = Map()  # by the replica that sent it
+        self.received_new_views: Map[NodeId, UnsignedNewView] = Map()  # by the replica that sent it
 
         # Reports of others that they cannot prove.
-        self.claims: Map[int, Map[NodeId, Digest]] = Map()  # batches reported as committed
-        self.lows: Map[NodeId, int] = Map()  # the last stable checkpoint of each
+        self.commit_reports: Map[int, Map[NodeId, Digest]] = Map()  # batches reported as committed
+        self.stable_reports: Map[NodeId, int] = Map()  # the last stable checkpoint of each
 
         # Catching up: since the last STATUS.
-        self.executed_before = 0
-        self.arrived = (0,) * LONGEST_BEATS  # the count of `arrivals` at each recent tick
+        self.executed_at_last_tick = 0
+        # the count of `arrivals` at each recent tick
+        self.arrivals_at_tick = (0,) * MAX_RESEND_TICKS
         self.ticks = 0
-        self.waits = 0  # ticks since the last VIEW-CHANGE
+        self.ticks_since_view_change = 0  # ticks since the last VIEW-CHANGE
         # When each replica last reported its progress, and what it had executed by then.
-        self.whereabouts: Map[NodeId, tuple[int, int]] = Map()
-        self.entered_at = 0  # the tick at which this view began
+        self.progress_reports: Map[NodeId, tuple[int, int]] = Map()
+        self.entered_tick = 0  # the tick at which this view began
 
         # Changes of membership.
         self.reconfigure: Reconfigure | None = None  # the request of this member's operator
-        self.wished: Wish | None = None  # the wish that this member has made for it
-        self.begun: frozenset[NodeId] = frozenset()  # members that are in this configuration
-        self.successors: Map[NodeId, Succession] = Map()  # for the next change in the lineage
-        self.guests: Map[NodeId, int] = Map()  # the progress of non-members
+        self.requested_change: Wish | None = None  # the wish that this member has made for it
+        # members that are in this configuration
+        self.members_in_configuration: frozenset[NodeId] = frozenset()
+        self.succession_votes: Map[NodeId, Succession] = Map()  # for the next change in the lineage
+        self.nonmember_progress: Map[NodeId, int] = Map()  # the progress of non-members
 
         # After the loss of a disk: the first view that each other replica has reported since.
-        self.views_told: Map[NodeId, int] = Map()
+        self.view_reports: Map[NodeId, int] = Map()
 
     # Section 3: the members.
 
@@ -303,7 +315,7 @@ class State(Replica):
     @property
     def faults(self) -> int:
         """The paper's f: how many members may be Byzantine."""
-        return (len(self.members) - 1) // 3
+        return max_faulty(len(self.members))
 
     @property
     def quorum(self) -> int:
@@ -312,7 +324,7 @@ class State(Replica):
         This is 2f + 1 when there are 3f + 1 replicas; with more, 2f + 1 would be too few.
         """
         size = len(self.members)
-        return quorum_size(size, (size - 1) // 3)
+        return quorum_size(size, max_faulty(size))
 
     @property
     def configuration(self) -> Configuration:
@@ -320,7 +332,7 @@ class State(Replica):
         return self.executed.configuration
 
     @property
-    def has_ended(self) -> bool:
+    def at_configuration_end(self) -> bool:
         """Did the last executed batch complete a membership change, and so end a configuration?"""
         return 0 < self.executed.sequence == self.configuration.since
 
@@ -329,10 +341,10 @@ class State(Replica):
         of duplicate requests and configuration.  If the configuration changes, update the members
         and their keys too.
         """
-        before, self.executed = self.configuration, executed
-        if (now := self.configuration) != before:
-            self.members = now.members or self.founders
-            self.keys = self.first_keys.knowing(now.keys)
+        previous, self.executed = self.configuration, executed
+        if (current := self.configuration) != previous:
+            self.members = current.members or self.founders
+            self.keys = self.initial_keys.knowing(current.keys)
 
     def admit(self, clients: tuple[tuple[NodeId, bytes], ...]) -> None:
         """Add the public keys of `clients`, given as (id, key), so that their requests are
@@ -341,15 +353,18 @@ class State(Replica):
         An existing client keeps its key, because its requests may be in flight and other replicas
         check them with that key.
         """
-        new = [(id, key) for id, key in clients if id < 0 and not self.first_keys.public_of(id)]
-        self.first_keys, self.keys = self.first_keys.knowing(new), self.keys.knowing(new)
+        new_keys = [
+            (id, key) for id, key in clients if id < 0 and not self.initial_keys.public_of(id)
+        ]
+        self.initial_keys = self.initial_keys.knowing(new_keys)
+        self.keys = self.keys.knowing(new_keys)
 
     def is_current(self, view: int) -> bool:
         """Is `view` in the range of view numbers that belongs to the current configuration?
 
         Messages of other views cannot be verified against the current members.
         """
-        return view // VIEWS == self.configuration.epoch
+        return view // VIEWS_PER_EPOCH == self.configuration.epoch
 
     def primary_of(self, view: int) -> NodeId:
         """Return the primary of `view`: p = v mod |R| (section 4)."""
@@ -375,9 +390,9 @@ class State(Replica):
     @property
     def low(self) -> int:
         """The low water mark h: the sequence number of the last stable checkpoint."""
-        return self.height(self.checkpoint)
+        return self.checkpoint_sequence(self.checkpoint)
 
-    def height(self, stable: Stable) -> int:
+    def checkpoint_sequence(self, stable: Stable) -> int:
         """Return the sequence number of the checkpoint `stable`, or the one at which the current
         configuration began if that is higher.
         """
@@ -389,7 +404,7 @@ class State(Replica):
         """
         if isinstance(new_view, UnsignedNewView):
             return new_view.start
-        return max(self.height(each.stable) for each in new_view.view_changes)
+        return max(self.checkpoint_sequence(each.stable) for each in new_view.view_changes)
 
     def is_in_window(self, sequence: int) -> bool:
         """Section 4.2: is `sequence` between the water marks, h < n <= H?  The upper bound keeps a
@@ -410,9 +425,9 @@ class State(Replica):
         checkpoint, it may take at most `room` bytes.  If there are no such batches, that limit does
         not apply.  A batch larger than LARGEST_BATCH never fits.
         """
-        held = [weight_of(self.accepted[number].batch) for number in self.accepted]
-        weight = weight_of(batch)
-        return weight <= LARGEST_BATCH and (not held or sum(held) + weight <= room)
+        accepted_sizes = [batch_bytes(self.accepted[number].batch) for number in self.accepted]
+        size = batch_bytes(batch)
+        return size <= LARGEST_BATCH and (not accepted_sizes or sum(accepted_sizes) + size <= room)
 
     def write_archive(self) -> None:
         """Move the recently executed batches from memory to the log on disk (`archive`).  They are
@@ -426,11 +441,15 @@ class State(Replica):
         must accept no other batch there.
         """
         self.write_archive()
-        chosen = proposal.pre_prepare
-        self.accepted = self.accepted.set(chosen.sequence, proposal)
+        pre_prepare = proposal.pre_prepare
+        self.accepted = self.accepted.set(pre_prepare.sequence, proposal)
         if self.by_macs:
-            seen = dict(self.pre_prepared.get(chosen.sequence, ())) | {chosen.digest: chosen.view}
-            self.pre_prepared = self.pre_prepared.set(chosen.sequence, tuple(sorted(seen.items())))
+            views_by_digest = dict(self.pre_prepared.get(pre_prepare.sequence, ())) | {
+                pre_prepare.digest: pre_prepare.view
+            }
+            self.pre_prepared = self.pre_prepared.set(
+                pre_prepare.sequence, tuple(sorted(views_by_digest.items()))
+            )
 
     # Signatures, or MACs.
 
@@ -443,7 +462,7 @@ class State(Replica):
 
     def is_from(self, src: NodeId, message: S) -> bool:
         """Is `message`, which came from `src`, really from the member or client that it names?"""
-        if self.by_macs and not isinstance(message, SHOWN):
+        if self.by_macs and not isinstance(message, ALWAYS_SIGNED):
             return src == message.replica and src in self.members
         return self.is_signed(message)
 
@@ -451,9 +470,13 @@ class State(Replica):
         """Return `message` signed by this replica.  If replicas use MACs and this type of message
         never serves as a proof to third parties, return it unsigned.
         """
-        return message if self.by_macs and not isinstance(message, SHOWN) else self.shown(message)
+        return (
+            message
+            if self.by_macs and not isinstance(message, ALWAYS_SIGNED)
+            else self.with_signature(message)
+        )
 
-    def shown(self, message: S) -> S:
+    def with_signature(self, message: S) -> S:
         """Return `message` signed by this replica, so that others can forward it as a proof.
         Unlike `signed`, this also signs when replicas use MACs.
         """
@@ -462,10 +485,10 @@ class State(Replica):
     def is_signed(self, message: S) -> bool:
         """Does the signature prove that `message` is from the member or client that it names?"""
         if isinstance(message, ClientRequest):
-            signer, known = message.client, self.may_ask(message)
+            signer, is_authorised = message.client, self.is_permitted(message)
         else:
-            signer, known = message.replica, message.replica in self.members
-        return known and self.is_signed_by(self.keys, message, signer)
+            signer, is_authorised = message.replica, message.replica in self.members
+        return is_authorised and self.is_signed_by(self.keys, message, signer)
 
     def is_signed_by(self, keys: Keys, message: Signed, signer: NodeId = 0) -> bool:
         """Does `message` carry a valid signature of the replica or client that it names as its
@@ -473,20 +496,20 @@ class State(Replica):
         """
         if not isinstance(message, ClientRequest):
             signer = message.replica
-        text = statement(message, self.options.cluster, self.options.epoch)
-        return keys.verify(signer, text, message.signature)
+        signed_bytes = statement(message, self.options.cluster, self.options.epoch)
+        return keys.verify(signer, signed_bytes, message.signature)
 
-    def may_ask(self, request: ClientRequest) -> bool:
+    def is_permitted(self, request: ClientRequest) -> bool:
         """Is the client of `request` authorised to submit its operation?
 
         An empty operation (a no-op) needs no permission.  Only members may request a membership
         change.
         """
         client, operation = request.client, request.operation
-        if not operation or operation.startswith(WISH):
+        if not operation or operation.startswith(MEMBERSHIP_PREFIX):
             return client in self.members or (client < 0 and not operation)
-        asks = client in self.members and self.options.members_ask
-        return (asks or client < 0) and self.permits(client, operation)
+        member_may_request = client in self.members and self.options.members_ask
+        return (member_may_request or client < 0) and self.permits(client, operation)
 
     def suspect(self, member: NodeId, lie: str) -> None:
         """Record that `member` has signed something that no correct replica signs."""

@@ -8,15 +8,17 @@ the batches that the snapshot covers.
 
 from __future__ import annotations
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import Compact, Log, Message, NodeId, Out, Slot, Table, received
 from comitia.protocols.pbft.messages import Digest, Executed, Saved, Stable, State, digest
 from comitia.protocols.pbft.section import Section
-from comitia.protocols.pbft.state import above, is_new
+from comitia.protocols.pbft.state import above, is_new, max_faulty
 
-SAVES = 8
+VOTES_PER_MEMBER = 8
 """The number of SAVEDs remembered of each member, since hosts are not equally fast."""
 
 
+@old_members("begin_with", "forget_batches", "proving", "take_over")
 class StateTransfer(Section):
     """Collects the f + 1 signatures that prove a snapshot correct, and installs such snapshots when
     this replica lags.
@@ -30,36 +32,41 @@ class StateTransfer(Section):
         replicas are sent the previous snapshot.
         """
         if not request.trailing:
-            self.begin_with(request)
+            self.bootstrap_from_snapshot(request)
             return
-        self.moments = self.moments.written(request.slot)
-        state = next((state for state in self.kept if state.slot == request.slot), None)
+        self.snapshot_schedule = self.snapshot_schedule.after_write(request.slot)
+        state = next(
+            (state for state in self.requested_snapshots if state.slot == request.slot), None
+        )
         if state is None or request.slot <= self.snapshot:
             return  # outdated, or from a state machine that is ahead of this restarted replica
-        self.offered = state, request.digest
-        self.kept = tuple(later for later in self.kept if later.slot > request.slot)
+        self.unproved_snapshot = state, request.digest
+        self.requested_snapshots = tuple(
+            later for later in self.requested_snapshots if later.slot > request.slot
+        )
         self.send_saved(out)
 
-    def begin_with(self, request: Compact) -> None:
+    def bootstrap_from_snapshot(self, request: Compact) -> None:
         """Initialise a new cluster from an imported snapshot: the state machine starts from it,
         while views and sequence numbers start from zero.
         """
         self.base = self.saved = Executed(slot=request.slot, kept=request.slot)
         self.adopt(self.base)
-        self.moments = self.moments.after(request.slot)
+        self.snapshot_schedule = self.snapshot_schedule.starting_at(request.slot)
         self.snapshot, self.content, self.proof = request.slot, request.digest, ()
         self.view, self.entered, self.new_view, self.lifetime = 0, True, None, 0
         self.accepted, self.prepared, self.archive = Table(), Table(), Log()
-        self.unwritten, self.offered = (), None
+        self.unwritten, self.unproved_snapshot = (), None
         self.checkpoint = Stable()
         self.pre_prepared, self.kept_from = Table(), min(self.kept_from, 0)
 
     def send_saved(self, out: Out) -> None:
-        known = (self.saved, self.content) if self.offered is None or not self.proof else None
-        for each in (known, self.offered):
-            if each is not None and each[0].slot:
-                of = proved_by(*each)
-                out.broadcast(self.members, self.signed(Saved(each[0].sequence, of, self.id)))
+        announces_current = self.unproved_snapshot is None or not self.proof
+        current = (self.saved, self.content) if announces_current else None
+        for state, content in filter(None, (current, self.unproved_snapshot)):
+            if state.slot:
+                vote = Saved(state.sequence, snapshot_digest(state, content), self.id)
+                out.broadcast(self.members, self.signed(vote))
 
     def repeat_saved(self, number: int, out: Out) -> None:
         """Rebroadcast this replica's signature (a SAVED message) for one of its older snapshots.
@@ -68,20 +75,22 @@ class StateTransfer(Section):
         An older snapshot may be the newest that a slow replica has, and that replica needs f + 1
         signatures to prove it.
         """
-        own = self.saves.get(self.id, ())
-        older = [vote for vote in own if vote.sequence < self.saved.sequence]
+        own_votes = self.snapshot_votes.get(self.id, ())
+        older = [vote for vote in own_votes if vote.sequence < self.saved.sequence]
         if older:
             out.broadcast(self.others, older[number % len(older)])
 
     @received(Saved)
     def on_saved(self, src: NodeId, message: Saved, out: Out) -> None:
-        known = self.saves.get(message.replica, ())
-        if any(vote.sequence == message.sequence for vote in known):
+        earlier_votes = self.snapshot_votes.get(message.replica, ())
+        if any(vote.sequence == message.sequence for vote in earlier_votes):
             return
         if self.is_from(src, message):
-            latest = sorted((*known, message), key=lambda vote: vote.sequence)[-SAVES:]
-            self.saves = self.saves.set(message.replica, tuple(latest))
-            self.forget_batches()
+            latest = sorted((*earlier_votes, message), key=lambda vote: vote.sequence)[
+                -VOTES_PER_MEMBER:
+            ]
+            self.snapshot_votes = self.snapshot_votes.set(message.replica, tuple(latest))
+            self.compact_archive()
 
     @property
     def unproved(self) -> Slot:
@@ -91,39 +100,45 @@ class StateTransfer(Section):
 
         A replica that has skipped the snapshot and announced a later one will never sign it.
         """
-        if self.offered is None:
+        if self.unproved_snapshot is None:
             return 0
-        state = self.offered[0]
-        said = [[vote.sequence for vote in self.saves.get(id, ())] for id in self.others]
-        hoped = sum(
-            state.sequence in each or max(each, default=0) < state.sequence for each in said
+        state = self.unproved_snapshot[0]
+        signed_sequences = [
+            [vote.sequence for vote in self.snapshot_votes.get(id, ())] for id in self.others
+        ]
+        possible_signers = sum(
+            state.sequence in each or max(each, default=0) < state.sequence
+            for each in signed_sequences
         )
-        return state.slot if hoped >= self.faults else 0
+        return state.slot if possible_signers >= self.faults else 0
 
-    def proving(self, state: Executed, content: Digest) -> tuple[Saved, ...]:
+    def votes_for_snapshot(self, state: Executed, content: Digest) -> tuple[Saved, ...]:
         """Return the signatures (SAVED messages) collected for the snapshot whose protocol state is
         `state` and whose data has the digest `content`.  Any f + 1 of them prove the snapshot
         correct.
         """
-        of = state.sequence, proved_by(state, content)
+        subject = state.sequence, snapshot_digest(state, content)
         return tuple(
             vote
-            for _, votes in sorted(self.saves.items())
+            for _, votes in sorted(self.snapshot_votes.items())
             for vote in votes
-            if (vote.sequence, vote.digest) == of
+            if (vote.sequence, vote.digest) == subject
         )
 
-    def forget_batches(self) -> None:
+    def compact_archive(self) -> None:
         """Compact the log: once f + 1 replicas have signed this replica's snapshot, drop the
         batches that it covers.
         """
-        if self.offered is not None and len(self.proving(*self.offered)) > self.faults:
-            (self.saved, self.content), self.offered = self.offered, None
+        if (
+            self.unproved_snapshot is not None
+            and len(self.votes_for_snapshot(*self.unproved_snapshot)) > self.faults
+        ):
+            (self.saved, self.content), self.unproved_snapshot = self.unproved_snapshot, None
             self.snapshot, self.proof = self.saved.slot, ()
-        alike = self.proving(self.saved, self.content)
-        if self.snapshot and len(alike) > max(self.faults, len(self.proof)):
+        votes = self.votes_for_snapshot(self.saved, self.content)
+        if self.snapshot and len(votes) > max(self.faults, len(self.proof)):
             # Keep more votes than needed: a replica that was away may not know all present members.
-            self.proof = alike
+            self.proof = votes
             self.base = self.saved
             if self.archive.first <= self.saved.sequence:
                 self.archive = self.archive.cut_before(self.saved.sequence + 1)
@@ -152,36 +167,36 @@ class StateTransfer(Section):
         The signers must belong to this replica's configuration, or to the latest one of which it
         has a proof (`configuration_proofs.py`).
         """
-        ahead = message.executed.sequence
-        if ahead <= self.executed.sequence:
+        sequence = message.executed.sequence
+        if sequence <= self.executed.sequence:
             return False
-        of = ahead, proved_by(message.executed, message.content)
-        if any((vote.sequence, vote.digest) != of for vote in message.proof):
+        subject = sequence, snapshot_digest(message.executed, message.content)
+        if any((vote.sequence, vote.digest) != subject for vote in message.proof):
             return False
-        for members, keys in self.believed:
+        for members, keys in self.trusted_configurations:
             voters = {
                 vote.replica
                 for vote in message.proof
                 if vote.replica in members and self.is_signed_by(keys, vote)
             }
-            if len(voters) > (len(members) - 1) // 3:
+            if len(voters) > max_faulty(len(members)):
                 return True
         return False
 
     def on_snapshot(self, src: NodeId, message: Message, digest: bytes, out: Out) -> None:
         if isinstance(message, State) and message.content == digest and self.is_vouched(message):
-            self.take_over(message, out)
+            self.install_state(message, out)
 
-    def take_over(self, state: State, out: Out) -> None:
+    def install_state(self, state: State, out: Out) -> None:
         """Install a verified snapshot from another replica, and continue as if all batches that it
         covers had been executed here.
         """
         executed, epoch = state.executed, self.configuration.epoch
         self.base = self.saved = executed
         self.adopt(executed)
-        self.moments = self.moments.after(executed.slot)
-        self.content, self.kept, self.foreseen = state.content, (), None
-        self.offered = None
+        self.snapshot_schedule = self.snapshot_schedule.starting_at(executed.slot)
+        self.content, self.requested_snapshots, self.tentative_digest = state.content, (), None
+        self.unproved_snapshot = None
         self.proof = state.proof
         self.archive, self.unwritten = Log((), executed.sequence + 1), ()
         self.committed = above(self.committed, executed.sequence)
@@ -189,16 +204,16 @@ class StateTransfer(Section):
         out.install(executed.slot)
         self.send_checkpoint(out)
         clients = dict(executed.clients)
-        for timestamp, _ in self.asked:
+        for timestamp, _ in self.read_no_ops:
             if not is_new(clients.get(self.id, ()), timestamp):
-                self.answer_asked(timestamp, executed.slot, out)
+                self.answer_reads_after_no_op(timestamp, executed.slot, out)
         self.forget_executed(set(clients))
         if self.configuration.epoch != epoch:
             self.begin_configuration(out)
         self.execute_committed(out)
 
 
-def proved_by(executed: Executed, content: Digest) -> Digest:
+def snapshot_digest(executed: Executed, content: Digest) -> Digest:
     """Return the digest that replicas sign to vouch for a snapshot.  It covers the protocol state
     `executed` and `content`, the digest of the state machine's data.
     """

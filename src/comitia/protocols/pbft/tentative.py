@@ -23,10 +23,10 @@ from comitia._deprecated.members import old_members
 from comitia.kernel import Out
 from comitia.protocols.pbft.messages import Committed
 from comitia.protocols.pbft.section import Section
-from comitia.protocols.pbft.state import WISH, take_new
+from comitia.protocols.pbft.state import MEMBERSHIP_PREFIX, take_new
 
 
-@old_members("foresee")
+@old_members("confirm", "foresee")
 class TentativeExecution(Section):
     """Executes batches before they are committed."""
 
@@ -34,22 +34,24 @@ class TentativeExecution(Section):
         """At the end of an event-loop turn, tentatively execute the next batch if it has
         prepared.
         """
-        number = self.executed.sequence + 1
-        proof = self.prepared.get(number) if self.options.tentative else None
-        if proof is None or self.foreseen is not None or not self.entered:
+        sequence = self.executed.sequence + 1
+        proof = self.prepared.get(sequence) if self.options.tentative else None
+        if proof is None or self.tentative_digest is not None or not self.entered:
             return
-        chosen = proof.pre_prepare
-        new = take_new(dict(self.executed.clients), proof.batch)
-        if chosen.view != self.view or any(each.operation.startswith(WISH) for each in new):
+        pre_prepare = proof.pre_prepare
+        new_requests = take_new(dict(self.executed.clients), proof.batch)
+        if pre_prepare.view != self.view or any(
+            each.operation.startswith(MEMBERSHIP_PREFIX) for each in new_requests
+        ):
             return
-        self.foreseen = chosen.digest
-        vote = b"%d/%d/%d" % (self.configuration.epoch, chosen.view, number)
-        asked = [request.operation for request in new if request.operation]
-        for slot, operation in enumerate(asked, self.executed.slot + 1):
+        self.tentative_digest = pre_prepare.digest
+        vote = b"%d/%d/%d" % (self.configuration.epoch, pre_prepare.view, sequence)
+        operations = [request.operation for request in new_requests if request.operation]
+        for slot, operation in enumerate(operations, self.executed.slot + 1):
             out.execute_tentatively(slot, operation, vote, self.quorum)
 
-    def confirm(self, committed: Committed, out: Out) -> None:
+    def resolve_tentative(self, committed: Committed, out: Out) -> None:
         """Roll back the tentatively executed batch if it differs from the `committed` one."""
-        foreseen, self.foreseen = self.foreseen, None
-        if foreseen is not None and foreseen != committed.commits[0].digest:
+        tentative_digest, self.tentative_digest = self.tentative_digest, None
+        if tentative_digest is not None and tentative_digest != committed.commits[0].digest:
             out.roll_back()

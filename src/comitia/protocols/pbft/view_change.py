@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import Map, NodeId, Out, Table, Transfer, fired, received
 from comitia.protocols.pbft.messages import (
     Batch,
@@ -11,19 +12,20 @@ from comitia.protocols.pbft.messages import (
     Stable,
     UnsignedNewView,
     ViewChange,
-    carried_by,
     digest,
+    prepared_bytes,
 )
 from comitia.protocols.pbft.section import Section
 
 
+@old_members("follow", "follow_others")
 class ViewChanges(Section):
     """Replaces a primary that fails to get requests executed."""
 
     @fired("view-change")
     def on_view_change_timer(self, out: Out) -> None:
         """Start a view change: a request has waited too long, or a view has not begun in time."""
-        if not self.entered or self.awaited is not None:
+        if not self.entered or self.timed_request is not None:
             self.start_view_change(self.view + 1, out)
 
     def start_view_change(self, view: int, out: Out) -> None:
@@ -33,8 +35,8 @@ class ViewChanges(Section):
         assert view > self.view, (view, self.view)
         self.view, self.entered = view, False
         self.accepted = Table()
-        self.new_view, self.timed, self.awaited = None, False, None
-        self.failures += 1
+        self.new_view, self.new_view_timer_set, self.timed_request = None, False, None
+        self.consecutive_view_changes += 1
         out.cancel_timer("view-change")
         self.send_view_change(self.members, out)
 
@@ -42,22 +44,24 @@ class ViewChanges(Section):
         """Send this replica's VIEW-CHANGE, whose proofs ensure that no committed batch is lost."""
         if self.forgotten:
             return  # it would hide the batches that it has forgotten
-        if self.told is None or self.told.view != self.view:
+        if self.own_view_change is None or self.own_view_change.view != self.view:
             if self.by_macs:
-                self.told = self.account()
+                self.own_view_change = self.unsigned_view_change()
             else:
                 prepared = tuple(proof for _, proof in self.prepared.items())
-                self.told = self.signed(ViewChange(self.view, self.checkpoint, prepared, self.id))
-            self.tellings = 0
-        self.tellings += 1
-        out.broadcast(to, self.told)
+                self.own_view_change = self.signed(
+                    ViewChange(self.view, self.checkpoint, prepared, self.id)
+                )
+            self.view_change_sends = 0
+        self.view_change_sends += 1
+        out.broadcast(to, self.own_view_change)
 
     @received(ViewChange)
     def on_view_change(self, src: NodeId, message: ViewChange, out: Out) -> None:
-        known = self.view_changes.get(message.replica)
+        earlier = self.view_changes.get(message.replica)
         if not self.is_current(message.view):
             return  # that is another configuration's view
-        if message.view < self.view or (known is not None and known.view >= message.view):
+        if message.view < self.view or (earlier is not None and earlier.view >= message.view):
             return
         if self.entered and message.view == self.view:
             return  # `src` missed the NEW-VIEW, and its STATUS will show that
@@ -66,10 +70,10 @@ class ViewChanges(Section):
                 self.suspect(message.replica, "changes views with false proofs")
             return
         self.view_changes = self.view_changes.set(message.replica, message)
-        self.follow_others(out)
+        self.join_view_change(out)
         self.begin_view(out)
 
-    def follow_others(self, out: Out) -> None:
+    def join_view_change(self, out: Out) -> None:
         """Join a view change once f + 1 replicas have asked for later views, since at least one of
         those replicas is correct (section 4.5.2).
 
@@ -80,11 +84,11 @@ class ViewChanges(Section):
         higher = [view for view in views if view > self.view]
         if len(higher) > self.faults:
             self.start_view_change(min(higher), out)
-        arrived = sum(view >= self.view for view in views)
-        if not self.entered and not self.timed and arrived >= self.quorum:
-            self.timed = True
-            carried = carried_by(self.view_changes.values())
-            out.set_timer("view-change", after=self.patience(carried))
+        supporters = sum(view >= self.view for view in views)
+        if not self.entered and not self.new_view_timer_set and supporters >= self.quorum:
+            self.new_view_timer_set = True
+            size = prepared_bytes(self.view_changes.values())
+            out.set_timer("view-change", after=self.view_change_timeout(size))
 
     # The new primary.
 
@@ -94,21 +98,21 @@ class ViewChanges(Section):
         """
         if self.entered or self.primary_of(self.view) != self.id or not self.may_enter(self.view):
             return
-        asking = tuple(
+        view_changes = tuple(
             message
             for _, message in sorted(self.view_changes.items())
             if isinstance(message, ViewChange) and message.view == self.view
         )
-        if len(asking) < self.quorum:
+        if len(view_changes) < self.quorum:
             return
-        stable, batches = self.choose(asking)
-        chosen = tuple(
-            self.signed(PrePrepare(self.view, number, digest(batch), self.id))
-            for number, batch in enumerate(batches, self.height(stable) + 1)
+        stable, batches = self.choose(view_changes)
+        pre_prepares = tuple(
+            self.signed(PrePrepare(self.view, sequence, digest(batch), self.id))
+            for sequence, batch in enumerate(batches, self.checkpoint_sequence(stable) + 1)
         )
-        self.new_view = self.signed(NewView(self.view, asking, chosen, self.id))
+        self.new_view = self.signed(NewView(self.view, view_changes, pre_prepares, self.id))
         out.broadcast(self.others, self.new_view)
-        self.enter(stable, chosen, batches, out)
+        self.enter(stable, pre_prepares, batches, out)
 
     # The backups.
 
@@ -120,34 +124,34 @@ class ViewChanges(Section):
         """
         if message.view < self.view or (message.view == self.view and self.entered):
             return
-        asking = message.view_changes
+        view_changes = message.view_changes
         if (
             not self.is_current(message.view)
             or message.replica != self.primary_of(message.view)
             or message.replica == self.id
             or not self.may_enter(message.view)
-            or len({each.replica for each in asking}) < self.quorum
-            or any(each.view != message.view for each in asking)
+            or len({each.replica for each in view_changes}) < self.quorum
+            or any(each.view != message.view for each in view_changes)
             or not self.is_signed(message)
-            or not all(self.is_view_change(each) for each in asking)
+            or not all(self.is_view_change(each) for each in view_changes)
         ):
             return
-        stable, batches = self.choose(asking)
-        due = tuple(
-            PrePrepare(message.view, number, digest(batch), message.replica)
-            for number, batch in enumerate(batches, self.height(stable) + 1)
+        stable, batches = self.choose(view_changes)
+        expected = tuple(
+            PrePrepare(message.view, sequence, digest(batch), message.replica)
+            for sequence, batch in enumerate(batches, self.checkpoint_sequence(stable) + 1)
         )
-        told = message.pre_prepares
-        if len(told) != len(due) or not all(
+        proposed = message.pre_prepares
+        if len(proposed) != len(expected) or not all(
             (each.view, each.sequence, each.digest, each.replica)
-            == (one.view, one.sequence, one.digest, one.replica)
+            == (wanted.view, wanted.sequence, wanted.digest, wanted.replica)
             and self.is_signed(each)
-            for each, one in zip(told, due, strict=True)
+            for each, wanted in zip(proposed, expected, strict=True)
         ):
             return
-        self.follow(message, stable, batches, out)
+        self.enter_as_backup(message, stable, batches, out)
 
-    def follow(
+    def enter_as_backup(
         self,
         new_view: NewView | UnsignedNewView,
         stable: Stable,
@@ -157,9 +161,9 @@ class ViewChanges(Section):
         """Enter a view as a backup, after its NEW-VIEW was verified."""
         self.new_view, self.view = new_view, new_view.view
         self.enter(stable, new_view.pre_prepares, batches, out)
-        for chosen in new_view.pre_prepares:
-            if chosen.sequence in self.accepted:
-                self.send_prepare(chosen, out)
+        for pre_prepare in new_view.pre_prepares:
+            if pre_prepare.sequence in self.accepted:
+                self.send_prepare(pre_prepare, out)
 
     # All replicas.
 
@@ -173,22 +177,22 @@ class ViewChanges(Section):
         numbers up to it.  This keeps a faulty primary from gathering a quorum to replace those
         batches, even if some replicas lag.
         """
-        self.entered, self.timed, self.awaited = True, False, None
-        self.entered_at = self.ticks
+        self.entered, self.new_view_timer_set, self.timed_request = True, False, None
+        self.entered_tick = self.ticks
         out.cancel_timer("view-change")
         self.stabilise(stable)
         self.accepted = Table()
         for each, batch in zip(chosen, batches, strict=True):
             if each.sequence > self.low:
                 self.accept(Proposal(each, batch))
-        self.last = self.height(stable) + len(chosen)
+        self.last_assigned = self.checkpoint_sequence(stable) + len(chosen)
         self.view_changes = Map(
             {id: each for id, each in self.view_changes.items() if each.view > self.view}
         )
-        self.forget_accounts()
+        self.discard_view_change_messages()
         self.queue_again()
-        for number in self.accepted:
-            self.check(number, out)
+        for sequence in self.accepted:
+            self.check(sequence, out)
 
     def on_transfer(self, request: Transfer, out: Out) -> None:
         out.refuse(request, "who is the primary follows from the view; none can hand over")

@@ -25,6 +25,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import Map, NodeId, Out, received, replace
 from comitia.protocols.pbft.messages import (
     Batch,
@@ -39,12 +40,23 @@ from comitia.protocols.pbft.messages import (
 from comitia.protocols.pbft.section import Section
 
 
+@old_members(
+    "account",
+    "forget_accounts",
+    "go_on",
+    "is_account",
+    "is_heard",
+    "is_right",
+    "is_settled",
+    "take_offer",
+    "vouching",
+)
 class AcknowledgedViewChanges(Section):
     """The view change protocol for replicas that use MACs.  Replicas acknowledge each other's
     VIEW-CHANGEs, in place of signed proofs.
     """
 
-    def account(self) -> UnsignedViewChange:
+    def unsigned_view_change(self) -> UnsignedViewChange:
         """Return this replica's VIEW-CHANGE, which lists the batches that it prepared or accepted
         in earlier views.
         """
@@ -57,51 +69,55 @@ class AcknowledgedViewChanges(Section):
             self.id,
         )
 
-    def is_account(self, message: UnsignedViewChange) -> bool:
+    def is_well_formed(self, message: UnsignedViewChange) -> bool:
         """Is this VIEW-CHANGE well formed?  All correct replicas reach the same verdict."""
-        numbers = [proof.pre_prepare.sequence for proof in message.prepared]
+        sequences = [proof.pre_prepare.sequence for proof in message.prepared]
         return (
             self.configuration.since <= message.kept_from <= message.stable
-            and numbers == sorted(set(numbers))
-            and all(number > message.kept_from for number in numbers)
+            and sequences == sorted(set(sequences))
+            and all(sequence > message.kept_from for sequence in sequences)
             and all(
                 proof.pre_prepare.view < message.view
                 and digest(proof.batch) == proof.pre_prepare.digest
-                and self.is_genuine(proof.batch)
+                and self.has_signed_requests(proof.batch)
                 for proof in message.prepared
             )
-            and all(view < message.view for _, seen in message.pre_prepared for _, view in seen)
+            and all(
+                view < message.view
+                for _, q_entries in message.pre_prepared
+                for _, view in q_entries
+            )
         )
 
     @received(UnsignedViewChange)
     def on_unsigned_view_change(self, src: NodeId, message: UnsignedViewChange, out: Out) -> None:
-        known = self.view_changes.get(src)
+        earlier = self.view_changes.get(src)
         if (
             src != message.replica
             or src not in self.members
-            or self.is_settled(message.view)
-            or (known is not None and known.view > message.view)
+            or self.is_obsolete_view(message.view)
+            or (earlier is not None and earlier.view > message.view)
         ):
             return
-        of = digest(message)
-        if self.accounts.get(src) != of:
-            if not self.is_account(message):
+        message_digest = digest(message)
+        if self.view_change_digests.get(src) != message_digest:
+            if not self.is_well_formed(message):
                 self.suspect(src, "changes views with what cannot be")
                 return
             self.view_changes = self.view_changes.set(src, message)
-            self.accounts = self.accounts.set(src, of)
-        out.broadcast(self.others, ViewChangeAck(message.view, src, of, self.id))
-        self.follow_others(out)
-        self.go_on(out)
+            self.view_change_digests = self.view_change_digests.set(src, message_digest)
+        out.broadcast(self.others, ViewChangeAck(message.view, src, message_digest, self.id))
+        self.join_view_change(out)
+        self.try_complete_view_change(out)
 
     @received(ViewChangeAck)
     def on_view_change_ack(self, src: NodeId, message: ViewChangeAck, out: Out) -> None:
-        members = {src, message.sender} <= set(self.members)
-        if members and src == message.replica and not self.is_settled(message.view):
+        are_members = {src, message.sender} <= set(self.members)
+        if are_members and src == message.replica and not self.is_obsolete_view(message.view):
             self.acks = self.acks.set((src, message.sender), message)
-            self.go_on(out)
+            self.try_complete_view_change(out)
 
-    def is_settled(self, view: int) -> bool:
+    def is_obsolete_view(self, view: int) -> bool:
         """Can view change messages for `view` be ignored?  They can if this replica has already
         entered or passed that view, or if the view belongs to another configuration.
 
@@ -110,21 +126,23 @@ class AcknowledgedViewChanges(Section):
         """
         return not self.is_current(view) or view < self.view or (view == self.view and self.entered)
 
-    def vouching(self, sender: NodeId, of: Digest) -> set[NodeId]:
+    def acknowledgers(self, sender: NodeId, of: Digest) -> set[NodeId]:
         """Return the replicas, other than `sender`, that confirm having received from `sender` the
         VIEW-CHANGE whose digest is `of`.
         """
         acks = {
-            id for (id, whose), ack in self.acks.items() if whose == sender and ack.digest == of
+            id for (id, origin), ack in self.acks.items() if origin == sender and ack.digest == of
         }
-        return (acks | ({self.id} if self.accounts.get(sender) == of else set())) - {sender}
+        return (acks | ({self.id} if self.view_change_digests.get(sender) == of else set())) - {
+            sender
+        }
 
-    def go_on(self, out: Out) -> None:
+    def try_complete_view_change(self, out: Out) -> None:
         """Try to complete the view change: as the new primary send NEW-VIEW, or as a backup accept
         one.  Called when a view change message has arrived.
         """
         self.begin_acknowledged_view(out)
-        self.take_offer(out)
+        self.try_accept_new_view(out)
 
     # The new primary.
 
@@ -134,25 +152,28 @@ class AcknowledgedViewChanges(Section):
         """
         if self.entered or self.primary_of(self.view) != self.id or not self.may_enter(self.view):
             return
-        asking = tuple(
+        view_changes = tuple(
             message
             for id, message in sorted(self.view_changes.items())
             if isinstance(message, UnsignedViewChange)
             and message.view == self.view
             # so that f + 1 correct replicas can inform the backups, even if the sender lies
-            and (id == self.id or len(self.vouching(id, self.accounts[id])) >= 2 * self.faults)
+            and (
+                id == self.id
+                or len(self.acknowledgers(id, self.view_change_digests[id])) >= 2 * self.faults
+            )
         )
-        decided = self.decide(asking)
-        if decided is None:
+        decision = self.decide(view_changes)
+        if decision is None:
             return
-        start, batches = decided
-        chosen = tuple(
-            PrePrepare(self.view, number, digest(batch), self.id)
-            for number, batch in enumerate(batches, start + 1)
+        start, batches = decision
+        pre_prepares = tuple(
+            PrePrepare(self.view, sequence, digest(batch), self.id)
+            for sequence, batch in enumerate(batches, start + 1)
         )
-        self.new_view = UnsignedNewView(self.view, start, asking, chosen, self.id)
+        self.new_view = UnsignedNewView(self.view, start, view_changes, pre_prepares, self.id)
         out.broadcast(self.others, self.new_view)
-        self.enter(self.stable_at(start), chosen, batches, out)
+        self.enter(self.stable_at(start), pre_prepares, batches, out)
 
     def decide(
         self, asking: Collection[UnsignedViewChange]
@@ -162,27 +183,32 @@ class AcknowledgedViewChanges(Section):
         if more VIEW-CHANGEs are needed.
         """
         # One correct replica has this checkpoint, so f + 1 have executed all batches before it.
-        begun = self.configuration.since
-        told = sorted((begun, *(message.stable for message in asking)), reverse=True)
-        start = told[min(self.faults, len(asking))]
-        whole = [message for message in asking if message.kept_from <= start]
-        if len(whole) < self.quorum:
+        configuration_start = self.configuration.since
+        low_marks = sorted(
+            (configuration_start, *(message.stable for message in asking)), reverse=True
+        )
+        start = low_marks[min(self.faults, len(asking))]
+        complete = [message for message in asking if message.kept_from <= start]
+        if len(complete) < self.quorum:
             return None
         prepared = [
-            {proof.pre_prepare.sequence: proof for proof in message.prepared} for message in whole
+            {proof.pre_prepare.sequence: proof for proof in message.prepared}
+            for message in complete
         ]
-        accepted = [dict(message.pre_prepared) for message in whole]
-        chosen: dict[int, Batch] = {}
-        for number in sorted({number for each in prepared for number in each if number > start}):
-            said = [each.get(number) for each in prepared]
-            seen = [dict(each.get(number, ())) for each in accepted]
-            found = self.choose_one(said, seen)
-            if found is not None:
-                chosen[number] = found.batch
-            elif sum(proof is None for proof in said) < self.quorum:
+        accepted = [dict(message.pre_prepared) for message in complete]
+        batches: dict[int, Batch] = {}
+        for sequence in sorted(
+            {sequence for each in prepared for sequence in each if sequence > start}
+        ):
+            p_entries = [each.get(sequence) for each in prepared]
+            q_entries = [dict(each.get(sequence, ())) for each in accepted]
+            selected = self.choose_one(p_entries, q_entries)
+            if selected is not None:
+                batches[sequence] = selected.batch
+            elif sum(proof is None for proof in p_entries) < self.quorum:
                 return None
-        top = max(chosen, default=start)
-        return start, tuple(chosen.get(number, ()) for number in range(start + 1, top + 1))
+        max_s = max(batches, default=start)
+        return start, tuple(batches.get(sequence, ()) for sequence in range(start + 1, max_s + 1))
 
     def choose_one(
         self, said: Sequence[Prepared | None], seen: Sequence[dict[Digest, int]]
@@ -195,15 +221,17 @@ class AcknowledgedViewChanges(Section):
         replica (P).  `seen` maps each digest that the replica accepted to the last view in which it
         did so (Q).
         """
-        told = [proof for proof in said if proof is not None]
-        for proof in sorted(told, key=_latest, reverse=True):
-            view, of = _latest(proof)
-            no_other = sum(  # A1
-                each is None or _latest(each)[0] < view or _latest(each) == (view, of)
+        candidates = [proof for proof in said if proof is not None]
+        for proof in sorted(candidates, key=_view_and_digest, reverse=True):
+            view, batch_digest = _view_and_digest(proof)
+            unopposed = sum(  # A1
+                each is None
+                or _view_and_digest(each)[0] < view
+                or _view_and_digest(each) == (view, batch_digest)
                 for each in said
             )
-            accepted = sum(each.get(of, -1) >= view for each in seen)  # A2
-            if no_other >= self.quorum and accepted > self.faults:
+            accepted = sum(each.get(batch_digest, -1) >= view for each in seen)  # A2
+            if unopposed >= self.quorum and accepted > self.faults:
                 return proof
         return None
 
@@ -212,66 +240,82 @@ class AcknowledgedViewChanges(Section):
     @received(UnsignedNewView)
     def on_unsigned_new_view(self, src: NodeId, message: UnsignedNewView, out: Out) -> None:
         """Record a NEW-VIEW, sent by the primary or forwarded by a backup that entered the view."""
-        if src in self.members and not self.is_settled(message.view):
-            self.offers = self.offers.set(src, message)
-            self.take_offer(out)
+        if src in self.members and not self.is_obsolete_view(message.view):
+            self.received_new_views = self.received_new_views.set(src, message)
+            self.try_accept_new_view(out)
 
-    def take_offer(self, out: Out) -> None:
+    def try_accept_new_view(self, out: Out) -> None:
         """Enter a new view as a backup, if one of the received NEW-VIEWs can now be verified."""
-        for _, offer in sorted(self.offers.items()):
-            saying = {id for id, other in self.offers.items() if other == offer}
-            if not self.is_settled(offer.view) and self.is_right(offer, saying):
-                asking = self.decide(offer.view_changes)
-                assert asking is not None
-                self.follow(offer, self.stable_at(offer.start), asking[1], out)
+        for _, new_view in sorted(self.received_new_views.items()):
+            senders = {id for id, other in self.received_new_views.items() if other == new_view}
+            if not self.is_obsolete_view(new_view.view) and self.is_valid_new_view(
+                new_view, senders
+            ):
+                decision = self.decide(new_view.view_changes)
+                assert decision is not None
+                _, batches = decision
+                self.enter_as_backup(new_view, self.stable_at(new_view.start), batches, out)
                 return
 
-    def is_right(self, offer: UnsignedNewView, saying: set[NodeId]) -> bool:
+    def is_valid_new_view(self, offer: UnsignedNewView, saying: set[NodeId]) -> bool:
         """Is the NEW-VIEW message `offer` authentic, and does it propose exactly the batches that
         the VIEW-CHANGEs inside it require?  `saying` holds the members that have sent `offer` to
         this replica.
         """
-        primary, asking = self.primary_of(offer.view), offer.view_changes
+        primary, view_changes = self.primary_of(offer.view), offer.view_changes
         if (
             offer.replica != primary
             or primary == self.id
             or not self.may_enter(offer.view)
             or not (primary in saying or len(saying) > self.faults)
-            or len({each.replica for each in asking}) != len(asking)
-            or any(each.view != offer.view for each in asking)
-            or not all(self.is_heard(each, saying) and self.is_account(each) for each in asking)
+            or len({each.replica for each in view_changes}) != len(view_changes)
+            or any(each.view != offer.view for each in view_changes)
+            or not all(
+                self.is_authentic(each, saying) and self.is_well_formed(each)
+                for each in view_changes
+            )
         ):
             return False
-        decided = self.decide(asking)
-        if decided is None:
+        decision = self.decide(view_changes)
+        if decision is None:
             return False
-        start, batches = decided
-        due = tuple(
-            PrePrepare(offer.view, number, digest(batch), primary)
-            for number, batch in enumerate(batches, start + 1)
+        start, batches = decision
+        expected = tuple(
+            PrePrepare(offer.view, sequence, digest(batch), primary)
+            for sequence, batch in enumerate(batches, start + 1)
         )
-        return (offer.start, offer.pre_prepares) == (start, due)
+        return (offer.start, offer.pre_prepares) == (start, expected)
 
-    def is_heard(self, message: UnsignedViewChange, saying: set[NodeId]) -> bool:
+    def is_authentic(self, message: UnsignedViewChange, saying: set[NodeId]) -> bool:
         """Is this VIEW-CHANGE authentic: did this replica, or f + 1 others, receive it directly
         from the replica that it names?
 
         `saying` holds the members that have sent a NEW-VIEW containing this VIEW-CHANGE; they count
         as having received it directly.
         """
-        sender, of = message.replica, digest(message)
-        vouching = (self.vouching(sender, of) | saying) - {sender}
-        heard = sender in saying or self.accounts.get(sender) == of
-        return sender in self.members and (heard or len(vouching) > self.faults)
+        sender, message_digest = message.replica, digest(message)
+        witnesses = (self.acknowledgers(sender, message_digest) | saying) - {sender}
+        received_directly = (
+            sender in saying or self.view_change_digests.get(sender) == message_digest
+        )
+        return sender in self.members and (received_directly or len(witnesses) > self.faults)
 
-    def forget_accounts(self) -> None:
+    def discard_view_change_messages(self) -> None:
         """After entering a view, discard the stored view change messages for that view and earlier
         ones.
         """
-        self.accounts = Map({id: of for id, of in self.accounts.items() if id in self.view_changes})
+        self.view_change_digests = Map(
+            {
+                id: message_digest
+                for id, message_digest in self.view_change_digests.items()
+                if id in self.view_changes
+            }
+        )
         self.acks = Map({key: ack for key, ack in self.acks.items() if ack.view > self.view})
-        self.offers = Map({id: each for id, each in self.offers.items() if each.view > self.view})
+        self.received_new_views = Map(
+            {id: each for id, each in self.received_new_views.items() if each.view > self.view}
+        )
 
 
-def _latest(proof: Prepared) -> tuple[int, Digest]:
+def _view_and_digest(proof: Prepared) -> tuple[int, Digest]:
     return proof.pre_prepare.view, proof.pre_prepare.digest

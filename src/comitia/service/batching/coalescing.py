@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from comitia.system import time
 
-SOON_S = 0.002
+FAST_REPLY_S = 0.002
 """A batch that is answered within this time is worth waiting for."""
+SMOOTHING = 8
+"""A new sample moves an average by its distance from it, divided by this number."""
 
 
 class Coalescing:
@@ -20,19 +22,23 @@ class Coalescing:
         measured.
         """
         self._enabled = enabled
-        self.latency_s = SOON_S
+        self.latency_s = FAST_REPLY_S
         """The moving average of the time from sending a batch to its decision."""
 
     def answered(self, sent_s: float) -> None:
         """Record that a batch has just been decided, and update the moving average of the latency.
         `sent_s` is the time at which the batch was sent, on the monotonic clock.
         """
-        self.latency_s += (time.monotonic() - sent_s - self.latency_s) / 8
+        self.latency_s += (time.monotonic() - sent_s - self.latency_s) / SMOOTHING
 
     def answers_soon(self, sent_s: float) -> bool:
         """Return whether the next batch should wait for the one in flight, sent at `sent_s`.
 
-        It should if recent batches were answered within `SOON_S`, and this one is younger than
-        that.
+        It should if recent batches were answered within `FAST_REPLY_S`, and this one is younger
+        than that.
         """
-        return self._enabled and self.latency_s <= SOON_S and time.monotonic() < sent_s + SOON_S
+        return (
+            self._enabled
+            and self.latency_s <= FAST_REPLY_S
+            and time.monotonic() < sent_s + FAST_REPLY_S
+        )

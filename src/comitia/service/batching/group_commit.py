@@ -16,16 +16,18 @@ import asyncio
 import math
 from collections.abc import Callable
 
+from comitia.service.batching.coalescing import SMOOTHING
 from comitia.system import time
 
-SHARE = 4
+ROUND_DIVISOR = 4
 """Answered callers have the duration of a round, divided by this number, to call again."""
-SHORTEST_S = 0.001
+MIN_WAIT_S = 0.001
 """A shorter wait is not worth a timer."""
-SLOW_ROUND = 4
+SLOW_ROUND_FACTOR = 4
 """New calls stop waiting for a round that takes this many times as long as recent ones."""
-LONGEST_S = 0.25
+MAX_WAIT_S = 0.25
 """The longest that a member delays its callers' commands."""
+MIN_ROUND_TIMEOUT_S = MAX_WAIT_S / 10
 
 
 class CallerRounds:
@@ -35,59 +37,65 @@ class CallerRounds:
     Only the method `due` is thread-safe.
     """
 
-    def __init__(self, take: Callable[[], None], distant: Callable[[], bool]) -> None:
-        """`take` is a callback that submits the queued commands; it is called when they have waited
-        long enough.
+    def __init__(self, submit: Callable[[], None], members_are_distant: Callable[[], bool]) -> None:
+        """`submit` is a callback that submits the queued commands; it is called when they have
+        waited long enough.
 
-        `distant` is a function that returns whether the members are far apart on the network.  If
-        they are, a command is submitted without waiting until earlier commands are answered.
+        `members_are_distant` is a function that returns whether the members are far apart on the
+        network.  If they are, a command is submitted without waiting until earlier commands are
+        answered.
         """
-        self._take, self._distant = take, distant
-        self._expected = 0.0  # wait for this many commands, or until `_timer` fires
+        self._submit, self._members_are_distant = submit, members_are_distant
+        self._expected_commands = 0.0  # wait for this many commands, or until `_timer` fires
         self._timer: asyncio.TimerHandle | None = None
         self._in_flight = self._answered = 0
-        self._began_s = self._round_s = 0.0
+        self._round_started_s = self._round_s = 0.0
 
-    def due(self, waiting: int) -> bool:
+    def due(self, queued: int) -> bool:
         """Return whether the queued commands are numerous enough to be submitted now as one batch.
-        `waiting` is the number of queued commands.
+        `queued` is the number of queued commands.
 
         If there are too few, a timer submits them after a short wait.
         """
-        return waiting >= self._expected
+        return queued >= self._expected_commands
 
     def taken(self, commands: int) -> None:
         """Record that a batch of queued commands was submitted for replication; `commands` is their
         number.
         """
         self._in_flight += commands
-        self._began_s = time.monotonic()
-        if not self._in_flight or self._distant():
-            self._wait(0, 0.0)
+        self._round_started_s = time.monotonic()
+        if not self._in_flight or self._members_are_distant():
+            self._wait_for_commands(0, timeout_s=0.0)
         else:
-            self._wait(math.inf, max(LONGEST_S / 10, SLOW_ROUND * self._round_s))
+            self._wait_for_commands(
+                math.inf, max(MIN_ROUND_TIMEOUT_S, SLOW_ROUND_FACTOR * self._round_s)
+            )
 
-    def answered(self, waiting: int) -> None:
-        """Record that one command was answered; `waiting` is the number of commands that are queued
+    def answered(self, queued: int) -> None:
+        """Record that one command was answered; `queued` is the number of commands that are queued
         but not submitted yet.  The last answer of a round starts the wait for the next round's
         commands.
         """
         self._in_flight -= 1
         self._answered += 1
         if not self._in_flight:
-            self._round_s += (time.monotonic() - self._began_s - self._round_s) / 8
-            self._wait(self._answered + waiting, max(SHORTEST_S, self._round_s / SHARE))
+            self._round_s += (time.monotonic() - self._round_started_s - self._round_s) / SMOOTHING
+            self._wait_for_commands(
+                self._answered + queued, max(MIN_WAIT_S, self._round_s / ROUND_DIVISOR)
+            )
             self._answered = 0
 
-    def _wait(self, expected: float, seconds: float) -> None:
+    def _wait_for_commands(self, expected_commands: float, timeout_s: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        if expected:
+        if expected_commands:
             loop = asyncio.get_running_loop()
-            self._timer = loop.call_later(min(seconds, LONGEST_S), self._timed_out)
-        self._expected = expected  # set last: a thread that sees it relies on the timer
+            self._timer = loop.call_later(min(timeout_s, MAX_WAIT_S), self._timed_out)
+        # set last: a thread that sees it relies on the timer
+        self._expected_commands = expected_commands
 
     def _timed_out(self) -> None:
-        self._wait(0, 0.0)
-        self._take()
+        self._wait_for_commands(0, timeout_s=0.0)
+        self._submit()

@@ -10,7 +10,7 @@ from __future__ import annotations
 from comitia.node.flow_control import FlowControl
 from comitia.system import time
 
-SHARE = 1 / 4
+MAX_WAIT_FRACTION = 1 / 4
 """The gateway waits at most this fraction of the time that its last request took."""
 PAUSE_S = 0.0005
 """The time between two checks during that wait."""
@@ -23,7 +23,7 @@ class GatewayLinger:
 
     def __init__(self, intake: FlowControl) -> None:
         self._intake = intake
-        self._sent_s = self._answered_s = self._took_s = 0.0  # of the last request
+        self._sent_s = self._answered_s = self._latency_s = 0.0  # of the last request
 
     def sent(self) -> None:
         """Record the time at which the BFT gateway sends a batch to the replicas."""
@@ -34,13 +34,16 @@ class GatewayLinger:
         took.
         """
         self._answered_s = time.monotonic()
-        self._took_s = self._answered_s - self._sent_s
+        self._latency_s = self._answered_s - self._sent_s
 
     def waits(self) -> bool:
         """Return whether the next request should wait for more commands.
 
         It waits until the clients that were just answered have sent their next commands, but at
-        most for a fraction (`SHARE`) of the time that the last request took.
+        most for a fraction (`MAX_WAIT_FRACTION`) of the time that the last request took.
         """
-        since_s = time.monotonic() - self._answered_s
-        return self._intake.waiting < self._intake.awaited and since_s < SHARE * self._took_s
+        waited_s = time.monotonic() - self._answered_s
+        return (
+            self._intake.waiting < self._intake.awaited
+            and waited_s < MAX_WAIT_FRACTION * self._latency_s
+        )

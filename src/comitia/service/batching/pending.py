@@ -18,23 +18,24 @@ MAX_BATCH = 1 << 20
 
 RESEND_MS = 500
 """How long an unanswered batch or read waits to be sent again; for a batch it then doubles."""
+MAX_DOUBLINGS = 5
 
 
 class PendingBatch:
     """Commands in order of arrival, with the callbacks of the clients that wait for them."""
 
     __slots__ = (
-        "_answered",
-        "_replies",
-        "_waiting",
+        "_answered_calls",
+        "_calls",
+        "_partial_replies",
         "asked_ms",
         "awaited",
         "bytes_ahead",
         "commands",
+        "examined_calls",
         "level",
         "on_error",
         "pipelined",
-        "sifted",
         "since_ms",
         "size",
         "syncs",
@@ -43,16 +44,14 @@ class PendingBatch:
     def __init__(self, since_ms: int = 0, bytes_ahead: int = 0) -> None:
         self.commands: list[Command] | Packed = []
         """They stay in the C extension's packed form as long as all of them arrive in it."""
-        self._waiting: list[
-            tuple[int, ReplyCallback]
-        ] = []  # the number of commands, and their callback
+        self._calls: list[tuple[int, ReplyCallback]] = []  # (number of commands, callback)
         self.awaited = False
         """Whether any client waits for this batch."""
         self.syncs = 0
         """The number of `sync` calls, which wait for the batch without a command in it."""
-        self._answered = 0  # the number of calls that have their replies
-        self._replies: Sequence[Reply] = ()  # the replies so far for the next call
-        self.sifted = 0
+        self._answered_calls = 0  # the number of calls that have their replies
+        self._partial_replies: Sequence[Reply] = ()  # the replies so far for the next call
+        self.examined_calls = 0
         """The number of calls that `move_to` has already examined and left here."""
         self.size = 0
         """The approximate size of the commands in bytes."""
@@ -79,7 +78,7 @@ class PendingBatch:
             self.commands += commands  # type: ignore[operator]  # both types have +=
         else:
             self.commands = commands
-        self._waiting.append((len(commands), done))
+        self._calls.append((len(commands), done))
         self.size += size
         self.awaited = True
 
@@ -87,90 +86,92 @@ class PendingBatch:
         """Add a read barrier: `done` is called with an empty list of replies when this batch is
         answered.
         """
-        self._waiting.append((0, done))
+        self._calls.append((0, done))
         self.syncs += 1
         self.awaited = True
 
-    def move_to(self, other: PendingBatch, moves: Callable[[Command], bool]) -> None:
+    def move_to(self, other: PendingBatch, should_move: Callable[[Command], bool]) -> None:
         """Move some of this batch's commands to the batch `other`, keeping their order.
 
-        The commands of one call to `add` move together, and only if the predicate `moves` is true
-        for all of them.
+        The commands of one call to `add` move together, and only if the predicate `should_move` is
+        true for all of them.
         """
-        if self.sifted == len(self._waiting) or self.level:  # the level precedes its commands
+        if self.examined_calls == len(self._calls) or self.level:  # the level precedes its commands
             return
-        commands, waiting, size = [*self.commands], self._waiting, self.size
-        kept: list[Command] = []
-        self._waiting, at = [], 0
-        for index, (count, done) in enumerate(waiting):
-            call, at = commands[at : at + count], at + count
-            wanted = call and index >= self.sifted and all(map(moves, call))
-            if wanted and other.has_room(moved := min(sum(map(len, chain(*call))), size)):
+        commands, calls, size = [*self.commands], self._calls, self.size
+        remaining: list[Command] = []
+        self._calls, offset = [], 0
+        for index, (count, done) in enumerate(calls):
+            call, offset = commands[offset : offset + count], offset + count
+            is_movable = call and index >= self.examined_calls and all(map(should_move, call))
+            if is_movable and other.has_room(call_bytes := min(sum(map(len, chain(*call))), size)):
                 other.since_ms = min(other.since_ms, self.since_ms)
-                other.add(call, moved, done)
-                size -= moved
+                other.add(call, call_bytes, done)
+                size -= call_bytes
             else:
-                kept += call
-                self._waiting.append((count, done))
-        if len(kept) < len(commands):
-            if not self._waiting:  # `moved` is an estimate, but the sizes must add up
+                remaining += call
+                self._calls.append((count, done))
+        if len(remaining) < len(commands):
+            if not self._calls:  # `call_bytes` is an estimate, but the sizes must add up
                 other.size, size = other.size + size, 0
-            self.commands, self.size, self.awaited = kept, size, bool(self._waiting)
-        self.sifted = len(self._waiting)
+            self.commands, self.size, self.awaited = remaining, size, bool(self._calls)
+        self.examined_calls = len(self._calls)
 
     def wrap_callbacks(
         self, wrapper: Callable[[ReplyCallback, Sequence[Reply] | FailedOutcomes], None]
     ) -> None:
         """From now on, call `wrapper(callback, replies)` instead of each client's callback."""
-        self._waiting = [(count, partial(wrapper, done)) for count, done in self._waiting]
+        self._calls = [(count, partial(wrapper, done)) for count, done in self._calls]
 
     def divert(self, outcome_of: Callable[[Sequence[Command]], FailedOutcomes | None]) -> None:
         """Give each call for which `outcome_of` has a failure that failure instead of replies."""
         commands = iter(self.commands)
-        for index, (count, done) in enumerate(self._waiting):
+        for index, (count, done) in enumerate(self._calls):
             if (outcomes := outcome_of([*islice(commands, count)])) is not None:
-                self._waiting[index] = count, partial(_fail_instead, done, outcomes)
+                self._calls[index] = count, partial(_fail_instead, done, outcomes)
 
     def with_senders(self) -> Iterator[tuple[Command, object]]:
         """Yield (command, sender) for each command.  The sender is the object, usually a client
         connection, whose method is the command's reply callback; None if the callback is no method.
         """
         commands = iter(self.commands)
-        for count, done in self._waiting:
+        for count, done in self._calls:
             sender = getattr(done, "__self__", None)
             for command in islice(commands, count):
                 yield command, sender
 
-    def fail(self, outcome: NotExecuted | Unknown, behind: NotExecuted) -> None:
+    def fail(self, outcome: NotExecuted | Unknown, pipeline_refusal: NotExecuted) -> None:
         """Answer all unanswered commands of the batch with the failure `outcome`.
 
-        The callbacks also receive `behind`: the error with which a front end must refuse any
-        further commands that the same client has pipelined.
+        The callbacks also receive `pipeline_refusal`: the error with which a front end must refuse
+        any further commands that the same client has pipelined.
         """
-        for count, done in self._waiting[self._answered :]:
-            done(FailedOutcomes([outcome] * count, behind))
+        for count, done in self._calls[self._answered_calls :]:
+            done(FailedOutcomes([outcome] * count, pipeline_refusal))
 
     def answer(self, replies: Sequence[Reply]) -> None:
         """Pass `replies`, which belong to the next unanswered commands of this batch, to the
         clients' callbacks.  Each callback is called once, when the replies to all of its commands
         are there.
         """
-        if self._replies:
-            replies = [*self._replies, *replies]
-        told, begin, last = self._answered, 0, len(replies)
-        for count, done in islice(self._waiting, told, None):
-            if (end := begin + count) > last:
+        if self._partial_replies:
+            replies = [*self._partial_replies, *replies]
+        answered_calls, begin, reply_count = self._answered_calls, 0, len(replies)
+        for count, done in islice(self._calls, answered_calls, None):
+            if (end := begin + count) > reply_count:
                 break
             try:
                 done(replies[begin:end])
             except Exception as error:
                 if self.on_error is None:
                     raise
-                first = sum(earlier for earlier, _ in self._waiting[:told])
-                self.on_error([*self.commands][first : first + count], error)
-            told, begin = told + 1, end
-        self._answered, self._replies = told, replies[begin:]
-        assert told < len(self._waiting) or begin == last, f"{last - begin} replies too many"
+                first_command = sum(earlier for earlier, _ in self._calls[:answered_calls])
+                self.on_error([*self.commands][first_command : first_command + count], error)
+            answered_calls, begin = answered_calls + 1, end
+        self._answered_calls, self._partial_replies = answered_calls, replies[begin:]
+        assert answered_calls < len(self._calls) or begin == reply_count, (
+            f"{reply_count - begin} replies too many"
+        )
 
 
 def _fail_instead(
@@ -205,4 +206,4 @@ class InFlightBatch:
         self.refused = False
         # A large batch takes long to transmit: a second copy would delay the first.
         self.resend_ms = now_ms + (RESEND_MS << self.sends) + self.pending.size // BYTES_A_MS
-        self.sends = min(self.sends + 1, 5)
+        self.sends = min(self.sends + 1, MAX_DOUBLINGS)

@@ -59,13 +59,13 @@ class ContentCheck:
         self.comparison = Comparison(host, machine, propose, self._tasks, quorum)
         self._repair = Repair(host, machine, self.comparison)
         self._donor = Donor(host, self.comparison, self._repair.transfers, self._tasks)
-        self._repairing: asyncio.Task[None] | None = None
+        self._repair_task: asyncio.Task[None] | None = None
         self._snapshot_wanted_s: dict[NodeId, float] = {}
         self._closed = False
         self._checked_repair: Damage | None = None
         self._started_s = time.monotonic()
         self._checked_mismatches: object = None
-        self._confirming: asyncio.Task[None] | None = None
+        self._confirmation_task: asyncio.Task[None] | None = None
         self._timer = PeriodicTimer(lambda: min(TICK_S, self._interval_s or TICK_S), self._tick)
         self._timer.start()
         host.repair.on_frame = self._repair.transfers.on_frame
@@ -85,16 +85,16 @@ class ContentCheck:
 
     def _tick(self) -> None:
         self._host.repair.update()
-        recent = self._repair.recent_repairs()
-        if recent and recent[-1] != self._checked_repair and self._host.caught_up:
-            self._checked_repair = recent[-1]
+        recent_repairs = self._repair.recent_repairs()
+        if recent_repairs and recent_repairs[-1] != self._checked_repair and self._host.caught_up:
+            self._checked_repair = recent_repairs[-1]
             self.compare_soon()
         if mismatches := self.comparison.mismatches():
             circumstances = mismatches, self._host.view.leader, peers_of(self._host)
             if circumstances != self._checked_mismatches and not self.comparison.running:
                 self._checked_mismatches = circumstances
                 self.compare_soon()
-        if self._confirming is not None:
+        if self._confirmation_task is not None:
             self._host.wake()  # the voter for which clients wait may be gone
         if self._interval_s:
             self.comparison.tick(self._interval_s)
@@ -103,19 +103,21 @@ class ContentCheck:
     def awaits_confirmation(self) -> bool:
         """Whether clients must wait, because another voter can still refute a peer's snapshot."""
         host = self._host
-        if self._confirming is None or not (source := host.repair.record.source):
+        if self._confirmation_task is None or not (source := host.repair.record.source):
             return False
-        old = {id for id, report in host.links.reports.items() if report.knows < COMPARING_LEVEL}
-        witnesses = {*host.view.voters} - {host.id, source} - old
+        outdated_members = {
+            id for id, report in host.links.reports.items() if report.knows < COMPARING_LEVEL
+        }
+        witnesses = {*host.view.voters} - {host.id, source} - outdated_members
         if time.monotonic() > self._started_s + CONNECT_S:
             witnesses &= {*host.reachable}
-        return bool(witnesses) and host.view.leader not in old
+        return bool(witnesses) and host.view.leader not in outdated_members
 
     def _on_install(self) -> None:
         if self._host.repair.record.source and self._interval_s and not self._closed:
-            if self._confirming is not None:
-                self._confirming.cancel()
-            self._confirming = self._tasks.start(self._confirm_snapshot())
+            if self._confirmation_task is not None:
+                self._confirmation_task.cancel()
+            self._confirmation_task = self._tasks.start(self._confirm_snapshot())
 
     async def _confirm_snapshot(self) -> None:
         """Wait for one comparison.  Give up if none begins, unless the member is catching up."""
@@ -127,7 +129,7 @@ class ContentCheck:
                 break
             if host.caught_up or host.applied == applied:
                 break
-        self._confirming = None
+        self._confirmation_task = None
         host.wake()
 
     @property
@@ -145,8 +147,8 @@ class ContentCheck:
         reason = "this member's data of {} are damaged and await repair; ask another member"
         closed = self._services if self.users_damaged else damaged
         self._gate.set("damage", {service: reason.format(service) for service in closed})
-        if damaged and not self._closed and (self._repairing is None or self._repairing.done()):
-            self._repairing = self._tasks.start(self._repair.run())
+        if damaged and not self._closed and (self._repair_task is None or self._repair_task.done()):
+            self._repair_task = self._tasks.start(self._repair.run())
 
     def apply(self, slot: Slot, value: bytes) -> None:
         """Handle a decided value that is no batch."""
@@ -181,10 +183,10 @@ class ContentCheck:
         host, now_s, lagging = self._host, time.monotonic(), self.comparison.lagging
         if peer not in host.links.connected:
             return False
-        last_s, self._snapshot_wanted_s[peer] = self._snapshot_wanted_s.get(peer), now_s
-        is_new = last_s is None or now_s > last_s + TRANSFER_GAP_S
-        possible = host.view.leader is not None and {*peers_of(host)} - {peer}
-        if is_new and possible and self._interval_s and not self._closed:
+        last_request_s, self._snapshot_wanted_s[peer] = self._snapshot_wanted_s.get(peer), now_s
+        is_new_transfer = last_request_s is None or now_s > last_request_s + TRANSFER_GAP_S
+        can_compare = host.view.leader is not None and {*peers_of(host)} - {peer}
+        if is_new_transfer and can_compare and self._interval_s and not self._closed:
             lagging.add(peer)
             self._tasks.start(self._confirm_for(peer))
         return peer not in lagging

@@ -43,7 +43,7 @@ STALE_MS = 30_000
 """A member that replays its log skips older markers."""
 KEPT_ROUNDS = 4
 """A member answers for this many rounds, so that one that lags can still judge itself."""
-BEGIN_S = 10.0
+BEGIN_TIMEOUT_S = 10.0
 """How long a member asks for a marker."""
 PROPOSE_AGAIN_S = 1.0
 POLL_S = 0.05
@@ -72,21 +72,23 @@ class Comparison:
         self.narrowing: set[Slot] = set()
         """The rounds for which the members are looking for the keys in which they differ."""
         self._rounds: dict[Slot, Round] = {}
-        self._concluded: Slot = 0
-        self._last_s, self._rest_s = time.monotonic(), 0.0
-        self._propose_s = 0.0  # no marker is proposed before this time
-        self._compared = False  # whether the last comparison has confirmed this member
-        self._asked: tuple[int, ...] = ()  # the `_circumstances` of the last request
-        self._answered: tuple[int, ...] = ()  # the same, once a round has followed it
-        self._asked_after: Slot = 0
-        self._settled: dict[str, int] = {}  # the mismatches before the last confirmation
+        self._concluded_slot: Slot = 0
+        self._last_round_s, self._rest_s = time.monotonic(), 0.0
+        self._next_proposal_s = 0.0  # no marker is proposed before this time
+        self._is_confirmed = False  # whether the last comparison has confirmed this member
+        self._requested_for: tuple[int, ...] = ()  # the `_circumstances` of the last request
+        self._compared_for: tuple[int, ...] = ()  # the same, once a round has followed it
+        self._requested_after: Slot = 0
+        self._settled_mismatches: dict[str, int] = {}  # the mismatches before the last confirmation
 
     def mismatches(self) -> dict[str, int]:
         """Return `FileOwner.mismatches` of the services that were not confirmed after the last."""
         services = services_of(self._machine).items()
         counts = {name: each.mismatches() for name, each in services if isinstance(each, FileOwner)}
-        self._settled = {name: n for name, n in self._settled.items() if n == counts[name]}
-        return {name: n for name, n in counts.items() if n and name not in self._settled}
+        self._settled_mismatches = {
+            name: n for name, n in self._settled_mismatches.items() if n == counts[name]
+        }
+        return {name: n for name, n in counts.items() if n and name not in self._settled_mismatches}
 
     @property
     def running(self) -> bool:
@@ -100,19 +102,20 @@ class Comparison:
         host = self._host
         if self.running or not peers_of(host):
             return
-        due = time.monotonic() > self._last_s + max(interval_s, self._rest_s)
-        unconfirmed = host.repair.record.source or not self._compared
-        needed = unconfirmed and self._answered != self._circumstances() and host.caught_up
+        due = time.monotonic() > self._last_round_s + max(interval_s, self._rest_s)
+        unconfirmed = host.repair.record.source or not self._is_confirmed
+        needed = unconfirmed and self._compared_for != self._circumstances() and host.caught_up
         if due and host.view.leader == host.id:
             self.request(MarkerRequest(host.view.committed, Marker()))
         elif needed:  # the same slot each time, or a slow member would keep the others hashing
-            if self._asked != self._circumstances():
-                self._asked, self._asked_after = self._circumstances(), host.view.committed
-            self.request(MarkerRequest(self._asked_after, Marker()))
+            if self._requested_for != self._circumstances():
+                self._requested_for = self._circumstances()
+                self._requested_after = host.view.committed
+            self.request(MarkerRequest(self._requested_after, Marker()))
 
     def doubt(self) -> None:
         """Ask for a comparison at the next `tick`, because a service has rebuilt its state."""
-        self._compared, self._asked, self._answered = False, (), ()
+        self._is_confirmed, self._requested_for, self._compared_for = False, (), ()
 
     def _circumstances(self) -> tuple[int, ...]:
         """Return what must change before a further comparison can confirm this member."""
@@ -128,15 +131,19 @@ class Comparison:
     def on_request(self, request: MarkerRequest) -> None:
         """As the leader, propose a marker, unless it would interrupt a round that is as urgent."""
         host, marker = self._host, request.marker
-        if host.view.leader != host.id or host.no_writes or time.monotonic() < self._propose_s:
+        if (
+            host.view.leader != host.id
+            or host.no_writes
+            or time.monotonic() < self._next_proposal_s
+        ):
             return
-        for each in self._like(marker):
+        for each in self._rounds_of_kind(marker):
             if each.marker.urgent >= marker.urgent and (each.running or each.slot > request.after):
                 return
-        self._propose_s = time.monotonic() + PROPOSE_AGAIN_S
+        self._next_proposal_s = time.monotonic() + PROPOSE_AGAIN_S
         self._propose(encode_marker(replace(marker, time_ms=host.now_ms())))
 
-    def _like(self, marker: Marker) -> list[Round]:
+    def _rounds_of_kind(self, marker: Marker) -> list[Round]:
         """Return the rounds over all contents, or those over single parts, as `marker` asks."""
         return [r for r in self._rounds.values() if bool(r.marker.parts) == bool(marker.parts)]
 
@@ -145,22 +152,24 @@ class Comparison:
         host = self._host
         if slot <= host.applied or marker.time_ms < host.now_ms() - STALE_MS:
             return
-        for each in self._like(marker):
+        for each in self._rounds_of_kind(marker):
             if each.slot not in self.narrowing:  # an outvoted member takes part in no later round
                 each.cancel()
-        for each in self._like(marker)[: 1 - KEPT_ROUNDS]:
+        for each in self._rounds_of_kind(marker)[: 1 - KEPT_ROUNDS]:
             del self._rounds[each.slot]
         sources = self._sources()
         rate = URGENT_BYTES_PER_S if marker.urgent else BYTES_PER_S
-        wanted = marker.parts or {name: "" for name in sources if name not in host.repair.damaged}
+        wanted_parts = marker.parts or {
+            name: "" for name in sources if name not in host.repair.damaged
+        }
         hashers = {
             name: ContentHasher(name, sources[name], ContentQuery(part, rate))
-            for name, part in wanted.items()
+            for name, part in wanted_parts.items()
             if name in sources and name not in host.application.stalled
         }
         round = self._rounds[slot] = Round(host, slot, marker, hashers)
         work = round.collect(self.lagging) if marker.parts else self._run(round, [*sources])
-        round.task, self._propose_s = self._tasks.start(work), 0.0
+        round.task, self._next_proposal_s = self._tasks.start(work), 0.0
 
     def _sources(self) -> dict[str, ContentSource]:
         """Return the state machines that are in use, and can be compared."""
@@ -182,23 +191,23 @@ class Comparison:
 
         Raises TimeoutError if none begins.
         """
-        after, marker, until_s = self._host.applied, Marker(urgent=urgent), 0.0
-        while self._concluded <= after:
-            if self.running or not until_s:
-                until_s = time.monotonic() + BEGIN_S
-            if time.monotonic() > until_s:
+        after, marker, deadline_s = self._host.applied, Marker(urgent=urgent), 0.0
+        while self._concluded_slot <= after:
+            if self.running or not deadline_s:
+                deadline_s = time.monotonic() + BEGIN_TIMEOUT_S
+            if time.monotonic() > deadline_s:
                 raise TimeoutError("no comparison begins: it needs a leader that takes writes")
-            if not any(each.slot > after and each.running for each in self._like(marker)):
+            if not any(each.slot > after and each.running for each in self._rounds_of_kind(marker)):
                 self.request(MarkerRequest(self._host.applied, marker))
             await asyncio.sleep(POLL_S)
 
     # -- conclusions --
 
     async def _run(self, round: Round, services: Collection[str]) -> None:
-        host, self._answered = self._host, self._asked
+        host, self._compared_for = self._host, self._requested_for
         mismatches = self.mismatches()
         await round.collect(self.lagging)
-        self._last_s, self._rest_s = time.monotonic(), REST_FACTOR * round.hashing_s
+        self._last_round_s, self._rest_s = time.monotonic(), REST_FACTOR * round.hashing_s
         if round.installs != host.repair.installs:
             return  # the vote was about a state that this member no longer has
         view = host.view
@@ -210,9 +219,9 @@ class Comparison:
             self._conclude(name, replace(result, confirmed=self._confirms(result, round)))
             self._withdraw_copy(name, result, round)
             if name in mismatches and self._confirms(result, round):
-                self._settled[name] = mismatches[name]
+                self._settled_mismatches[name] = mismatches[name]
         confirmed = all(not r.agreeing or self._confirms(r, round) for r in results.values())
-        self._compared = confirmed
+        self._is_confirmed = confirmed
         host.repair.update(
             disputed={name: r for name, r in self.results.items() if r.verdict == "disputed"},
             source=0 if confirmed else host.repair.record.source,
@@ -221,70 +230,83 @@ class Comparison:
             self.narrowing.add(round.slot)
             try:
                 with contextlib.suppress(TimeoutError):  # then the report names only the parts
-                    async with asyncio.timeout(BEGIN_S + round.hashing_s):
-                        request = MarkerRequest(round.slot, Marker(0, True, parts))
+                    async with asyncio.timeout(BEGIN_TIMEOUT_S + round.hashing_s):
+                        request = MarkerRequest(round.slot, Marker(urgent=True, parts=parts))
                         await self._narrow(request, results)
             finally:
                 self.narrowing.discard(round.slot)
-        self._concluded = max(self._concluded, round.slot)
+        self._concluded_slot = max(self._concluded_slot, round.slot)
         self.count += 1
 
     def _conclude(self, service: str, result: ServiceComparison) -> None:
-        host, before = self._host, self.results.get(service)
-        sides = {host.id, *before.differing} if before and before.verdict == "disputed" else set()
+        host, previous = self._host, self.results.get(service)
+        sides = (
+            {host.id, *previous.differing} if previous and previous.verdict == "disputed" else set()
+        )
         sides -= host.repair.damaged_members(service)
         if not (result.differing or result.confirmed) and not sides.isdisjoint(result.absent):
             return  # the absence of one side settles nothing
-        agreed_ms = before.agreed_ms if before else 0
+        agreed_ms = previous.agreed_ms if previous else 0
         self.results[service] = replace(
             result, agreed_ms=host.now_ms() if result.verdict == "agreed" else agreed_ms
         )
-        is_news = not before or (before.verdict, before.agreeing) != ("agreed", result.agreeing)
-        if result.verdict == "agreed" and is_news:
-            log.info("members agree", service=service, agreeing=_named(result.agreeing))
+        has_changed = not previous or (previous.verdict, previous.agreeing) != (
+            "agreed",
+            result.agreeing,
+        )
+        if result.verdict == "agreed" and has_changed:
+            log.info("members agree", service=service, agreeing=_member_names(result.agreeing))
         if result.differing:
             log.error(
                 "members differ",
                 service=service,
                 verdict=result.verdict,
                 slot=result.slot,
-                agreeing=_named(result.agreeing),
-                differing=_named(result.differing),
+                agreeing=_member_names(result.agreeing),
+                differing=_member_names(result.differing),
             )
         if result.verdict == "disputed":
             host.transfers.stop_sending()
         elif host.id in result.differing:
-            reason = f"its contents differ from those of {_named(result.agreeing)}"
+            reason = f"its contents differ from those of {_member_names(result.agreeing)}"
             host.repair.report(service, f"{reason} at slot {result.slot}", result.where)
 
     def _withdraw_copy(self, service: str, result: ServiceComparison, round: Round) -> None:
         """Give up a state that only repeats one side of a dispute.  Its source still serves it."""
         source = round.votes[self._host.id].source
-        repeats = {self._host.id, source} <= {*result.agreeing} and not round.votes[source].source
-        if result.verdict == "disputed" and repeats:
+        is_copy = {self._host.id, source} <= {*result.agreeing} and not round.votes[source].source
+        if result.verdict == "disputed" and is_copy:
             reason = f"its contents are a copy of those of n{source}, which no majority confirms"
             self._host.repair.report(service, reason, result.where)
 
     def _confirms(self, result: ServiceComparison, round: Round) -> bool:
         """Return whether `result` leaves no doubt about a state that came from a single peer."""
         voters = {*self._host.view.voters}
-        group = voters & {*result.agreeing}
-        enough = group == voters or witnesses(group, round.votes) >= self.quorum(len(voters))
-        return enough and self._host.id in result.agreeing
+        agreeing_voters = voters & {*result.agreeing}
+        has_quorum = agreeing_voters == voters or witnesses(
+            agreeing_voters, round.votes
+        ) >= self.quorum(len(voters))
+        return has_quorum and self._host.id in result.agreeing
 
     async def _narrow(self, request: MarkerRequest, results: dict[str, ServiceComparison]) -> None:
         """Compare the keys of the parts that differ, and add those that differ to the reports."""
-        while not (later := [r for r in self._like(request.marker) if r.slot > request.after]):
+        while not (
+            key_rounds := [
+                r for r in self._rounds_of_kind(request.marker) if r.slot > request.after
+            ]
+        ):
             self.request(request)
             await asyncio.sleep(POLL_S)
-        while later[-1].running:
+        while key_rounds[-1].running:
             await asyncio.sleep(POLL_S)
-        votes, repair = later[-1].votes, self._host.repair
-        for name, part in later[-1].marker.parts.items():
+        votes, repair = key_rounds[-1].votes, self._host.repair
+        for name, part in key_rounds[-1].marker.parts.items():
             if (result := results.get(name)) is None or part not in result.where:
                 continue
-            cast = [votes[id].services for id in result.agreeing + result.differing if id in votes]
-            if keys := differing_parts([each[name] for each in cast if name in each]):
+            member_digests = [
+                votes[id].services for id in result.agreeing + result.differing if id in votes
+            ]
+            if keys := differing_parts([each[name] for each in member_digests if name in each]):
                 where = (*keys, *(other for other in result.where if other != part))
                 if self.results[name].slot == result.slot:
                     self.results[name] = replace(self.results[name], where=where)
@@ -292,5 +314,5 @@ class Comparison:
                     repair.update(damaged={**repair.damaged, name: replace(damage, where=where)})
 
 
-def _named(members: Collection[NodeId]) -> str:
+def _member_names(members: Collection[NodeId]) -> str:
     return ", ".join(f"n{id}" for id in members)

@@ -43,7 +43,7 @@ class Donor:
         self._tasks, self._directory = tasks, host.repair.directory / datadir.REPAIR
         self._task: asyncio.Task[None] | None = None
         self._serving: tuple[NodeId, Fetch] | None = None
-        self._heard_s, self._refusal = 0.0, ""
+        self._last_fetch_s, self._refusal = 0.0, ""
 
     def on_fetch(self, src: NodeId, fetch: Fetch) -> None:
         """Begin to supply `src`, or tell it how that goes."""
@@ -53,7 +53,7 @@ class Donor:
                 return
             self._serving, self._refusal = (src, fetch), ""
             self._task = self._tasks.start(self._supply(src, fetch))
-        self._heard_s = time.monotonic()
+        self._last_fetch_s = time.monotonic()
         send(self._host, src, FetchReply(fetch.attempt, self._refusal))
 
     async def _supply(self, to: NodeId, fetch: Fetch) -> None:
@@ -67,7 +67,7 @@ class Donor:
             if installs != host.repair.installs:
                 raise SnapshotError("its own state was replaced meanwhile")
             self._check_confirmed(fetch)
-            while time.monotonic() < self._heard_s + SILENT_S:
+            while time.monotonic() < self._last_fetch_s + SILENT_S:
                 if doubt := host.repair.doubt:
                     raise SnapshotError(doubt)
                 self._transfers.send(to, b"", slot)
@@ -85,9 +85,11 @@ class Donor:
     async def _take_snapshot(self) -> Slot:
         host, thread = self._host, self._transfers.checking
         await thread.run_async(partial(self._directory.mkdir, exist_ok=True))
-        needed = sum(host.application.files.sizes.values()) + RESERVE_BYTES
-        if (free := await thread.run_async(partial(disk.free_bytes, self._directory))) < needed:
-            raise OSError(f"a snapshot needs {needed:,} bytes, and {free:,} are free")
+        needed_bytes = sum(host.application.files.sizes.values()) + RESERVE_BYTES
+        if (
+            free_bytes := await thread.run_async(partial(disk.free_bytes, self._directory))
+        ) < needed_bytes:
+            raise OSError(f"a snapshot needs {needed_bytes:,} bytes, and {free_bytes:,} are free")
         while host.compaction.running:
             await asyncio.sleep(REPEAT_S)
         async with contextlib.aclosing(host.compaction.copy()) as chunks:
@@ -106,10 +108,10 @@ async def write_snapshot(
     directory: Path, chunks: AsyncIterator[tuple[Slot, bytes]], thread: IOThread
 ) -> Slot:
     """Write `chunks` as a snapshot file, and return its slot.  Raises OSError."""
-    slot, first = await anext(chunks)
+    slot, first_chunk = await anext(chunks)
     writer = await thread.run_async(lambda: SnapshotWriter(directory, slot, compared=False))
     try:
-        await thread.run_async(partial(writer.add, first))
+        await thread.run_async(partial(writer.add, first_chunk))
         async for _, chunk in chunks:
             await thread.run_async(partial(writer.add, chunk))
         await thread.run_async(writer.finish)

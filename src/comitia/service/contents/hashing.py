@@ -19,6 +19,7 @@ PAUSE_FACTOR = 3
 WAIT_S, LONGEST_PAUSE_S = 0.005, 0.1
 STALLED_S = 3600.0
 """A member abstains for a state machine that yields nothing for this long."""
+DIGEST_BYTES = 16
 
 log = Logger("comitia.contents")
 
@@ -52,7 +53,8 @@ class ContentHasher:
                     if began_s - self._progress_s > STALLED_S:
                         raise TimeoutError("the state machine does not answer")
                     return True
-                parts[item[0]].update(item[1])
+                part, data = item
+                parts[part].update(data)
                 self._progress_s = time.monotonic()
                 if self._progress_s - began_s > SLICE_S:
                     return True
@@ -64,7 +66,7 @@ class ContentHasher:
             log.error("contents unreadable", service=self._service, error=repr(error))
             parts.clear()
             parts["unreadable data"].update(type(error).__name__.encode())
-        hashes = {name: each.digest()[:16] for name, each in parts.items() if name}
+        hashes = {name: each.digest()[:DIGEST_BYTES] for name, each in parts.items() if name}
         self.digests, self._items = Digests(self._format, hashes), None
         return False
 

@@ -58,9 +58,9 @@ class Repair:
         self.progress = ""
         """What the repair is doing or waiting for."""
         self._donor: NodeId = 0
-        self._fetch = Fetch(0, (), 0)
-        self._arrived: Slot = 0
-        self._heard_s, self._refusal = 0.0, ""
+        self._fetch = Fetch(after=0, services=(), attempt=0)
+        self._received_slot: Slot = 0
+        self._last_reply_s, self._refusal = 0.0, ""
 
     def recent_repairs(self) -> list[Damage]:
         """Return the repairs of the last hour."""
@@ -76,7 +76,7 @@ class Repair:
         self.progress = "keeping the wrong copy aside"
         while host.repair.damaged and not host.restart_needed.is_set():
             for damage in host.repair.damaged.values():
-                await self._keep(damage)
+                await self._save_damaged_copy(damage)
             while self._comparison.narrowing or not (donors := self._donors()):
                 await asyncio.sleep(REPEAT_S)
             donor = donors[next(attempts) % len(donors)]
@@ -91,7 +91,7 @@ class Repair:
                 self._donor, host.repair.replay = 0, None
             await asyncio.sleep(pause_s := min(2 * pause_s, LONGEST_PAUSE_S))
 
-    async def _keep(self, damage: Damage) -> None:
+    async def _save_damaged_copy(self, damage: Damage) -> None:
         """Save a wrong copy that is in memory.  Files are moved when the member restarts."""
         machine, thread = services_of(self._machine).get(damage.service), self.transfers.checking
         if machine is None or (
@@ -99,11 +99,15 @@ class Repair:
         ):
             return
         try:
-            kept = await thread.run_async(partial(self._host.repair.make_kept_directory, damage))
-            if not await thread.run_async(lambda: any(kept.glob(f"*{datadir.SNAPSHOT_SUFFIX}"))):
+            directory = await thread.run_async(
+                partial(self._host.repair.make_kept_directory, damage)
+            )
+            if not await thread.run_async(
+                lambda: any(directory.glob(f"*{datadir.SNAPSHOT_SUFFIX}"))
+            ):
                 slot, slices = self._host.applied, paced(machine.snapshot())
-                chunks = ((slot, chunk) async for some in slices for chunk in some)
-                await write_snapshot(kept, chunks, thread)
+                chunks = ((slot, chunk) async for time_slice in slices for chunk in time_slice)
+                await write_snapshot(directory, chunks, thread)
         except Exception as error:  # noqa: BLE001 - damaged data may raise anything
             log.error("the wrong copy is not kept", service=damage.service, error=repr(error))
 
@@ -111,52 +115,52 @@ class Repair:
         """Return the voters that may have a sound state, the leader last; none without a quorum."""
         host, view = self._host, self._host.view
         damage = {id: host.links.reports[id].damaged for id in view.voters if id in host.reachable}
-        needed = self._comparison.quorum(len(view.voters))
+        quorum = self._comparison.quorum(len(view.voters))
         for service in host.repair.damaged:
-            if (sound := sum(service not in each for each in damage.values())) < needed:
+            if (undamaged := sum(service not in each for each in damage.values())) < quorum:
                 self.progress = (
-                    f"waiting for a majority: {needed} voters must agree on the data of {service}, "
-                    f"and this member reaches {sound} without damage"
+                    f"waiting for a majority: {quorum} voters must agree on the data of {service}, "
+                    f"and this member reaches {undamaged} without damage"
                 )
                 return []
         self.progress = "waiting for a voter that has no damaged service"
         # A donor's backlog must not replace results that this member has.
         stalled = {id: {each.service for each in host.links.reports[id].stalled} for id in damage}
-        whole = [
+        candidates = [
             id for id in damage if not damage[id] and stalled[id] <= {*host.application.stalled}
         ]
-        return sorted(whole, key=lambda id: (len(stalled[id]), id == view.leader))
+        return sorted(candidates, key=lambda id: (len(stalled[id]), id == view.leader))
 
     async def _repair_from(self, donor: NodeId) -> None:
         host = self._host
         self.progress = f"fetching a snapshot from n{donor}"
         await self.transfers.files.run_async(partial(self._directory.mkdir, exist_ok=True))
         self._fetch = Fetch(host.applied, tuple(host.repair.damaged), host.now_ms())
-        self._donor, self._arrived, self._refusal = donor, 0, ""
-        self._heard_s = time.monotonic()
+        self._donor, self._received_slot, self._refusal = donor, 0, ""
+        self._last_reply_s = time.monotonic()
         host.repair.replay = None if host.restarts else []
-        while not self._arrived:
+        while not self._received_slot:
             if not host.repair.damaged:
                 return  # the protocol has installed a snapshot meanwhile
-            if self._refusal or time.monotonic() > self._heard_s + SILENT_S:
+            if self._refusal or time.monotonic() > self._last_reply_s + SILENT_S:
                 raise SnapshotError(self._refusal or "it does not answer")
             send(host, donor, self._fetch)
             await asyncio.sleep(REPEAT_S)
         self.progress = f"installing the snapshot of n{donor}"
-        self.transfers.accept(donor, self._arrived)
-        path = snapshots.snapshot_path(self._directory, self._arrived)
+        self.transfers.accept(donor, self._received_slot)
+        path = snapshots.snapshot_path(self._directory, self._received_slot)
         try:
             for damage in host.repair.damaged.values():  # more may have been found meanwhile
-                await self._keep(damage)
-            await host.repair.adopt(path, self._arrived)
+                await self._save_damaged_copy(damage)
+            await host.repair.adopt(path, self._received_slot)
         finally:
             self.transfers.files.submit(partial(path.unlink, missing_ok=True))
 
     def on_reply(self, src: NodeId, reply: FetchReply) -> None:
         """Note that the donor is at work, or has given up."""
         if src == self._donor and reply.attempt == self._fetch.attempt:
-            self._heard_s, self._refusal = time.monotonic(), reply.refusal
+            self._last_reply_s, self._refusal = time.monotonic(), reply.refusal
 
     def _on_snapshot(self, src: NodeId, message: bytes, slot: Slot, digest: bytes) -> None:
         if src == self._donor and slot > self._fetch.after:
-            self._arrived, self._donor = slot, 0
+            self._received_slot, self._donor = slot, 0

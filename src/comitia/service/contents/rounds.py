@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from comitia.node.host import Host
 
 REPEAT_S = 0.25
-SILENT_REQUESTS = 12
+MAX_UNANSWERED = 12
 """A member that ignores this many requests in a row is absent: it lags, or is an older release."""
 SLOW_S, SLOW_FACTOR = 60.0, 10
 """So is one that hashes for this long, plus this multiple of the time that this member took."""
@@ -54,10 +54,10 @@ class Round:
         self._hashers, self.hashing_s = {}, time.monotonic() - began_s
         for peer in peers_of(host):
             send(host, peer, vote)
-        until_s = time.monotonic() + SLOW_S + SLOW_FACTOR * self.hashing_s
-        while time.monotonic() < until_s:
+        deadline_s = time.monotonic() + SLOW_S + SLOW_FACTOR * self.hashing_s
+        while time.monotonic() < deadline_s:
             missing = [id for id in peers_of(host) if id not in self.votes and id not in lagging]
-            if all(self._unanswered.get(id, 0) >= SILENT_REQUESTS for id in missing):
+            if all(self._unanswered.get(id, 0) >= MAX_UNANSWERED for id in missing):
                 return
             for peer in missing:
                 self._unanswered[peer] = self._unanswered.get(peer, 0) + 1
@@ -70,8 +70,8 @@ class Round:
     def on_message(self, src: NodeId, message: VoteRequest | Hashing | Vote) -> None:
         """Handle a message about this round."""
         if isinstance(message, VoteRequest):
-            otherwise = Hashing(self.slot) if self.running else Vote(self.slot)
-            send(self._host, src, self.votes.get(self._host.id, otherwise))
+            no_vote = Hashing(self.slot) if self.running else Vote(self.slot)
+            send(self._host, src, self.votes.get(self._host.id, no_vote))
         elif isinstance(message, Hashing):
             self._unanswered[src] = 0
         elif src not in self.votes:

@@ -30,41 +30,49 @@ def witnesses(group: Collection[NodeId], votes: Mapping[NodeId, Vote]) -> int:
 
 def tally(
     service: str,
-    own: NodeId,
+    own_id: NodeId,
     votes: Mapping[NodeId, Vote],
     voters: Collection[NodeId],
     learners: Collection[NodeId] = (),
     quorum: Quorum = majority,
 ) -> ServiceComparison:
-    """Return the result for `service` at the member `own`.  Learners are judged, not counted."""
-    members, needed = sorted({*voters, *learners}), quorum(len(voters))
-    cast = _comparable(service, own, votes, members)
-    groups = [[id for id in cast if cast[id] == digests] for digests in cast.values()]
-    agreeing = next((group for group in groups if own in group), groups[0] if groups else [])
+    """Return the result for `service` at the member `own_id`.  Learners are judged, not counted."""
+    members, quorum_size = sorted({*voters, *learners}), quorum(len(voters))
+    by_member = _comparable(service, own_id, votes, members)
+    groups = [
+        [id for id in by_member if by_member[id] == digests] for digests in by_member.values()
+    ]
+    agreeing = next((group for group in groups if own_id in group), groups[0] if groups else [])
     verdict: Verdict
-    if len(agreeing) == len(cast):
-        verdict = "agreed" if len({*cast} & {*voters}) >= needed else "unconfirmed"
+    if len(agreeing) == len(by_member):
+        verdict = "agreed" if len({*by_member} & {*voters}) >= quorum_size else "unconfirmed"
     else:
-        right = {(*group,) for group in groups if witnesses({*group} & {*voters}, votes) >= needed}
+        quorum_groups = {
+            (*group,) for group in groups if witnesses({*group} & {*voters}, votes) >= quorum_size
+        }
         verdict = "disputed"
-        if len(right) == 1:
-            verdict, agreeing = "outvoted", [*right.pop()]
+        if len(quorum_groups) == 1:
+            verdict, agreeing = "outvoted", [*quorum_groups.pop()]
     return ServiceComparison(
         verdict,
-        votes[own].slot,
+        votes[own_id].slot,
         tuple(agreeing),
-        tuple(id for id in cast if id not in agreeing),
-        tuple(id for id in members if id not in cast),
-        differing_parts([*cast.values()]),
+        tuple(id for id in by_member if id not in agreeing),
+        tuple(id for id in members if id not in by_member),
+        differing_parts([*by_member.values()]),
     )
 
 
 def _comparable(
-    service: str, own: NodeId, votes: Mapping[NodeId, Vote], members: Sequence[NodeId]
+    service: str, own_id: NodeId, votes: Mapping[NodeId, Vote], members: Sequence[NodeId]
 ) -> dict[NodeId, Digests]:
-    """Return the members' digests in the format of the member `own`, or else of the first."""
-    cast = {id: d for id in members if id in votes and (d := votes[id].services.get(service))}
-    return {id: d for id, d in cast.items() if _same_format(d, cast.get(own, cast[min(cast)]))}
+    """Return the members' digests in the format of the member `own_id`, or else of the first."""
+    by_member = {id: d for id in members if id in votes and (d := votes[id].services.get(service))}
+    return {
+        id: d
+        for id, d in by_member.items()
+        if _same_format(d, by_member.get(own_id, by_member[min(by_member)]))
+    }
 
 
 def _same_format(one: Digests, other: Digests) -> bool:

@@ -64,7 +64,7 @@ class Backlog:
         else:
             self.header = Header(is_checkpoint=bool(first) and directory is not None)
             chunks = (BASE + chunk for chunk in chain((first,), chunks) if chunk)
-        self._chunks, self._next = chunks, next(chunks, b"")
+        self._chunks, self._next_chunk = chunks, next(chunks, b"")
 
     @classmethod
     def open(cls, directory: Path, slot: Slot, name: bytes) -> Backlog:
@@ -80,8 +80,8 @@ class Backlog:
 
     def take(self, *kinds: bytes) -> Iterator[bytes]:
         """Yield the next chunks, while they have one of `kinds`."""
-        while self._next[:1] in kinds:
-            chunk, self._next = self._next, next(self._chunks, b"")
+        while self._next_chunk[:1] in kinds:
+            chunk, self._next_chunk = self._next_chunk, next(self._chunks, b"")
             yield chunk
 
     def entries(self, after: Slot) -> Iterator[list[journal.Entry]]:
@@ -102,9 +102,9 @@ class Backlog:
 
     def pack_files(self, working: Path | None) -> Iterator[bytes]:
         """Yield the files of the base.  The closed `working` ones are as a crash leaves them."""
-        for place, root in ((WORKING, working), (CHECKPOINT, self.directory)):
+        for root_name, root in ((WORKING, working), (CHECKPOINT, self.directory)):
             for path in _files(Path(root)) if root else ():
-                yield FILE + f"{place}/{path.relative_to(str(root))}".encode()
+                yield FILE + f"{root_name}/{path.relative_to(str(root))}".encode()
                 with path.open("rb") as file:
                     while piece := file.read(PIECE_BYTES):
                         yield DATA + piece
@@ -120,10 +120,10 @@ class Backlog:
                 for path in _files(working):
                     path.unlink()
             for chunk in self.take(FILE):
-                place, *parts = chunk[1:].decode().split("/")
-                if place not in roots or not parts or ".." in parts:
+                root_name, *parts = chunk[1:].decode().split("/")
+                if root_name not in roots or not parts or ".." in parts:
                     raise DecodeError(f"the snapshot has a file with the invalid name {chunk!r}")
-                _write(roots[place].joinpath(*parts), self.take(DATA))
+                _write(roots[root_name].joinpath(*parts), self.take(DATA))
             if working is not None:
                 _sync_directories(working)
         mark("stall.files-unpacked")
@@ -132,10 +132,10 @@ class Backlog:
 
 def _files(root: Path) -> list[Path]:
     """Return the files below `root`.  Unlike `rglob`, this hides no error."""
-    found: list[Path] = []
+    files: list[Path] = []
     for path in sorted(root.iterdir()) if root.exists() else ():
-        found += _files(path) if path.is_dir() else [] if path.name == "lock" else [path]
-    return found
+        files += _files(path) if path.is_dir() else [] if path.name == "lock" else [path]
+    return files
 
 
 def _write(path: Path, chunks: Iterable[bytes]) -> None:

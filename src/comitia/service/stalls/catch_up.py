@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 10.0
 """The pause before an attempt doubles from the first of these to the second."""
 SLICE_S, POLL_S = 0.01, 0.005
-LAST_EVENTS, LAST_BYTES = 500, 4 << 20
+LAST_STEP_EVENTS, LAST_STEP_BYTES = 500, 4 << 20
 """With this little left, the replay ends in one step, so that new batches cannot outrun it."""
 LAST_STEP_S = 0.25
 """The delivery pauses at most this long for a last step in a thread."""
@@ -69,9 +69,9 @@ def describe(error: BaseException) -> str:
     text = str(error)
     if not isinstance(error, FileError | OSError):
         frames = traceback.extract_tb(error.__traceback__)[-1:]
-        places = "".join(f" in {Path(each.filename).name}:{each.lineno}" for each in frames)
+        location = "".join(f" in {Path(each.filename).name}:{each.lineno}" for each in frames)
         may_quote_data = isinstance(error, LookupError | ValueError | AssertionError)
-        text = f"{type(error).__name__}{places}: {'see the log' if may_quote_data else text}"
+        text = f"{type(error).__name__}{location}: {'see the log' if may_quote_data else text}"
     half = REASON_LENGTH // 2
     return text if len(text) <= REASON_LENGTH else f"{text[:half]} ... {text[-half:]}"
 
@@ -102,19 +102,19 @@ class StalledService:
         self._snapshots = host.repair.directory / datadir.SNAPSHOTS
         self._thread = IOThread("catching up")
         self._failure: Exception | None = None  # it ends the running attempt
-        self._is_open = True  # whether the machine may be writing to its files
-        self._suspects = range(0)
-        self._retry_s = 0.0
+        self._files_open = True  # whether the machine may be writing to its files
+        self._suspect_slots = range(0)
+        self._retry_at_s = 0.0
         self._garbage_s = GARBAGE_S  # the failed state may have any size
-        self._effort = CpuTimer()
-        self._is_too_long = False
+        self._cpu_timer = CpuTimer()
+        self._journal_too_long = False
         self._runaway: type[Runaway] | None = None
-        self._searched: Slot = 0
-        self._hold, self._hold_s = 0, 0.0  # the slot of the request, and its end
+        self._searched_slot: Slot = 0
+        self._hold_slot, self._hold_until_s = 0, 0.0  # the slot of the request, and its end
         machine = self._machine = supervisor.multiplexer.machine(name)
         self._file_bytes = machine.file_bytes if isinstance(machine, FileOwner) else 0
 
-    def _update(self, **changes: Any) -> None:
+    def _update_report(self, **changes: Any) -> None:
         self.report = replace(self.report, **changes)
 
     def fail(self, error: Exception) -> None:
@@ -124,26 +124,28 @@ class StalledService:
     def retry(self) -> None:
         """Begin a new attempt soon, because the backlog has changed."""
         self.fail(_Interrupted())
-        self._update(command="", held_at=0, overgrown=False)
-        self._hold_s, self._runaway, self._searched = 0.0, None, 0
-        self._suspects, self._retry_s, self._is_too_long = range(0), 0.0, False
+        self._update_report(command="", held_at=0, overgrown=False)
+        self._hold_until_s, self._runaway, self._searched_slot = 0.0, None, 0
+        self._suspect_slots, self._retry_at_s, self._journal_too_long = range(0), 0.0, False
 
     def hold(self, slot: Slot) -> None:
         """Begin no attempt for a while.  The running one ends first, since it may succeed."""
-        self._hold, self._hold_s = slot, time.monotonic() + HOLD_S
+        self._hold_slot, self._hold_until_s = slot, time.monotonic() + HOLD_S
 
     def ran_away(self, error: Runaway, slot: Slot) -> None:
         """Make few further attempts; the first searches `slot` for the command."""
         self._runaway, self._garbage_s = type(error), GARBAGE_S
-        self._suspects = range(0) if slot == self._searched else range(slot, slot + 1)
-        self._searched = slot
+        self._suspect_slots = range(0) if slot == self._searched_slot else range(slot, slot + 1)
+        self._searched_slot = slot
 
     async def read_journal(self, read: Callable[[Iterator[Entry]], T]) -> T:
         """Pass the whole journal to `read`, in a thread."""
         base, recent = self._supervisor.base, self._entries(self._supervisor.history.after(0))
         with self._host.compaction.keeping(base):
             return await self._thread.run_async(
-                lambda: read(chain.from_iterable(chain(self._open(base).entries(0), recent)))
+                lambda: read(
+                    chain.from_iterable(chain(self._open_backlog(base).entries(after=0), recent))
+                )
             )
 
     # -- attempts --
@@ -154,9 +156,9 @@ class StalledService:
             if sound_at is None:
                 self._close_files()
                 await self._wait()
-            self._update(catching_up=True, held_at=0, attempts=self.report.attempts + 1)
+            self._update_report(catching_up=True, held_at=0, attempts=self.report.attempts + 1)
             replay = self._supervisor.replay(self.name)
-            replay.suspects, self._suspects = self._suspects, range(0)
+            replay.suspects, self._suspect_slots = self._suspect_slots, range(0)
             try:
                 await self._attempt(replay, sound_at)
             except _Interrupted:
@@ -168,7 +170,7 @@ class StalledService:
             else:
                 self._supervisor.resume(self)
                 return
-            self._update(catching_up=False)
+            self._update_report(catching_up=False)
             sound_at = None
 
     def _close_files(self) -> None:
@@ -177,47 +179,47 @@ class StalledService:
                 machine.close_files()
             except Exception as error:  # noqa: BLE001 - the cause of the stall may strike again
                 log.warning("files not closed", service=self.report.service, error=describe(error))
-        self._is_open = False
+        self._files_open = False
 
     async def _wait(self) -> None:
         """Pause; and wait for a repair, or for a snapshot that may be reading the machine."""
         host, service = self._host, self.report.service
-        cost_s, self._effort = self._effort.spent_s, CpuTimer()
+        cost_s, self._cpu_timer = self._cpu_timer.spent_s, CpuTimer()
         self._garbage_s += cost_s
-        pause_s = FIRST_PAUSE_S if self._suspects else max(self.pause_s, REST_FACTOR * cost_s)
-        if self._runaway and not self._suspects:
+        pause_s = FIRST_PAUSE_S if self._suspect_slots else max(self.pause_s, REST_FACTOR * cost_s)
+        if self._runaway and not self._suspect_slots:
             pause_s = RUNAWAY_PAUSE_S
-        self._retry_s = time.monotonic() + pause_s
+        self._retry_at_s = time.monotonic() + pause_s
         self.pause_s = min(2 * self.pause_s, LONGEST_PAUSE_S)
         while (
-            time.monotonic() < max(self._retry_s, self._hold_s)
+            time.monotonic() < max(self._retry_at_s, self._hold_until_s)
             or host.compaction.reads_state
             or host.repair.record.replacement
             or service in host.repair.damaged
         ):
             if self._runaway and not host.compaction.reads_state:
                 self._free_state()
-            if time.monotonic() < self._hold_s and self.report.held_at != self._hold:
-                self._update(held_at=self._hold)
+            if time.monotonic() < self._hold_until_s and self.report.held_at != self._hold_slot:
+                self._update_report(held_at=self._hold_slot)
                 host.links.send_report()
-            self._update(overgrown=self._is_too_long)
-            gives_up = self._is_too_long or self._runaway is TookTooLong
+            self._update_report(overgrown=self._journal_too_long)
+            gives_up = self._journal_too_long or self._runaway is TookTooLong
             if gives_up and self._supervisor.majority_serves(service):
                 host.repair.report(service, f"it has been stalled too long: {self.report.reason}")
             await asyncio.sleep(FIRST_PAUSE_S)
-        self._failure, self._runaway, self._is_open = None, None, True
+        self._failure, self._runaway, self._files_open = None, None, True
 
     def _note_failure(self, replay: Replay, error: Exception) -> None:
         command, reason = self.report.command, describe(error)
-        repeats = reason == self.report.reason and self._failing_slot in replay.unsettled
-        if replay.suspects or not repeats:
+        same_failure = reason == self.report.reason and self._failing_slot in replay.unsettled
+        if replay.suspects or not same_failure:
             command = replay.command
             if not replay.suspects and self.report.attempts > 1:
-                self._suspects = replay.unsettled
+                self._suspect_slots = replay.unsettled
         if isinstance(error, Runaway):
             self.ran_away(error, replay.slot)
         if (reason, command) != (self.report.reason, self.report.command):
-            self._update(reason=reason, command=command)
+            self._update_report(reason=reason, command=command)
             log_failure("still stalled", self.report, error)
 
     @property
@@ -230,7 +232,11 @@ class StalledService:
             slot = await self._replay_after(replay, slot)
             events = supervisor.history.after(slot)
             size = sum(len(event) for _, event in events if isinstance(event, bytes))
-            if supervisor.base <= slot and len(events) <= LAST_EVENTS and size <= LAST_BYTES:
+            if (
+                supervisor.base <= slot
+                and len(events) <= LAST_STEP_EVENTS
+                and size <= LAST_STEP_BYTES
+            ):
                 if not (events and self._needs_thread):
                     break
                 slot = await self._replay_during_pause(replay, slot)
@@ -241,14 +247,14 @@ class StalledService:
                 pass
 
     async def _replay_during_pause(self, replay: Replay, slot: Slot) -> Slot:
-        pause = partial(self._supervisor.files.hold, "last step")
-        pause(True)
-        timer = asyncio.get_running_loop().call_later(LAST_STEP_S, pause, False)
+        set_paused = partial(self._supervisor.files.hold, "last step")
+        set_paused(True)
+        timer = asyncio.get_running_loop().call_later(LAST_STEP_S, set_paused, False)
         try:
             return await self._replay_after(replay, slot)
         finally:
             timer.cancel()
-            pause(False)
+            set_paused(False)
 
     @property
     def _needs_thread(self) -> bool:
@@ -256,42 +262,42 @@ class StalledService:
 
     async def _replay_after(self, replay: Replay, slot: Slot | None) -> Slot:
         """Replay from `slot`, or else from the base, to the present slot, and return that."""
-        host, base, last = self._host, self._supervisor.base, self._host.applied
+        host, base, applied_slot = self._host, self._supervisor.base, self._host.applied
         events = self._supervisor.history.after(slot or 0)
         chunks = self._entries(events)
         if slot is None or slot < base:
             with host.compaction.keeping(base):
-                backlog = await self._thread.run_async(partial(self._open, base))
+                backlog = await self._thread.run_async(partial(self._open_backlog, base))
                 if slot is None:
                     replay.skipped = {*backlog.header.skipped, *self._skipped(events)}
                     await self._restore(replay, backlog, base)
             chunks = chain(backlog.entries(slot or 0), chunks)
-        await self._drive(replay, replay.settle())
+        await self._run_steps(replay, replay.settle())
         while (entries := await self._thread.run_async(partial(next, chunks, None))) is not None:
-            await self._drive(replay, chain(replay.apply(entries), replay.settle()))
-            self._update(replayed=replay.slot)
+            await self._run_steps(replay, chain(replay.apply(entries), replay.settle()))
+            self._update_report(replayed=replay.slot)
             if replay.slot >= self._failing_slot:  # it must no longer be skipped
-                self._update(command="")
+                self._update_report(command="")
             if replay.suspects and replay.slot >= replay.suspects.stop:
                 break
-        self._check()
+        self._raise_if_interrupted()
         if replay.suspects:
             raise _Interrupted
-        return last
+        return applied_slot
 
     async def _restore(self, replay: Replay, backlog: Backlog, base: Slot) -> None:
         path = snapshots.snapshot_path(self._snapshots, base)
         size = (await self._thread.run_async(path.stat)).st_size if base else 0
-        self._check()
+        self._raise_if_interrupted()
         if replay.working_directory is None:
             self._free_state()
         elif backlog.directory is None and self._host.compaction.durable < base:
             raise _Interrupted  # after a crash, the older checkpoint would need the replaced files
         opens_files = isinstance(self._machine, FileOwner) and not self._machine.files_survive
         if opens_files or size > delivery.RESTORED_BYTES:
-            await self._thread.run_async(partial(self._effort.of, replay.restore, backlog))
+            await self._thread.run_async(partial(self._cpu_timer.of, replay.restore, backlog))
         else:
-            self._effort.of(replay.restore, backlog)
+            self._cpu_timer.of(replay.restore, backlog)
 
     def _free_state(self) -> None:
         """Empty a machine in memory, because two of its states may not fit."""
@@ -301,37 +307,37 @@ class StalledService:
             gc.collect_discarded_state()
             self._garbage_s = 0.0
 
-    async def _drive(self, replay: Replay, steps: Iterator[bool]) -> None:
-        self._check()
-        until_s = time.monotonic() + SLICE_S
-        while (waits := await self._step(replay, steps)) is not None:
-            while waits or self._is_paused or time.monotonic() > until_s:
-                await asyncio.sleep(POLL_S if waits or self._is_paused else 0)
-                self._check()
+    async def _run_steps(self, replay: Replay, steps: Iterator[bool]) -> None:
+        self._raise_if_interrupted()
+        slice_end_s = time.monotonic() + SLICE_S
+        while (is_waiting := await self._step(replay, steps)) is not None:
+            while is_waiting or self._is_paused or time.monotonic() > slice_end_s:
+                await asyncio.sleep(POLL_S if is_waiting or self._is_paused else 0)
+                self._raise_if_interrupted()
                 if self._needs_thread and isinstance(self._machine, FileOwner):
                     self._machine.is_settled()  # it notices a disk that hangs during a pause
-                waits, until_s = False, time.monotonic() + SLICE_S
+                is_waiting, slice_end_s = False, time.monotonic() + SLICE_S
 
     async def _step(self, replay: Replay, steps: Iterator[bool]) -> bool | None:
         replay.in_thread = self._needs_thread
         if not replay.in_thread:
-            return self._effort.of(lambda: next(steps, None))
-        waits = await run_slice(self._thread, steps, self._effort, self._close_files)
-        self._check()
+            return self._cpu_timer.of(lambda: next(steps, None))
+        is_waiting = await run_slice(self._thread, steps, self._cpu_timer, self._close_files)
+        self._raise_if_interrupted()
         replay.store_replies()
-        return waits
+        return is_waiting
 
     @property
     def _is_paused(self) -> bool:
         return self.report.service in self._supervisor.files.pausing
 
-    def _check(self) -> None:
+    def _raise_if_interrupted(self) -> None:
         if self._failure is not None:
             raise self._failure
         if self._host.restart_needed.is_set() or self._host.repair.record.replacement:
             raise _Interrupted
 
-    def _open(self, base: Slot) -> Backlog:
+    def _open_backlog(self, base: Slot) -> Backlog:
         return Backlog.open(self._snapshots, base, self.name)
 
     def _entries(self, events: list[tuple[Slot, Event]]) -> Iterator[list[Entry]]:
@@ -349,17 +355,17 @@ class StalledService:
         shared = b"" if self.shared is None else self.shared.save()
         chunks = self._chunks(supervisor.base, supervisor.history.after(0), shared, directory)
         mark("stall.backlog-saved")
-        copies = directory is None and bool(supervisor.replay(self.name).working_directory)
-        if copies:
+        copies_files = directory is None and bool(supervisor.replay(self.name).working_directory)
+        if copies_files:
             self.fail(_Interrupted())
-        return self._in_background(chunks, self.report.attempts if copies else None)
+        return self._in_background(chunks, self.report.attempts if copies_files else None)
 
     def _in_background(self, chunks: Iterator[bytes], attempt: int | None) -> Iterator[bytes]:
         """Read `chunks` in a thread.  If they copy the files, do so after the given `attempt`."""
-        while attempt == self.report.attempts and self._is_open:
+        while attempt == self.report.attempts and self._files_open:
             yield b""
         while True:
-            job = self._host.compaction.io_thread.submit(partial(_read_some, chunks))
+            job = self._host.compaction.io_thread.submit(partial(_read_batch, chunks))
             while not job.wait(0):
                 yield b""
             if attempt not in (None, self.report.attempts):
@@ -373,7 +379,7 @@ class StalledService:
     def _chunks(
         self, base: Slot, events: list[tuple[Slot, Event]], shared: bytes, directory: str | None
     ) -> Iterator[bytes]:
-        backlog = self._open(base)
+        backlog = self._open_backlog(base)
         header = backlog.header
         refers_to_files = header.is_checkpoint and not header.has_files
         header.has_files |= refers_to_files and directory is None
@@ -391,12 +397,12 @@ class StalledService:
         for chunk in chain(backlog.take(JOURNAL), added):
             journal_bytes += len(chunk)
             yield chunk
-        self._is_too_long = journal_bytes > max(JOURNAL_BYTES, base_bytes)
+        self._journal_too_long = journal_bytes > max(JOURNAL_BYTES, base_bytes)
 
 
-def _read_some(chunks: Iterator[bytes]) -> list[bytes]:
-    some, size = [], 0
+def _read_batch(chunks: Iterator[bytes]) -> list[bytes]:
+    batch, size = [], 0
     while size < READ_BYTES and (chunk := next(chunks, None)):
-        some.append(chunk)
+        batch.append(chunk)
         size += len(chunk)
-    return some
+    return batch

@@ -19,6 +19,8 @@ SKIP_TAG: Final = b"\xc1skip "
 """Begins a `Skip` in the log.  It is no batch, so it is independent of every state machine."""
 HOLD_TAG: Final = b"\xc1hold "
 """Begins the value that precedes it: see `skipping`."""
+SLOT_BYTES = 8
+"""A chunk begins with the slot of its last entry."""
 
 
 class Calls(msgspec.Struct, array_like=True, tag=0):
@@ -30,6 +32,11 @@ class Calls(msgspec.Struct, array_like=True, tag=0):
     """Its origin, incarnation and sequence number."""
     runs: list[tuple[int, list[list[bytes]]]]
     """The commands of each call of `apply`, after the index of the first in the batch."""
+
+    @property
+    def origin(self) -> NodeId:
+        """The member that has sent the batch."""
+        return self.batch[0]
 
 
 class Forget(msgspec.Struct, array_like=True, tag=1):
@@ -89,8 +96,8 @@ def entries_of(
             assert batch is not None
             runs = multiplexer.runs_for(name, batch.commands)
             if any(commands for _, commands in runs):
-                number = batch.origin, batch.incarnation, batch.sequence
-                entries.append(Calls(slot, batch.time_ms, number, runs))
+                batch_id = batch.origin, batch.incarnation, batch.sequence
+                entries.append(Calls(slot, batch.time_ms, batch_id, runs))
                 size += len(event)
             elif needs_time:
                 entries.append(Calls(slot, batch.time_ms, (batch.origin, 0, 0), runs))
@@ -105,12 +112,14 @@ def entries_of(
 
 def encode(entries: list[Entry]) -> bytes:
     """Return a chunk with `entries`.  Compression leaves a few bytes of other services' batches."""
-    return entries[-1].slot.to_bytes(8) + zlib.compress(msgspec.msgpack.encode(entries), 1)
+    return entries[-1].slot.to_bytes(SLOT_BYTES) + zlib.compress(
+        msgspec.msgpack.encode(entries), level=1
+    )
 
 
 def decode(chunk: bytes, after: Slot) -> list[Entry]:
     """Return the entries of `chunk` that come `after` a slot."""
-    if int.from_bytes(chunk[:8]) <= after:
+    if int.from_bytes(chunk[:SLOT_BYTES]) <= after:
         return []
-    entries = msgspec.msgpack.decode(zlib.decompress(chunk[8:]), type=list[Entry])
+    entries = msgspec.msgpack.decode(zlib.decompress(chunk[SLOT_BYTES:]), type=list[Entry])
     return [each for each in entries if each.slot > after]

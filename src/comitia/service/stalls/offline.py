@@ -55,7 +55,7 @@ class BacklogLoader(Supervision):
     def _catch_up(self, replay: Replay, backlog: Backlog) -> None:
         replay.skipped = backlog.header.skipped
         replay.restore(backlog)
-        for entries in backlog.entries(0):
-            for waits in chain(replay.apply(entries), replay.settle()):
-                if waits:
+        for entries in backlog.entries(after=0):
+            for is_waiting in chain(replay.apply(entries), replay.settle()):
+                if is_waiting:
                     time.sleep(POLL_S)

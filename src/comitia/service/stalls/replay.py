@@ -61,9 +61,9 @@ class Replay:
             if backlog.header.has_files:
                 backlog.unpack_files(self.working_directory, scratch)
             base = (chunk[1:] for chunk in backlog.take(BASE))
-            if first := next(base, b""):
+            if first_chunk := next(base, b""):
                 directory = backlog.directory if backlog.header.is_checkpoint else None
-                restore_from(self._machine, chain((first,), base), directory)
+                restore_from(self._machine, chain((first_chunk,), base), directory)
             else:  # as at a start without a snapshot, the working files stay
                 restore_from(self._machine, self._multiplexer.initial(self._name), str(scratch))
         finally:
@@ -77,16 +77,16 @@ class Replay:
             self.slot = entry.slot
             self.unsettled = range(self.unsettled.start or entry.slot, entry.slot + 1)
             if isinstance(entry, Calls):
-                for first, commands in entry.runs:
+                for first_index, commands in entry.runs:
                     if entry.slot in self.suspects and commands:
-                        yield from self._apply_singly(entry, first, commands)
+                        yield from self._apply_singly(entry, first_index, commands)
                     else:
-                        replies = self._apply_run(entry, first, commands)
-                        self._replies.append((*entry.batch, first, replies))
+                        replies = self._apply_run(entry, first_index, commands)
+                        self._replies.append((*entry.batch, first_index, replies))
                         if not self.in_thread:
                             self.store_replies()
                 if self._name and machine.due(entry.time_ms):
-                    machine.apply((), entry.time_ms, entry.batch[0])
+                    machine.apply((), entry.time_ms, entry.origin)
             elif isinstance(entry, Forget):
                 machine.forget(entry.origin)
             elif isinstance(machine, CommandSkipper):
@@ -104,24 +104,26 @@ class Replay:
             yield True
         self.unsettled = range(0)
 
-    def _apply_run(self, calls: Calls, first: int, commands: Sequence[Command]) -> list[Reply]:
-        machine, origin = self._machine, calls.batch[0]
+    def _apply_run(
+        self, calls: Calls, first_index: int, commands: Sequence[Command]
+    ) -> list[Reply]:
+        machine, origin = self._machine, calls.origin
         for index, command in enumerate(commands) if self.skipped else ():
-            if (name := f"{calls.slot}.{first + index}") in self.skipped:
+            if (name := f"{calls.slot}.{first_index + index}") in self.skipped:
                 before = machine.apply(commands[:index], calls.time_ms, origin)
                 if isinstance(machine, CommandSkipper):
                     machine.begin_skip(name, command, origin)
-                after = self._apply_run(calls, first + index + 1, commands[index + 1 :])
+                after = self._apply_run(calls, first_index + index + 1, commands[index + 1 :])
                 return [*before, SKIPPED, *after]
         return machine.apply(commands, calls.time_ms, origin)
 
     def _apply_singly(
-        self, calls: Calls, first: int, commands: Sequence[Command]
+        self, calls: Calls, first_index: int, commands: Sequence[Command]
     ) -> Iterator[bool]:
-        self._machine.apply((), calls.time_ms, calls.batch[0])  # no command is to blame for this
+        self._machine.apply((), calls.time_ms, calls.origin)  # no command is to blame for this
         yield from self.settle()
         memory = MemoryGuard()
-        for index, command in enumerate(commands, first):
+        for index, command in enumerate(commands, first_index):
             self.command = f"{calls.slot}.{index}"
             self._apply_run(calls, index, [command])
             memory.check()

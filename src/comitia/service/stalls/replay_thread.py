@@ -15,19 +15,19 @@ SLICE_S, WATCH_S = 0.02, 0.02
 
 
 async def run_slice(
-    thread: IOThread, steps: Iterator[bool], effort: CpuTimer, abort: Callable[[], None]
+    thread: IOThread, steps: Iterator[bool], cpu_timer: CpuTimer, abort: Callable[[], None]
 ) -> bool | None:
     """Take some `steps` in `thread`, and return the last; None if they have ended.
 
     No signal can interrupt a runaway batch there, so `abort` must make the machine raise.
     """
     memory, began_s = runaway.MemoryGuard(), _other_threads_s()
-    running = asyncio.ensure_future(thread.run_async(partial(effort.of, _take, steps)))
+    running = asyncio.ensure_future(thread.run_async(partial(cpu_timer.of, _run_steps, steps)))
     try:
         while not (await asyncio.wait([running], timeout=WATCH_S))[0]:
             memory.check()
-            if _other_threads_s() > began_s + (most_s := runaway.LONGEST_S):
-                raise runaway.TookTooLong(f"one batch of commands takes more than {most_s:.0f} s")
+            if _other_threads_s() > began_s + (limit_s := runaway.LONGEST_S):
+                raise runaway.TookTooLong(f"one batch of commands takes more than {limit_s:.0f} s")
     except BaseException:
         abort()
         await asyncio.gather(running, return_exceptions=True)
@@ -39,6 +39,8 @@ def _other_threads_s() -> float:
     return time.process_time() - time.thread_time()
 
 
-def _take(steps: Iterator[bool]) -> bool | None:
-    until_s = time.monotonic() + SLICE_S
-    return next((waits for waits in steps if waits or time.monotonic() > until_s), None)
+def _run_steps(steps: Iterator[bool]) -> bool | None:
+    deadline_s = time.monotonic() + SLICE_S
+    return next(
+        (is_waiting for is_waiting in steps if is_waiting or time.monotonic() > deadline_s), None
+    )

@@ -20,10 +20,10 @@ LONGEST_S = 60.0
 HARMLESS_BYTES = 64 << 20
 """Beyond this, a batch may take two thirds of the memory that was free before it."""
 
-_COMMANDS = "comitia.machines.redis.commands.", "comitia.machines.etcd.transactions"
+_COMMAND_MODULES = "comitia.machines.redis.commands.", "comitia.machines.etcd.transactions"
 """These let a request multiply its work, and none of their callers hides an exception."""
-_LUA = "comitia.machines.redis.scripts."
-_CALLERS = "comitia.machines.multiplexer", "comitia.service.stalls.replay"
+_LUA_MODULES = "comitia.machines.redis.scripts."
+_CALLER_MODULES = "comitia.machines.multiplexer", "comitia.service.stalls.replay"
 
 
 class Runaway(FileError):
@@ -39,12 +39,12 @@ class MemoryGuard:
 
     def __init__(self) -> None:
         self._limit = memory_limit()
-        self._free = memory_left(self._limit)
+        self._free_at_start = memory_left(self._limit)
 
     def check(self) -> None:
         """Raise Runaway if it has taken too much."""
-        left = memory_left(self._limit)
-        if self._free - left > max(HARMLESS_BYTES, 2 * left):
+        free_now = memory_left(self._limit)
+        if self._free_at_start - free_now > max(HARMLESS_BYTES, 2 * free_now):
             raise Runaway("one batch of commands needs more memory than this member can spare")
 
 
@@ -79,12 +79,12 @@ def _interruptible_call(frame: FrameType) -> FrameType | None:
     in_command = False
     for each, _ in walk_stack(frame):
         module = each.f_globals.get("__name__", "")
-        if module in _CALLERS:
+        if module in _CALLER_MODULES:
             return each if in_command else None
-        if module.startswith(_COMMANDS):
+        if module.startswith(_COMMAND_MODULES):
             in_command = True
         elif not in_command and (
-            module.startswith(_LUA) or not module.startswith("comitia.machines.")
+            module.startswith(_LUA_MODULES) or not module.startswith("comitia.machines.")
         ):
             return None  # a script could catch the exception, and other code may hold a lock
     return None

@@ -63,14 +63,14 @@ async def skip(
     _stalls_at(host, service, command)
     if host.view.leader != host.id:
         raise ValueError("only the leader can propose that a command is skipped")
-    stalled, before = supervisor.stalled[service], host.view.last
+    stalled, slot_before_hold = supervisor.stalled[service], host.view.last
     machine = supervisor.multiplexer.machine(stalled.name)
-    subject = msgspec.msgpack.encode((stalled.name, command))
+    payload = msgspec.msgpack.encode((stalled.name, command))
     async with asyncio.timeout(TIMEOUT_S):
-        propose(HOLD_TAG + subject)
-        until_s = time.monotonic() + TIMEOUT_S / 2
-        while any(each.held_at <= before for each in _stalls_at(host, service, command)):
-            if time.monotonic() > until_s:
+        propose(HOLD_TAG + payload)
+        deadline_s = time.monotonic() + TIMEOUT_S / 2
+        while any(each.held_at <= slot_before_hold for each in _stalls_at(host, service, command)):
+            if time.monotonic() > deadline_s:
                 raise ValueError("not skipped: a member is still trying the command; ask again")
             await asyncio.sleep(POLL_S)
         if isinstance(machine, CommandSkipper):
@@ -78,7 +78,7 @@ async def skip(
             if loss.commits not in (0, discard):
                 raise ValueError(loss.refusal())
         _stalls_at(host, service, command)
-        propose(SKIP_TAG + subject)
+        propose(SKIP_TAG + payload)
         while stalled.last_skipped != command:
             await asyncio.sleep(POLL_S)
 
@@ -90,10 +90,10 @@ def _stalls_at(host: Host, service: str, command: str) -> list[Stall]:
     for id in (host.id, *host.view.voters, *host.view.learners):
         if id not in reports:
             raise ValueError(f"n{id} does not answer, and may have executed the command")
-        found = [each for each in reports[id].stalled if each.service == service]
-        if not command or [each.command for each in found] != [command]:
+        member_stalls = [each for each in reports[id].stalled if each.service == service]
+        if not command or [each.command for each in member_stalls] != [command]:
             raise ValueError(f"{service} does not fail at command {command} at n{id}")
-        stalls += found
+        stalls += member_stalls
     return stalls
 
 

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
@@ -17,13 +17,16 @@ from comitia.kernel import NodeId, Slot
 from comitia.kernel.coverage_marks import mark
 from comitia.machines import quota_baseline
 from comitia.machines.cluster_state import SharedState, SharedStateOwner, UnsupportedLevel
+from comitia.machines.exactly_once import SessionTable
 from comitia.machines.file_owner import FileError
 from comitia.machines.multiplexer import Multiplexer, Supervision, services_of
 from comitia.machines.state_machine import Command
 from comitia.node.clocks import wall_ms
 from comitia.node.stall_report import Stall
 from comitia.node.storage.snapshots import SnapshotError
+from comitia.service.availability import ServiceGate
 from comitia.service.contents.tasks import Tasks
+from comitia.service.machine_files import MachineFiles
 from comitia.service.prefetching import ColdEntries
 from comitia.service.stalls.backlog import MAGIC, Backlog
 from comitia.service.stalls.catch_up import StalledService, describe, log_failure
@@ -36,7 +39,6 @@ from comitia.system.logging import Logger
 
 if TYPE_CHECKING:
     from comitia.node.host import Host
-    from comitia.service.replicated import ReplicatedService
 
 LONGEST_DELAY_S = 2.0
 """A slow machine may pause the delivery to all for this long; then it falls behind alone."""
@@ -56,28 +58,46 @@ class Behind(FileError):
     """The reason for stalling a machine that has not failed."""
 
 
+class SupervisedService(Protocol):
+    """The interface that a `Supervisor` requires of `ReplicatedService`, which documents it."""
+
+    files: MachineFiles
+    gate: ServiceGate
+    sessions: SessionTable
+    slot: Slot
+
+    @property
+    def is_replying(self) -> bool: ...
+
+    def abandon_replies(self, count: int) -> None: ...
+
+    def resumed(self) -> None: ...
+
+
 class Supervisor(Supervision):
     """Supervises a multiplexer.  Without `attach`, every failure is raised."""
 
-    def __init__(self, service: ReplicatedService, multiplexer: Multiplexer) -> None:
+    def __init__(self, service: SupervisedService, multiplexer: Multiplexer) -> None:
         self._service, self.multiplexer, self.files = service, multiplexer, service.files
         names = b"", *multiplexer.secondaries
-        self._names = dict(zip(services_of(multiplexer), names, strict=True))
-        self._services = {name: service for service, name in self._names.items()}
+        self._machine_names = dict(zip(services_of(multiplexer), names, strict=True))
+        self._services = {name: service for service, name in self._machine_names.items()}
         self.stalled: dict[str, StalledService] = {}
         self.history = History()
         self.base: Slot = 0
         """The slot of the newest snapshot, after which the `history` begins."""
         self.backlog_in_snapshot = False
         """Whether a backlog was written or read since the last `rebase`."""
-        self._with_backlog: set[Slot] = set()
+        self._backlog_slots: set[Slot] = set()
         self._host: Host | None = None
-        self._until_start: list[Callable[[], object]] | None = []  # a thread loads the state
+        self._deferred_calls: list[Callable[[], object]] | None = []  # a thread loads the state
         self._resumed: dict[bytes, tuple[float, float]] = {}  # when, and after which pause
-        self._delays: dict[str, asyncio.TimerHandle] = {}
+        self._pause_timers: dict[str, asyncio.TimerHandle] = {}
         self._closed = False
         pause = partial(self.files.hold, "prefetch")
-        self.cold_entries = ColdEntries(multiplexer, service.sessions, pause, self._delayed)
+        self.cold_entries = ColdEntries(
+            multiplexer, service.sessions, pause, self._on_prefetch_delay
+        )
         multiplexer.supervision = self
 
     @property
@@ -92,11 +112,13 @@ class Supervisor(Supervision):
         self.multiplexer.initial(b"")
         self.files.on_failure = self.stall_soon
         self.files.delays_others = self._delays_others
-        self.files.on_pause = lambda service: self._call_soon(lambda: self._time_delay(service))
+        self.files.on_pause = lambda service: self._call_soon(
+            lambda: self._restart_pause_timer(service)
+        )
 
     def start(self) -> None:
         """Begin to catch up, now that the host has loaded the state."""
-        calls, self._until_start = self._until_start or [], None
+        calls, self._deferred_calls = self._deferred_calls or [], None
         for call in calls:
             call()
 
@@ -104,20 +126,20 @@ class Supervisor(Supervision):
         """End all attempts."""
         self._closed = True
         self.cold_entries.stop()
-        for timer in self._delays.values():
+        for timer in self._pause_timers.values():
             timer.cancel()
         await self._tasks.close()
 
-    def _call(self, call: Callable[[], object]) -> None:
-        if self._until_start is not None:
-            self._until_start.append(call)
+    def _call_when_started(self, call: Callable[[], object]) -> None:
+        if self._deferred_calls is not None:
+            self._deferred_calls.append(call)
         elif not self._closed:
             call()
 
     def _call_soon(self, call: Callable[[], object]) -> None:
         if not self._closed:
             with contextlib.suppress(RuntimeError):  # the loop of a failed member is closed
-                self._loop.call_soon_threadsafe(self._call, call)
+                self._loop.call_soon_threadsafe(self._call_when_started, call)
 
     def replay(self, name: bytes) -> Replay:
         """Return a new attempt for the machine `name`."""
@@ -127,7 +149,7 @@ class Supervisor(Supervision):
 
     def stall_soon(self, service: str, error: BaseException) -> None:
         """Stall `service` between two batches.  Any thread may call this."""
-        self._call_soon(lambda: self._stall(self._names[service], error))
+        self._call_soon(lambda: self._stall(self._machine_names[service], error))
 
     def reply_failed(self, commands: Sequence[Command], error: Exception) -> None:
         """Stall the service whose front end has failed to handle the replies to `commands`."""
@@ -156,11 +178,11 @@ class Supervisor(Supervision):
         if sound_at is None:
             self.host.compaction.abort_copy()
         self.multiplexer.route(name, StandIn(new.shared, new.save))
-        if self._until_start is None:
+        if self._deferred_calls is None:
             self._announce()
         else:
-            self._call(self._announce)
-        self._call(lambda: self._tasks.start(new.run(sound_at)))
+            self._call_when_started(self._announce)
+        self._call_when_started(lambda: self._tasks.start(new.run(sound_at)))
         return new
 
     def _detach_shared(self, name: bytes) -> SharedState | None:
@@ -180,7 +202,7 @@ class Supervisor(Supervision):
             stalled.shared.attach()
         self.multiplexer.route(name, self.multiplexer.machine(name))
         self._announce()
-        self._time_delay(service)
+        self._restart_pause_timer(service)
         self.host.file_snapshots.request_checkpoint()  # it drops the backlog
         self._service.resumed()
 
@@ -189,30 +211,32 @@ class Supervisor(Supervision):
         self._service.gate.set("stall", {each: UNAVAILABLE.format(each) for each in self.stalled})
         self.host.links.send_report()
 
-    def _time_delay(self, service: str) -> None:
-        if (timer := self._delays.pop(service, None)) is not None:
+    def _restart_pause_timer(self, service: str) -> None:
+        if (timer := self._pause_timers.pop(service, None)) is not None:
             timer.cancel()
         if service in self.files.pausing:
-            self._delays[service] = self._loop.call_later(LONGEST_DELAY_S, self._paused, service)
+            self._pause_timers[service] = self._loop.call_later(
+                LONGEST_DELAY_S, self._on_pause_timeout, service
+            )
 
-    def _paused(self, service: str) -> None:
+    def _on_pause_timeout(self, service: str) -> None:
         if service in self.files.pausing:
-            self._overtake(service)
+            self._stall_slow_service(service)
 
-    def _delayed(self, delay_s: float) -> None:
+    def _on_prefetch_delay(self, delay_s: float) -> None:
         if delay_s > LONGEST_PREFETCH_S:
-            self._overtake(self._services[b""])
+            self._stall_slow_service(self._services[b""])
 
     def _delays_others(self, service: str) -> bool:
-        if self._until_start is not None or self._closed or service in self.stalled:
+        if self._deferred_calls is not None or self._closed or service in self.stalled:
             return False
-        return bool(self._names[service] or self.multiplexer.used - {quota_baseline.NAME})
+        return bool(self._machine_names[service] or self.multiplexer.used - {quota_baseline.NAME})
 
-    def _overtake(self, service: str) -> None:
+    def _stall_slow_service(self, service: str) -> None:
         """Let the other services go on without a slow one, whose work is not interrupted."""
         if self._delays_others(service):
             error = Behind("it applies its commands more slowly than they arrive")
-            self._stall(self._names[service], error, sound_at=self.host.applied)
+            self._stall(self._machine_names[service], error, sound_at=self.host.applied)
 
     def majority_serves(self, service: str) -> bool:
         """Return whether a majority has the results of all commands in this member's snapshot."""
@@ -221,28 +245,30 @@ class Supervisor(Supervision):
     def _is_served(self, service: str, slot: Slot) -> bool:
         host, voters = self.host, self.host.view.voters
         reports = [host.links.reports[id] for id in voters if id in host.reachable]
-        sound = [each for each in reports if each.serves(service) and each.committed >= slot]
-        here = host.id in voters and service not in self._service.gate.closed
-        return len(sound) + here > len(voters) // 2
+        serving_peers = [
+            each for each in reports if each.serves(service) and each.committed >= slot
+        ]
+        serves_here = host.id in voters and service not in self._service.gate.closed
+        return len(serving_peers) + serves_here > len(voters) // 2
 
     def overgrown(self) -> dict[str, str]:
         """Return the services whose writes would fill the disks of stalled peers, with reasons."""
-        host, found = self.host, {}
+        host, reasons = self.host, {}
         for id, report in host.links.reports.items():
             for stall in report.stalled:
                 name = stall.service
-                if stall.overgrown and id in host.reachable and not self._is_served(name, 0):
-                    found[name] = OVERGROWN.format(name, id)
-        return found
+                if stall.overgrown and id in host.reachable and not self._is_served(name, slot=0):
+                    reasons[name] = OVERGROWN.format(name, id)
+        return reasons
 
     def may_send_snapshot(self, peer: NodeId) -> bool:
         """Return False if the snapshot may have a backlog, which `peer` cannot read."""
         report = self.host.links.reports.get(peer)
         if report is not None and report.knows >= BACKLOG_LEVEL:
             return True
-        if self.host.snapshot_slot not in self._with_backlog:
+        if self.host.snapshot_slot not in self._backlog_slots:
             return True
-        if self.base not in self._with_backlog:
+        if self.base not in self._backlog_slots:
             self._call_soon(self.host.compaction.cut_now)
         return False
 
@@ -298,10 +324,12 @@ class Supervisor(Supervision):
         """Note that the snapshot of `slot` is the newest on disk."""
         self.base = slot
         self.history.drop(slot)
-        self._with_backlog = {s for s in self._with_backlog if self.host.snapshot_slot <= s < slot}
+        self._backlog_slots = {
+            s for s in self._backlog_slots if self.host.snapshot_slot <= s < slot
+        }
         if self.backlog_in_snapshot:
             self.backlog_in_snapshot = False
-            self._with_backlog.add(slot)
+            self._backlog_slots.add(slot)
             if not self.stalled:
                 self.host.file_snapshots.request_checkpoint()
 

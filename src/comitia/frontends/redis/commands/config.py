@@ -18,7 +18,7 @@ from comitia.machines.redis.eviction import POLICIES
 from comitia.machines.redis.glob import matcher
 from comitia.machines.redis.keyspace_events import flags_of
 from comitia.machines.reply import OK, Failure, Reply
-from comitia.service.connection import UNREAD
+from comitia.service.connection import MAX_UNREAD_BYTES
 from comitia.service.listener import KEEP_ALIVE_S
 from comitia.wire.redis.parser import MAX_BULK
 
@@ -159,7 +159,7 @@ def _settings(server: ServerState) -> dict[bytes, bytes]:
     return {
         b"appendfsync": b"always",
         b"appendonly": b"yes",
-        b"client-output-buffer-limit": b"normal 0 0 0 slave 0 0 0 pubsub %d 0 0" % UNREAD,
+        b"client-output-buffer-limit": b"normal 0 0 0 slave 0 0 0 pubsub %d 0 0" % MAX_UNREAD_BYTES,
         b"cluster-enabled": b"no",
         b"databases": b"%d" % server.databases,
         **{name: b"%d" % (own.get(server) or 0) for name, own in LOCAL_SETTINGS.items()},
