@@ -169,7 +169,7 @@ def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("protocol", nargs="*", default=["caspaxos", "abd", "raft", "viewstamped"])
     names = parser.parse_args().protocol
-    leaderless = {name: protocols.load(name).ask is not None for name in names}
+    leaderless = {name: protocols.load(name).make_request is not None for name in names}
     worst = {name: trial(name) for name in names}
     print(f"\n{'longest outage':42} {'ms':>6}   target")
     for name, longest in worst.items():

@@ -27,7 +27,7 @@ def test_every_protocol_can_be_played_with(name: str) -> None:
     first = play(name, moments=0)
     assert first.moment == 0
     assert {event.kind for event in first.told} >= {"start"}
-    asked = protocols.load(name).ask is not None
+    asked = protocols.load(name).make_request is not None
     actions = "0 begin 3" if name == "commit" else "0 write 1" if asked else ""
     stage = play(name, moments=60, actions=actions)
     assert stage.broken is None

@@ -43,8 +43,8 @@ def test_every_invariant_and_every_field_that_is_shown_first_has_a_chinese_name(
     for name in protocol_names():
         protocol = load_protocol(name)
         names = [f"promise.{type(promise()).__name__}" for promise in protocol.invariants]
-        names += [f"field.{field}" for field in protocol.look.fields]
-        names += [f"state.{state}" for state in protocol.look.states]
+        names += [f"field.{field}" for field in protocol.appearance.fields]
+        names += [f"state.{state}" for state in protocol.appearance.states]
         assert [each for each in (*names, f"about.{name}") if each not in known] == []
 
 

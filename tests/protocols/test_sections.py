@@ -28,6 +28,6 @@ def test_no_section_of_a_log_builds_on_another(server: type[Node]) -> None:
 
 @pytest.mark.parametrize("name", SERVERS)
 def test_a_log_names_the_timers_by_which_it_gives_up_on_others(name: str) -> None:
-    patient = load(name).patient
+    patient = load(name).failure_timers
     assert bool(patient) is (name in (*LOGS, "pbft"))
     assert patient <= set(SERVERS[name].handlers)  # type: ignore[attr-defined]

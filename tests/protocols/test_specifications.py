@@ -38,7 +38,9 @@ SIMULATED = {name: (SPECIFIED[name], Settings()) for name in SPECIFIED if name !
 SIMULATED["consus"] = CONSUS, Settings()
 SIMULATED["signed"] = SPECIFIED["byzantine"], Settings(options={"messages": "signed"})
 SIMULATED["multipaxos with changes"] = (
-    replace(SPECIFIED["multipaxos"], specification=replace(MULTIPAXOS, spared=frozenset())),
+    replace(
+        SPECIFIED["multipaxos"], specification=replace(MULTIPAXOS, excluded_faults=frozenset())
+    ),
     Settings(options={"window": 4}),
 )
 

@@ -41,7 +41,7 @@ def test_every_option_of_an_operator_has_a_value_that_a_new_member_shares(protoc
 
 
 def test_options_listed_as_alike_must_be_equal():
-    raft = replace(protocols.load("raft"), alike=("pre_vote",), uniformity={})
+    raft = replace(protocols.load("raft"), uniform_options=("pre_vote",), uniformity={})
     assert raft.equal_options == ("pre_vote",)
     assert raft.option_values(raft.make(1, VOTERS)) == {"pre_vote": "true"}
 

@@ -14,7 +14,7 @@ import pytest
 
 from comitia._deprecated.aliases import METHODS, MODULES, NAMES
 from comitia.check import Counterexample, Outcome, Report, World, space_of
-from comitia.kernel import Invariant, Model, Out
+from comitia.kernel import ByzantineFaults, Invariant, Model, Out, Protocol
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
 from comitia.protocols import raft
@@ -176,6 +176,27 @@ def test_a_field_is_passed_replaced_and_read_under_its_old_name() -> None:
     assert protocol.promises == protocol.invariants == (Invariant,)
     assert dataclasses.replace(protocol, name="other").invariants == (Invariant,)
     assert Model({}, promises=(Invariant,)) == Model({}, invariants=(Invariant,))
+
+
+@pytest.mark.parametrize("old", ["alike", "ask", "asks", "lies", "look", "patient", "spared"])
+def test_a_protocol_and_its_subclasses_keep_their_released_fields(old: str) -> None:
+    with warnings.catch_warnings(action="error"):
+
+        class Own(Protocol):
+            pass
+
+    value, required = object(), ("own", "", raft.PROTOCOL.codec, raft.PROTOCOL.make)
+    for protocol in (
+        Own(*required, **{old: value}),
+        dataclasses.replace(raft.PROTOCOL, **{old: value}),
+    ):
+        assert getattr(protocol, old) is getattr(protocol, METHODS[old]) is value
+
+
+def test_a_required_field_keeps_its_released_name() -> None:
+    faults = ByzantineFaults(borne=abs, make=PbftReplica, attacks={})
+    assert faults.borne is faults.max_faulty is abs
+    assert dataclasses.replace(faults, borne=int).max_faulty is int
 
 
 @pytest.mark.parametrize("make", [space_of, World])

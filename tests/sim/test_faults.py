@@ -97,7 +97,7 @@ def test_members_of_different_wire_versions_do_not_hear_each_other() -> None:
 def test_an_option_in_which_members_must_agree_is_left_alone_by_an_upgrade() -> None:
     settings = Settings(faults=("upgrade",))
     differ = replace(DURABLE, stress={"leader": (1, 2)}, make=led)
-    agree = replace(differ, alike=("leader",))
+    agree = replace(differ, uniform_options=("leader",))
     assert any(simulate(differ, seed, settings).failure for seed in range(60))
     assert not any(simulate(agree, seed, settings).failure for seed in range(60))
 

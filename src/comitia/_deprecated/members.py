@@ -74,6 +74,7 @@ def old_members(*names: str) -> Callable[[C], C]:
         _link_names(base, base, names)
         if is_dataclass(base):
             cast(Any, base).__init__ = old_keywords(*names)(vars(base)["__init__"])
+            _keep_required_names(vars(base)["__init__"], names)
         return base
 
     return decorate
@@ -110,6 +111,19 @@ def adapt(implementation: object, interface: type, old: str) -> None:
         setattr(type(implementation), new, property(attrgetter(old)))
 
 
+def _keep_required_names(constructor: Any, names: Sequence[str]) -> None:
+    """Show required parameters under their deprecated `names` in the signature of `constructor`.
+
+    A signature cannot require one of two names, and released calls must still match it.
+    """
+    signature, released = inspect.signature(constructor), {METHODS[old]: old for old in names}
+    parameters = [
+        each.replace(name=released.get(name, name)) if each.default is each.empty else each
+        for name, each in signature.parameters.items()
+    ]
+    constructor.__signature__ = signature.replace(parameters=parameters)
+
+
 def _link_names(cls: type, base: type, names: Sequence[str]) -> None:
     """For each deprecated member name in `names`, make the old and the new name equivalent in
     `cls`.
@@ -119,10 +133,11 @@ def _link_names(cls: type, base: type, names: Sequence[str]) -> None:
     """
     for old in names:
         new = METHODS[old]
-        owner = next(each for each in cls.__mro__ if old in vars(each) or new in vars(each))
+        owners = (each for each in cls.__mro__ if old in vars(each) or new in vars(each))
+        owner = next(owners, base)  # a field without a plain default is no class attribute
         if old not in vars(owner):
             setattr(cls, old, _Alias(owner, new, deprecated=_full_name(base, old)))
-        elif new not in vars(owner):
+        elif new not in vars(owner) and owner is not base:
             warn(_full_name(base, old), new)
             setattr(cls, new, _Alias(owner, old))
 

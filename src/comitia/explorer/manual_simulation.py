@@ -254,7 +254,7 @@ class ManualSimulation(TracingCluster, Simulation):
         value = self.written if f == "write" else None
         data = b"" if value is None else b"%s=%d" % (key.encode(), value)
         op = Op(client.process, 1, f, key, value, data)
-        if (ask := protocol.ask) is not None:
+        if (ask := protocol.make_request) is not None:
             data = b"" if value is None else b"%d" % value
             request = partial(_request, ask, f, key, data)
             op = replace(op, value=data or None, data=data, ask=request)

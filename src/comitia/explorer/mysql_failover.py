@@ -339,7 +339,7 @@ PROTOCOL = Protocol(
     sizes=(4,),
     invariants=(NoAcknowledgedWriteIsMissing,),
     view=view,
-    look=Appearance(nodes=4, epoch="", log="log"),
-    ask=lambda token, verb, key, value: Write(token, b"%s=%s" % (key.encode(), value)),
+    appearance=Appearance(nodes=4, epoch="", log="log"),
+    make_request=lambda token, verb, key, value: Write(token, b"%s=%s" % (key.encode(), value)),
     verbs=("write",),
 )

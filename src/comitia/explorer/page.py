@@ -75,10 +75,10 @@ def _script_json(value: Any) -> str:
 
 def describe_protocol(protocol: Protocol) -> dict[str, Any]:
     """Return a description of `protocol` for the explorer's web page, as JSON data."""
-    look = protocol.look
+    look = protocol.appearance
     voters = tuple(range(1, look.nodes + 1))
     node = protocol.make(voters[0], voters)
-    served = protocol.ask is not None or type(node).on_request is not Node.on_request
+    served = protocol.make_request is not None or type(node).on_request is not Node.on_request
     begins = look.begins is not None
     ours = protocol.name in protocols.names()
     verbs = [] if begins or not served else list(protocol.verbs)
@@ -94,7 +94,7 @@ def describe_protocol(protocol: Protocol) -> dict[str, Any]:
         "look": {**plain(look), "epoch": look.epoch if has_view else "", "anonymous": not has_view},
         "verbs": verbs,
         "begins": begins,
-        "lies": protocol.lies is not None,
+        "lies": protocol.byzantine is not None,
         "promises": [_describe_invariant(type(invariant())) for invariant in protocol.invariants],
     }
 

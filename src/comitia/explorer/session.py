@@ -127,7 +127,7 @@ class Session:
 
     def _check_scenario(self) -> list[Node]:
         asked, protocol = self.scenario, self.protocol
-        nodes = asked.nodes or protocol.look.nodes
+        nodes = asked.nodes or protocol.appearance.nodes
         if not 1 <= nodes <= 9 or not 0 <= asked.liars <= nodes:
             raise ValueError("a page shows 1 to 9 nodes, and no more Byzantine nodes than nodes")
         if not 0 <= asked.loss <= 100 or not 0 <= asked.delay <= 10_000:
@@ -137,7 +137,7 @@ class Session:
             made = [protocol.make(id, voters, **asked.options) for id in voters]
         except (TypeError, ValueError) as error:
             raise ValueError(f"no cluster of {protocol.name} can be made so: {error}") from error
-        lies = protocol.lies
+        lies = protocol.byzantine
         if asked.liars and lies is None:
             raise ValueError(f"{protocol.name} tolerates no Byzantine nodes")
         for name in asked.attacks:
@@ -311,9 +311,9 @@ def _clock(run: ManualSimulation, protocol: Protocol, node: str, ms: str) -> Non
 
 
 def _lie(run: ManualSimulation, protocol: Protocol, node: str) -> None:
-    if protocol.lies is None:
+    if protocol.byzantine is None:
         raise ImpossibleAction(f"{protocol.name} tolerates no Byzantine nodes")
-    run.make_byzantine(_host(run, node), protocol.lies)
+    run.make_byzantine(_host(run, node), protocol.byzantine)
 
 
 def _cut(run: ManualSimulation, protocol: Protocol, here: str, there: str, *more: str) -> None:
@@ -349,7 +349,7 @@ def _read(run: ManualSimulation, protocol: Protocol, node: str, key: str = "x") 
 
 
 def _begin(run: ManualSimulation, protocol: Protocol, node: str) -> None:
-    request = protocol.look.begins
+    request = protocol.appearance.begins
     if request is None:
         raise ImpossibleAction(f"nobody begins anything in {protocol.name}")
     host = _up(run, node)

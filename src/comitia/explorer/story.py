@@ -77,7 +77,7 @@ class Scene:
             screens.append({**shown, "midway": screen.midway, "first": first, "last": run.moment})
         return {
             "scenario": self.scenario,
-            "look": plain(session.protocol.look),
+            "look": plain(session.protocol.appearance),
             "actions": list(map(str, done)),
             "events": run.told,
             "starts": run.starts,

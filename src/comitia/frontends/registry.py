@@ -152,8 +152,8 @@ def secondary_frontends(protocol: Protocol) -> tuple[str, ...]:
 
 def min_cluster_size(protocol: Protocol) -> int:
     """Return the fewest members that tolerate one crash, or one Byzantine node if BFT is used."""
-    lies = protocol.lies
-    return 3 if lies is None else next(n for n in itertools.count(3) if lies.borne(n))
+    lies = protocol.byzantine
+    return 3 if lies is None else next(n for n in itertools.count(3) if lies.max_faulty(n))
 
 
 def keeps_log(protocol: Protocol) -> bool:

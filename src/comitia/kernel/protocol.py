@@ -24,12 +24,13 @@ def plain_view(node: Node) -> View:
     return View(type(node).__name__.lower(), 0, None, 0, 0, getattr(node, "voters", ()))
 
 
+@old_members("borne")
 @dataclass(frozen=True)
 class ByzantineFaults:
     """Describes the Byzantine nodes that a protocol tolerates, so that tools can create them."""
 
-    borne: Callable[[int], int]
-    """borne(n): how many of n members may be Byzantine."""
+    max_faulty: Callable[[int], int]
+    """max_faulty(n): how many of n members may be Byzantine."""
     make: Callable[..., Node]
     """make(id, voters, liars, seed, attacks, **options): returns a Byzantine node.
 
@@ -40,7 +41,7 @@ class ByzantineFaults:
     """The names of the attacks, each with its description."""
 
 
-@old_members("promises")
+@old_members("alike", "ask", "asks", "lies", "look", "patient", "promises", "spared")
 @dataclass(frozen=True)
 class Protocol:
     """The description of a consensus protocol: its node factory, codec, invariants and more.
@@ -65,25 +66,26 @@ class Protocol:
     stress: Mapping[str, tuple[Any, ...]] = field(default_factory=dict)
     """For each option, values that make rare code paths common; the simulator picks one at random.
     """
-    alike: tuple[str, ...] = ()
+    uniform_options: tuple[str, ...] = ()
     """Options that must be equal on all members: a short form of `Equal` in `uniformity`."""
-    ask: Callable[[int, str, str, bytes], Request] | None = None
-    """For protocols without a log: ask(token, verb, key, value) returns a client's request.
+    make_request: Callable[[int, str, str, bytes], Request] | None = None
+    """For protocols without a log: make_request(token, verb, key, value) returns a request.
 
     The answer is the bytes read, or None if there are none.
     """
     verbs: tuple[str, ...] = ("read", "write")
-    """The operations that `ask` accepts as `verb`."""
+    """The operations that `make_request` accepts as `verb`."""
     models: tuple[Callable[..., Model], ...] = ()
     """Bounded models, see `comitia.kernel.model`; `comitia check` uses the first by default."""
     sizes: tuple[int, ...] = (3, 3, 5)
     """The cluster sizes, in voters, among which the simulator picks at random."""
-    spared: frozenset[str] = frozenset()
+    excluded_faults: frozenset[str] = frozenset()
     """Faults that the simulator must not inject, because the protocol does not tolerate them."""
-    look: Appearance = field(default_factory=Appearance)
+    appearance: Appearance = field(default_factory=Appearance)
     """How the explorer draws the protocol's nodes."""
-    lies: ByzantineFaults | None = None
-    patient: frozenset[Timer] = frozenset()
+    byzantine: ByzantineFaults | None = None
+    """The Byzantine nodes that the protocol tolerates; None if it tolerates only crashes."""
+    failure_timers: frozenset[Timer] = frozenset()
     """The timers by which a node detects that a peer has failed.
 
     A host delays them while that peer is busy: see `comitia.node.timeout_extension`.
@@ -92,9 +94,8 @@ class Protocol:
     """For protocols whose members sign messages: keys(seed, public) returns the `keys` argument of
     `make`, built from this node's private key `seed` and all members' `public` keys.
     """
-    asks: frozenset[Timer] = frozenset()
-    """Those `patient` timers that retransmit a request; a host delays them only for a limited time.
-    """
+    retry_timers: frozenset[Timer] = frozenset()
+    """Those `failure_timers` that retransmit a request; a host delays them for a limited time."""
     specification: Specification | tuple[Specification, ...] = ()
     """The protocol's TLA+ specification, against which `--refines` checks every step of a node.
 
@@ -114,7 +115,7 @@ class Protocol:
     def equal_options(self) -> tuple[str, ...]:
         """The names of the options that must be equal on all members, sorted."""
         equal = (name for name, rule in self.uniformity.items() if isinstance(rule, Equal))
-        return tuple(sorted({*self.alike, *equal}))
+        return tuple(sorted({*self.uniform_options, *equal}))
 
     def option_values(self, node: Node) -> dict[str, str]:
         """Return the value in force of each declared option of `node`, as text to compare.
@@ -126,7 +127,7 @@ class Protocol:
         holder, in_force = getattr(node, "options", node), getattr(node, "options_in_force", {})
         values = {
             name: in_force.get(name, getattr(holder, name, None))
-            for name in sorted({*self.uniformity, *self.alike})
+            for name in sorted({*self.uniformity, *self.uniform_options})
         }
         return {
             name: str(value).lower() if isinstance(value, bool) else str(value)

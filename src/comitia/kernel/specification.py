@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from comitia._deprecated.members import old_members
 from comitia.kernel.ballot import Ballot
 from comitia.kernel.invariant import Addressed, Sent
 
@@ -31,6 +32,7 @@ class Exchange(NamedTuple):
     """Whether this is the node's first step after a crash."""
 
 
+@old_members("spared")
 @dataclass(frozen=True)
 class Specification:
     """A TLA+ module, and the mapping from a protocol's nodes to its constants and variables."""
@@ -54,7 +56,7 @@ class Specification:
     """
     shared: frozenset[str] = frozenset()
     """The variables that are not indexed by node; `variables` returns their whole value."""
-    spared: frozenset[str] = frozenset()
+    excluded_faults: frozenset[str] = frozenset()
     """The faults of the simulator that the specification does not describe."""
     watch: tuple[str, ...] = ()
     """The attributes of a node that `constants` and `variables` read; a real node records only

@@ -61,7 +61,11 @@ def assemble(
         gate = None
         if founders is not None:
             proved = ring is not None and ring.byzantine
-            liars = protocol.lies.borne(len(founders)) if protocol.lies is not None else 0
+            liars = (
+                protocol.byzantine.max_faulty(len(founders))
+                if protocol.byzantine is not None
+                else 0
+            )
             gate = AdmissionGate(directory, identity, founders, proved, liars)
         links = PeerLinks(identity, book, gate, ring)
         host = Host(node, protocol, storage, links, application, directory)

@@ -186,7 +186,7 @@ class Host(Delivery):
             gate.on_succeeded = self._on_succeeded
             if gate.successor and not self.restarts:
                 raise OutdatedDisk(gate.waiting)
-            if isinstance(self.node, Replica) and self.protocol.lies is None:
+            if isinstance(self.node, Replica) and self.protocol.byzantine is None:
                 decided, view = self.node.decided_slot, self.view
                 self._last_slot_at_start = max(decided, view.last)
                 known = dict(gate.known_before)
@@ -433,7 +433,11 @@ class Host(Delivery):
             first_s = due_s
         if timeout_extension.waits(self, timer, due_s - first_s):
             again_ms = timeout_extension.AGAIN_MS
-        elif timer in self.protocol.patient and again_s != due_s and self._may_have_missed(due_s):
+        elif (
+            timer in self.protocol.failure_timers
+            and again_s != due_s
+            and self._may_have_missed(due_s)
+        ):
             again_ms = timeout_extension.FINAL_READ_MS
         else:
             self.node.on_timer(timer, turn)

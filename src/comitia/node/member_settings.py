@@ -25,7 +25,7 @@ from comitia.system.logging import Logger
 
 OPTION_PREFIX: Final = "options."
 _UNEXPLAINED: Final = Equal("", "Stop all members, and start them with the new value.")
-"""The rule of an option that a protocol lists only in `Protocol.alike`."""
+"""The rule of an option that a protocol lists only in `Protocol.uniform_options`."""
 
 log = Logger("comitia.node")
 

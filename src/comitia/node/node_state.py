@@ -109,8 +109,8 @@ class NodeState:
         if leader == self.id or leader in links.connected:
             heard = [links.reports[id] for id in links.connected if id in links.reports]
             slots = sorted([report.committed for report in heard], reverse=True)
-            lies = self.protocol.lies
-            liars = 0 if lies is None else lies.borne(len(self.view.voters))
+            lies = self.protocol.byzantine
+            liars = 0 if lies is None else lies.max_faulty(len(self.view.voters))
             self._caught_up = self.applied >= (slots[liars] if len(slots) > liars else 0)
         return self._caught_up
 

@@ -4,7 +4,7 @@ A heartbeat can be stuck behind a large message: 4 MiB take 0.34 s at 100 Mbit/s
 than the election timeout.  A slow disk or a blocking application can delay it just as long; a node
 reports both to its peers as being busy (see `NodeState.at_work`).
 
-So a follower postpones the timers listed in `Protocol.patient` while a message from the leader is
+So a follower postpones the `Protocol.failure_timers` while a message from the leader is
 still arriving, or the leader is busy.  A leader, or a node that knows no leader, postpones them
 while any voter is busy, or is transferring a large message to or from this node.
 
@@ -46,9 +46,9 @@ def waits(host: NodeState, timer: str, late_s: float = 0.0) -> bool:
     but alive.  `late_s` is the number of seconds since the timer first expired.
     """
     node, links = host.node, host.links
-    if timer not in host.protocol.patient or not isinstance(node, Replica):
+    if timer not in host.protocol.failure_timers or not isinstance(node, Replica):
         return False
-    if timer in host.protocol.asks and late_s > MAX_RETRY_DELAY_S:
+    if timer in host.protocol.retry_timers and late_s > MAX_RETRY_DELAY_S:
         return False
     if host.storage.works:
         return True  # messages of others wait as well

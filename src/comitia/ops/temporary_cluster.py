@@ -21,7 +21,7 @@ def protocol_options(protocol: Protocol, given: str) -> str:
     submit writes.  Raises ConfigError.
     """
     chosen = pairs(given)
-    if protocol.lies is not None:
+    if protocol.byzantine is not None:
         chosen.setdefault("members_ask", "false")
     members = tuple(range(1, min_cluster_size(protocol) + 1))
     try:
@@ -44,7 +44,7 @@ def temporary_cluster(
     _, spare = ports.popitem()
     chosen = protocol_options(protocol, settings.get("options", ""))
     cluster = LocalCluster(data, ports, {"protocol": name, **settings, "options": chosen})
-    if protocol.lies is not None:
+    if protocol.byzantine is not None:
         LocalGateway(cluster, spare.redis)
     return cluster
 

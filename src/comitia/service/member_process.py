@@ -129,7 +129,7 @@ async def run(config: Config, protocol: KernelProtocol, make_server: Callable[[]
     while not stopped.is_set():
         member = ServerMember(config, protocol, make_server)
         member.host.on_settled = collector.freeze
-        guard = RunawayGuard().check if protocol.lies is None else None  # PBFT cannot stall
+        guard = RunawayGuard().check if protocol.byzantine is None else None  # PBFT cannot stall
         with HeartbeatWatchdog(member.host.at_work, guard).running():
             await serve_until(member, stopped)
         del member

@@ -181,7 +181,7 @@ class ReplicatedService(BaseService):
 
     def check_contents(self, host: Host) -> None:
         """Begin to compare and repair; the caller must close `contents` before `host`."""
-        if host.protocol.lies is None:  # a Byzantine donor could send anything
+        if host.protocol.byzantine is None:  # a Byzantine donor could send anything
             interval_ms = self.settings.compare_ms
             self.contents = ContentCheck(host, self.machine, self.gate, self._propose, interval_ms)
 
@@ -210,7 +210,7 @@ class ReplicatedService(BaseService):
 
     def isolate_failures(self, host: Host) -> None:
         """Call this before `host` starts; then start `stalls`, and close it before `host`."""
-        if self._supervisor is not None and host.protocol.lies is None:  # those sign snapshots
+        if self._supervisor is not None and host.protocol.byzantine is None:  # those sign snapshots
             self.stalls = self._supervisor
             self.stalls.attach(host)
 

@@ -140,9 +140,9 @@ def build(
     parameters, such as the cluster size and the faults.
     """
     rng = Rng(seed, "plan")
-    faults = tuple(fault for fault in settings.faults if fault not in protocol.spared)
+    faults = tuple(fault for fault in settings.faults if fault not in protocol.excluded_faults)
     idle = not serves(protocol, settings)
-    if protocol.ask is not None or idle:  # no log to compact, no leader to move
+    if protocol.make_request is not None or idle:  # no log to compact, no leader to move
         impossible = {*OPERATOR, *CHANGES}
         if not idle and hasattr(protocol.make(1, (1, 2, 3)), "members"):
             impossible -= {*CHANGES}
@@ -156,9 +156,9 @@ def build(
         drawn = {}  # half of the seeds test the default options
     voters = tuple(range(1, plan.voters + 1))
     makers = dict.fromkeys(voters, protocol.make)
-    if adversary is None and protocol.lies is not None:
-        liars = draw_byzantine_nodes(protocol.lies, seed, voters, settings.liars)
-        lying = partial(protocol.lies.make, liars=liars, seed=seed, attacks=settings.attacks)
+    if adversary is None and protocol.byzantine is not None:
+        liars = draw_byzantine_nodes(protocol.byzantine, seed, voters, settings.liars)
+        lying = partial(protocol.byzantine.make, liars=liars, seed=seed, attacks=settings.attacks)
         makers.update(dict.fromkeys(liars, lying))
         adversary = Adversary(liars)
     rolling = {
@@ -175,8 +175,8 @@ def build(
     make = partial(_make, protocol.make, makers, voters, initial, common, settings.options)
     invariants = [promise() for promise in protocol.invariants]
     workload = settings.workload()
-    if protocol.ask is not None and isinstance(workload, Registers):
-        workload = RequestWorkload(protocol.ask, protocol.verbs)
+    if protocol.make_request is not None and isinstance(workload, Registers):
+        workload = RequestWorkload(protocol.make_request, protocol.verbs)
     elif idle:
         workload = NoWorkload()
     # The immutability check costs more than everything else, so only seed 0 and one seed in 64 run
@@ -184,8 +184,10 @@ def build(
     laws = rng.below(64) == 0 or seed == 0
     sim = kind(seed, plan, make, invariants, workload, protocol.view, laws, adversary, rolling)
     sim.codec = protocol.codec
-    sim.lies = protocol.lies
-    sim.tolerated = protocol.lies.borne(plan.voters) if protocol.lies is not None else 0
+    sim.lies = protocol.byzantine
+    sim.tolerated = (
+        protocol.byzantine.max_faulty(plan.voters) if protocol.byzantine is not None else 0
+    )
     return sim
 
 
@@ -195,7 +197,7 @@ def serves(protocol: Protocol, settings: Settings) -> bool:
     Nodes of a mutex, of gossip or of an election accept none: only their invariants are checked.
     """
     voters = tuple(range(1, (settings.nodes or min(protocol.sizes)) + 1))
-    return protocol.ask is not None or any(
+    return protocol.make_request is not None or any(
         type(protocol.make(id, voters, **settings.options)).on_request is not Node.on_request
         for id in voters
     )

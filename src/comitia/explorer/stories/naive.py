@@ -56,8 +56,8 @@ NAIVE = Protocol(
     codec=Codec("naive", 1, (Copy,)),
     make=NaiveServer,
     view=lambda node: View("server", 0, None, node.log.last, node.log.last, node.voters),
-    look=Appearance(epoch="", log="log", value=()),
-    ask=lambda token, verb, key, value: Decide(token, key.encode() + b"=" + value),
+    appearance=Appearance(epoch="", log="log", value=()),
+    make_request=lambda token, verb, key, value: Decide(token, key.encode() + b"=" + value),
 )
 
 

@@ -145,10 +145,10 @@ class AdminOperations:
         Without such a quorum, the membership change would halt the cluster, which then could not
         even undo the change.
         """
-        links, lies = self._host.links, self._host.protocol.lies
+        links, lies = self._host.links, self._host.protocol.byzantine
         needed = len(voters) // 2 + 1
         if lies is not None:
-            needed = quorum_size(len(voters), lies.borne(len(voters)))
+            needed = quorum_size(len(voters), lies.max_faulty(len(voters)))
         deadline_s = time.monotonic() + REACH_S
         while True:
             up = {self._host.id, *links.connected}.difference(links.refusals)

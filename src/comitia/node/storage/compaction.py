@@ -470,7 +470,7 @@ class Compaction:
     ) -> SnapshotWriter:
         run_async, node = self.io_thread.run_async, self._host.node
         # Members can only compare snapshots whose moments the protocol has chosen.
-        compared = self._host.protocol.lies is not None or (
+        compared = self._host.protocol.byzantine is not None or (
             isinstance(node, Replica) and node.keeps
         )
         writer = await run_async(lambda: SnapshotWriter(self._directory, slot, compared, files))

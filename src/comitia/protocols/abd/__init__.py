@@ -34,8 +34,8 @@ PROTOCOL = Protocol(
     make=Abd,
     invariants=(OneValueATimestamp,),
     view=view,
-    look=LOOK,
-    ask=lambda token, verb, key, value: (
+    appearance=LOOK,
+    make_request=lambda token, verb, key, value: (
         messages.ReadRegister(token, key.encode())
         if verb == "read"
         else messages.WriteRegister(token, key.encode(), value if verb == "write" else None)

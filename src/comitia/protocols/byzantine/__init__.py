@@ -62,7 +62,7 @@ PROTOCOL = Protocol(
     sizes=(4,),
     invariants=INVARIANTS,
     view=view,
-    look=LOOK,
+    appearance=LOOK,
     models=(oral, three_generals),
     specification=SPECIFICATIONS,
 )

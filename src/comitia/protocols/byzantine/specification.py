@@ -56,7 +56,7 @@ def signed(node: Node, former: Mapping[str, Any]) -> dict[str, Any]:
 
 
 SPECIFICATIONS = tuple(
-    Specification(__package__, file, partial(constants, kind), variables, spared=CRASHES)
+    Specification(__package__, file, partial(constants, kind), variables, excluded_faults=CRASHES)
     for file, kind, variables in (
         ("OralMessages.tla", OralGeneral, oral),
         ("SignedMessages.tla", SignedGeneral, signed),

@@ -58,8 +58,8 @@ PROTOCOL = Protocol(
     make=CasPaxos,
     invariants=(Chain, OneStateABallot, OneConfigurationAVersion),
     view=view,
-    look=LOOK,
-    ask=lambda token, verb, key, value: messages.Change(
+    appearance=LOOK,
+    make_request=lambda token, verb, key, value: messages.Change(
         token, key.encode(), {"read": b"", "write": b"=" + value, "delete": b"-"}[verb]
     ),
     verbs=("read", "write", "delete"),

@@ -51,6 +51,6 @@ SPECIFICATION = Specification(
     constants,
     variables,
     shared=frozenset({"proposed"}),
-    spared=frozenset({"membership", "replace"}),
+    excluded_faults=frozenset({"membership", "replace"}),
     watch=("initial", "registers", "operations"),
 )

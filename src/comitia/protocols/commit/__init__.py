@@ -59,7 +59,7 @@ PROTOCOL = Protocol(
     make=make,
     invariants=(Consistency,),
     view=view,
-    look=LOOK,
+    appearance=LOOK,
     models=(
         models.two_phase,
         models.two_phase_blocks,

@@ -68,8 +68,8 @@ PROTOCOL = Protocol(
     make=make,
     invariants=INVARIANTS,
     view=view,
-    look=LOOK,
-    alike=("window",),
+    appearance=LOOK,
+    uniform_options=("window",),
     models=(
         agreement,
         holes,
@@ -78,8 +78,8 @@ PROTOCOL = Protocol(
         window_not_kept,
         forgotten_pvalues,
     ),
-    patient=frozenset({"lease", "patience", "catch_up", "transfer"}),
-    asks=frozenset({"catch_up"}),
+    failure_timers=frozenset({"lease", "patience", "catch_up", "transfer"}),
+    retry_timers=frozenset({"catch_up"}),
     stress={
         "window": (1, 2, 5, 256),
         "max_waiting": (2, 4096),

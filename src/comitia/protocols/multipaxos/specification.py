@@ -57,6 +57,6 @@ SPECIFICATION = Specification(
     variables,
     shared=frozenset({"decisions"}),
     # Each change fills WINDOW slots with no-ops, and the comparison of a run would take minutes.
-    spared=frozenset({"membership", "replace"}),
+    excluded_faults=frozenset({"membership", "replace"}),
     watch=("configurations", "snapshot", "ballot_num", "accepted", "slot_out"),
 )

@@ -89,7 +89,7 @@ PROTOCOL = Protocol(
     make=make,
     invariants=INVARIANTS,
     view=view,
-    look=LOOK,
+    appearance=LOOK,
     models=(normal, view_change, succession),
     stress={
         "checkpoint_every": (1, 2, 5),
@@ -104,16 +104,18 @@ PROTOCOL = Protocol(
         "most_doublings": (3, 4),
         "status_ms": (60, 100),
     },
-    alike=("checkpoint_every", "window", "snapshot_bytes"),
+    uniform_options=("checkpoint_every", "window", "snapshot_bytes"),
     sizes=(4, 4, 4, 5, 6, 7),
     # A permanently dead member counts as one of the Byzantine nodes: a silent one.
-    spared=frozenset({"transfer", "minority", "rot", "misdirected"} | {"old_disk", "replace"}),
-    lies=ByzantineFaults(
-        borne=lambda n: (n - 1) // 3,
+    excluded_faults=frozenset(
+        {"transfer", "minority", "rot", "misdirected"} | {"old_disk", "replace"}
+    ),
+    byzantine=ByzantineFaults(
+        max_faulty=lambda n: (n - 1) // 3,
         make=lie,
         attacks={name: str(attack.__doc__) for name, attack in ATTACKS.items()},
     ),
-    patient=frozenset({"view-change"}),
+    failure_timers=frozenset({"view-change"}),
     keys=Ed25519.of,
     specification=SPECIFICATION,
     uniformity=UNIFORMITY,

@@ -61,9 +61,9 @@ PROTOCOL = Protocol(
     make=make,
     invariants=INVARIANTS,
     view=view,
-    look=LOOK,
+    appearance=LOOK,
     models=(elections, replication, elects, figure_8, reads, snapshots, members),
-    patient=frozenset({"election", "quorum", "transfer"}),
+    failure_timers=frozenset({"election", "quorum", "transfer"}),
     stress={
         "trailing_entries": (0, 1, 10, 4096),
         "max_inflight": (1, 2, 64),

@@ -48,7 +48,7 @@ PROTOCOL = Protocol(
     invariants=(TokensGrow, Fenced),
     view=view,
     sizes=(6, 6, 8),
-    look=LOOK,
+    appearance=LOOK,
     models=(
         models.no_time_passes,
         models.fenced,

@@ -50,7 +50,7 @@ PROTOCOL = Protocol(
     sizes=(2,),
     invariants=INVARIANTS,
     view=view,
-    look=LOOK,
+    appearance=LOOK,
     models=(cautious, hopeful, stubborn),
     specification=SPECIFICATION,
 )

@@ -58,10 +58,10 @@ PROTOCOL = Protocol(
     make=make,
     invariants=INVARIANTS,
     view=view,
-    look=LOOK,
+    appearance=LOOK,
     models=(views, crashes, dropping_transfer, forgotten_log),
-    patient=frozenset({"silence", "view-change", "transfer"}),
-    asks=frozenset({"transfer"}),
+    failure_timers=frozenset({"silence", "view-change", "transfer"}),
+    retry_timers=frozenset({"transfer"}),
     stress={
         "trailing_ops": (0, 1, 10, 4096),
         "max_message_bytes": (1, 20, 1 << 20),

@@ -60,6 +60,6 @@ SPECIFICATION = Specification(
     constants,
     variables,
     shared=frozenset({"left", "started", "prepared", "committed"}),
-    spared=frozenset({"membership", "replace"}),
+    excluded_faults=frozenset({"membership", "replace"}),
     watch=("groups", "status", "view", "last_normal_view", "log", "commit_number"),
 )

@@ -68,9 +68,9 @@ PROTOCOL = Protocol(
     make=make,
     invariants=INVARIANTS,
     view=view,
-    look=LOOK,
+    appearance=LOOK,
     models=(broadcast, recovery, epochs, succession, relapse, epoch_first),
-    patient=frozenset({"silence", "patience", "quorum", "transfer"}),
+    failure_timers=frozenset({"silence", "patience", "quorum", "transfer"}),
     stress={
         "trailing_txns": (0, 1, 10, 4096),
         "max_inflight": (1, 2, 64),

@@ -63,7 +63,7 @@ SPECIFICATION = Specification(
     constants,
     variables,
     shared=frozenset({"reports", "begun", "proposed", "committed"}),
-    spared=frozenset({"membership", "replace"}),
+    excluded_faults=frozenset({"membership", "replace"}),
     watch=(
         "configuration",
         "accepted_epoch",

@@ -15,7 +15,7 @@ def draw_byzantine_nodes(
     is None, their number is random, but no more than the protocol tolerates.
     """
     rng = Rng(seed, "liars")
-    drawn = rng.between(0, lies.borne(len(voters)))
+    drawn = rng.between(0, lies.max_faulty(len(voters)))
     return frozenset(rng.some(list(voters), drawn if count is None else count))
 
 

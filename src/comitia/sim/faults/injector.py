@@ -448,7 +448,7 @@ class FaultInjector:
         voters = frozenset(sim.view(leader.node).voters) ^ {self.rng.choose(ids)}
         if self.rng.below(4) == 0:
             voters = frozenset(self.rng.some(ids, self.rng.between(1, len(ids))))
-        if lies.borne(len(voters)) >= sim.tolerated:
+        if lies.max_faulty(len(voters)) >= sim.tolerated:
             for host in self.up():
                 sim.tokens += 1
                 sim.ask(host, Reconfigure(-sim.tokens, voters))

@@ -41,9 +41,11 @@ def refining(protocol: Protocol, file: str | Path | None = None) -> Protocol:
 
     `file` is that specification, by default the one shipped with the protocol.  Raises SpecError.
     """
-    spared = protocol.spared.union(*(each.spared for each in protocol.specifications))
+    excluded = protocol.excluded_faults.union(
+        *(each.excluded_faults for each in protocol.specifications)
+    )
     invariant = refinement(protocol, file)
-    return replace(protocol, invariants=(*protocol.invariants, invariant), spared=spared)
+    return replace(protocol, invariants=(*protocol.invariants, invariant), excluded_faults=excluded)
 
 
 def refinement(protocol: Protocol, file: str | Path | None = None) -> type[Refinement]:

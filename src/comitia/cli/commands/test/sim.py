@@ -254,7 +254,7 @@ def _check(protocol: Protocol, settings: Settings) -> None:
     from comitia.sim.run import build, run_to_end, serves
 
     voters = tuple(range(1, (settings.nodes or min(protocol.sizes)) + 1))
-    lies = protocol.lies
+    lies = protocol.byzantine
     if lies is None and (settings.liars or settings.attacks):
         raise click.UsageError(f"{protocol.name} tolerates no Byzantine nodes")
     if settings.liars is not None and settings.liars > len(voters):
@@ -275,7 +275,7 @@ def _check(protocol: Protocol, settings: Settings) -> None:
         sim = build(protocol, 0, start)
         if run_to_end(protocol, sim, start) is not None or sim.heap:
             return
-    elif protocol.ask is not None or type(node).on_request is not Node.on_request:
+    elif protocol.make_request is not None or type(node).on_request is not Node.on_request:
         return
     raise click.UsageError(
         f"nodes of {protocol.name} do nothing that a simulation could ask for; "
