@@ -183,7 +183,7 @@ def test_a_seed_gives_one_run_of_ben_or_and_seeds_decide_both_values() -> None:
 def test_the_story_of_a_hasty_ben_or_shows_zeros_choices_and_attributes() -> None:
     failures = (simulate(protocol(Hasty), seed, CALM).failure for seed in range(50))
     told = explain(protocol(Hasty), next(filter(None, failures)), CALM)
-    assert told.failure.promise == "Agreement"
+    assert told.failure.invariant == "Agreement"
     assert all(words in str(told) for words in ("value=0)", "choose 0 of 2", "decided=True"))
 
 
@@ -199,7 +199,7 @@ def test_a_copy_of_the_explorers_run_makes_the_same_choices() -> None:
     for run in (stage.copy(), stage):
         for _ in range(10):
             run.advance()
-        chosen.append([event.what for event in run.told if event.kind == "choose"])
+        chosen.append([event.what for event in run.trace if event.kind == "choose"])
     assert chosen[0] == chosen[1] and len(set(chosen[0])) > 3
 
 

@@ -266,7 +266,7 @@ def first_seed_that_kills(case: Case, settings: ClusterSettings) -> int:
         plan = draw_plan(seed, settings)
         if case.invariants and plan.mix != HISTORIES:
             continue  # the other clients have other invariants
-        with Mutant(case.says, case.attributes, case.owner).at_work():
+        with Mutant(case.says, case.attributes, case.owner).patched():
             violation = run(raft, plan).violation
         if violation and (not case.invariants or violation.invariant in case.invariants):
             assert run(raft, plan).violation is None, "it is not the mutant's doing"

@@ -543,5 +543,5 @@ MUTANTS = {
 def test_a_mutant_of_the_rule_is_killed(simulated, name):
     owner, method, old, new, scenario = MUTANTS[name]
     mutant = Mutant(name, edited(name, getattr(owner, method), old, new).attributes, owner)
-    with mutant.at_work(), pytest.raises(pytest.fail.Exception):
+    with mutant.patched(), pytest.raises(pytest.fail.Exception):
         run(simulated, scenario)

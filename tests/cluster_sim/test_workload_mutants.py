@@ -66,7 +66,7 @@ def test_an_embedded_object_matches_its_model_under_faults():
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_clients_of_a_model_find_a_mutant(name):
     door, faults, owner, method, old, new = MUTANTS[name]
-    with Mutant(name, edited(name, getattr(owner, method), old, new).attributes, owner).at_work():
+    with Mutant(name, edited(name, getattr(owner, method), old, new).attributes, owner).patched():
         for seed in range(SEEDS):
             if violation := simulate(seed, door, faults, 8, mix=MODELS).violation:
                 print(f"{name}: seed {seed}: {violation.text[:300]}")

@@ -210,7 +210,9 @@ def test_only_a_log_has_slots(
 ) -> None:
     """A master of Redlock counts tokens, and Paxos decides once."""
     stage = played(protocol, deed)
-    counted = [e for e in stage.told if e.view and e.view.get("committed") and "role" not in e.view]
+    counted = [
+        e for e in stage.trace if e.view and e.view.get("committed") and "role" not in e.view
+    ]
     moment = max(m for m, first in enumerate(stage.starts) if first <= counted[0].i)
     done = f"&do={deed.replace(' ', '.')}" if deed else ""
     tab.goto(f"{address}#{protocol}{done}&at={moment}")

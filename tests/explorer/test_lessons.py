@@ -15,7 +15,7 @@ from comitia.explorer.session import Action, Session
 def test_hints_reach_every_goal(lesson: Lesson) -> None:
     actions, moments = lesson.solution()
     stage = Session(lesson.scenario).at(moments[-1], actions)
-    reached = lesson.reached(stage.told)
+    reached = lesson.reached(stage.trace)
     assert len(reached) == len(lesson.tasks)
     assert [max(m for m, i in enumerate(stage.starts) if i <= event) for event in reached] == (
         moments[1:]
@@ -30,7 +30,7 @@ def test_without_a_hint_no_goal_is_reached_by_waiting() -> None:
     for lesson in LESSONS:
         actions, moment = lesson.start()
         stage = Session(lesson.scenario).at(moment + 300, actions)
-        assert bool(lesson.reached(stage.told)) == (lesson.name in by_itself), lesson.name
+        assert bool(lesson.reached(stage.trace)) == (lesson.name in by_itself), lesson.name
 
 
 @pytest.mark.slow
@@ -48,17 +48,17 @@ def test_whoever_is_crashed_instead_the_lesson_goes_on(lesson: Lesson) -> None:
                     stage = session.at(moment + 160, [*before, crash, *more])
                 except ImpossibleAction:  # who is down can do nothing
                     continue
-                assert len(lesson.reached(stage.told)) >= at
+                assert len(lesson.reached(stage.trace)) >= at
 
 
 def test_without_the_rule_of_figure_8_a_confirmed_write_is_visibly_lost() -> None:
     lesson = named("raft-figure-8")
     actions, moments = lesson.solution()
     run = Session(lesson.scenario).at(moments[-1], actions)
-    assert run.broken is not None and run.broken.promise == "LeaderCompleteness"
+    assert run.broken is not None and run.broken.invariant == "LeaderCompleteness"
     holders = [id for id, node in run.nodes.items() if b"x=1" in (e.value for e in node.log)]
     assert holders == [1] and run.verdict().ok is False
-    assert [event.kind for event in run.told].count("violation") == 1
+    assert [event.kind for event in run.trace].count("violation") == 1
 
 
 @pytest.mark.parametrize("name", ["raft-figure-8", "pbft-two-liars"])
@@ -67,10 +67,10 @@ def test_a_run_that_continues_is_the_same_until_the_violation(name: str) -> None
     actions, moments = lesson.solution()
     lenient = Session(lesson.scenario).at(moments[-1], actions)
     strict = Session(replace(lesson.scenario, after_violation="stop"))
-    last = next(event.i for event in lenient.told if event.kind == "violation")
+    last = next(event.i for event in lenient.trace if event.kind == "violation")
     stopped = strict.at(moments[-1], [a for a in actions if lenient.starts[a.at + 1] <= last])
     assert stopped.over and not lenient.over and str(stopped.broken) == str(lenient.broken)
-    assert stopped.told[: stopped.starts[-1]] == lenient.told[: stopped.starts[-1]]
+    assert stopped.trace[: stopped.starts[-1]] == lenient.trace[: stopped.starts[-1]]
 
 
 def test_a_write_before_the_crash_is_not_the_one_that_was_asked_for() -> None:
@@ -80,4 +80,4 @@ def test_a_write_before_the_crash_is_not_the_one_that_was_asked_for() -> None:
     first, again = moments[1], moments[1] + 20  # a second write, and only then the crash
     other_way = [write, write._replace(at=first), crash._replace(at=again)]
     stage = Session(lesson.scenario).at(again + 40, other_way)
-    assert len(lesson.reached(stage.told)) == 1
+    assert len(lesson.reached(stage.trace)) == 1

@@ -30,4 +30,4 @@ def test_random_faults_lose_a_write_only_without_the_rule():
 
     assert list(failures(PROTOCOL, 10)) == []
     lost = next(failures(without(PROTOCOL, "whole-ack-set"), 200))
-    assert lost.promise == "NoAcknowledgedWriteIsMissing"
+    assert lost.invariant == "NoAcknowledgedWriteIsMissing"

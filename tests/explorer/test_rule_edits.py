@@ -49,10 +49,10 @@ def test_an_edit_reaches_explicit_calls_of_a_base_class_and_is_undone_afterwards
     original = Acceptor.on_message
     edits = edit(Acceptor.on_message, "out.send(src, Accepted(n))", "pass")
     assert "ok" not in [
-        e.kind for e in play("paxos", moments=40, actions="0 write 1", edits=edits).told
+        e.kind for e in play("paxos", moments=40, actions="0 write 1", edits=edits).trace
     ]
     assert Acceptor.on_message is original
-    assert "ok" in [e.kind for e in play("paxos", moments=40, actions="0 write 1").told]
+    assert "ok" in [e.kind for e in play("paxos", moments=40, actions="0 write 1").trace]
 
 
 def test_an_edit_may_call_super_and_its_exception_names_its_line() -> None:

@@ -15,7 +15,7 @@ def told(stage: ManualSimulation) -> list[bytes]:
     """Everything that happened, as bytes, without the header."""
     from comitia.history.trace import Header
 
-    return list(write_trace(Header(protocol="", source="", nodes=()), stage.told))[1:]
+    return list(write_trace(Header(protocol="", source="", nodes=()), stage.trace))[1:]
 
 
 def leader(stage: ManualSimulation) -> int:
@@ -26,12 +26,12 @@ def leader(stage: ManualSimulation) -> int:
 def test_every_protocol_can_be_played_with(name: str) -> None:
     first = play(name, moments=0)
     assert first.moment == 0
-    assert {event.kind for event in first.told} >= {"start"}
+    assert {event.kind for event in first.trace} >= {"start"}
     asked = protocols.load(name).make_request is not None
     actions = "0 begin 3" if name == "commit" else "0 write 1" if asked else ""
     stage = play(name, moments=60, actions=actions)
     assert stage.broken is None
-    assert len(stage.told) > len(first.told)
+    assert len(stage.trace) > len(first.trace)
 
 
 @pytest.mark.slow
@@ -78,7 +78,7 @@ def test_a_leader_that_is_cut_off_is_replaced_and_steps_down_when_links_work_aga
 def test_links_are_cut_in_both_directions_or_one_and_work_again() -> None:
     def cut(*actions: str) -> str:
         done = "\n".join(f"{at} {action}" for at, action in enumerate(actions))
-        return play("raft", moments=len(actions), actions=done).told[-1].text
+        return play("raft", moments=len(actions), actions=done).trace[-1].text
 
     assert cut("cut 1 2,3") == "n1 to n2, n1 to n3, n2 to n1, n3 to n1"
     assert cut("oneway 1 2 2 3") == "n1 to n2, n2 to n3"
@@ -99,7 +99,7 @@ def test_what_a_disk_has_not_taken_is_lost_with_the_process() -> None:
 def test_a_ballot_is_shown_with_its_proposer(name: str) -> None:
     stage = play(name, moments=200, actions="0 write 1\n1 write 3")
     shown: dict[int, dict[str, int]] = {}
-    for event in stage.told:
+    for event in stage.trace:
         if event.view and event.node is not None:
             shown.setdefault(event.node, {}).update(event.view)
             view = shown[event.node]
@@ -114,7 +114,7 @@ def test_a_disk_that_takes_no_writes_holds_up_nothing_else() -> None:
     assert stage.time < 60_000_000
     assert [choice for choice in stage.choices() if choice.kind == "sync"] == []
     flushed = play("paxos", moments=401, actions=f"0 stall 2\n1 write 1\n{stage.moment} flush 2")
-    assert flushed.hosts[2].pending == []
+    assert flushed.hosts[2].pending_writes == []
 
 
 def test_a_message_is_dropped_delayed_repeated_or_delivered_by_hand() -> None:
@@ -133,7 +133,7 @@ def test_a_message_is_dropped_delayed_repeated_or_delivered_by_hand() -> None:
     delayed = after(f"delay {first.message} 500").choices()
     assert [c.due for c in delayed if c.message == first.message] == [first.due + 500_000]
     chosen = after(f"deliver {second.message}")
-    received = [event for event in chosen.told if event.kind == "recv" and event.node != 1]
+    received = [event for event in chosen.trace if event.kind == "recv" and event.node != 1]
     assert [(event.node, event.t) for event in received] == [(second.node, 0)]
 
 
@@ -141,7 +141,7 @@ def test_whoever_is_paused_hears_everything_later() -> None:
     lead = leader(play("raft", moments=100))
     paused = play("raft", moments=300, actions=f"100 pause {lead}")
     assert leader(paused) != lead
-    assert not [e for e in paused.told if e.node == lead and e.kind == "recv" and e.i > 400]
+    assert not [e for e in paused.trace if e.node == lead and e.kind == "recv" and e.i > 400]
     awake = play("raft", moments=500, actions=f"100 pause {lead}\n300 resume {lead}")
     assert awake.hosts[lead].node.leader == leader(paused)
 
@@ -150,7 +150,7 @@ def test_clients_are_told_and_their_history_is_judged() -> None:
     lead = leader(play("raft", moments=100))
     other = lead % 3 + 1
     stage = play("raft", moments=160, actions=f"100 write {lead}\n130 read {other}")
-    ends = [event.what for event in stage.told if event.kind == "ok"]
+    ends = [event.what for event in stage.trace if event.kind == "ok"]
     assert [(end["f"], end["result"]) for end in ends] == [("write", None), ("read", 1)]
     assert stage.verdict().ok is True
 
@@ -194,8 +194,8 @@ def test_an_action_after_the_end_of_a_run_is_refused() -> None:
 def test_a_member_may_begin_to_lie_where_the_protocol_bears_it() -> None:
     usual = "40 write 1\n300 write 2"
     one = play("pbft", moments=1500, seed=2, actions=f"{usual}\n60 lie 1")
-    assert one.broken is None and one.liars == {1}
-    assert [op.f for op in one.by_process] == []
+    assert one.broken is None and one.byzantine_ids == {1}
+    assert [op.f for op in one.clients_by_id] == []
     with pytest.raises(ValueError, match="raft tolerates no Byzantine nodes"):
         play("raft", moments=90, actions="60 lie 1")
     with pytest.raises(ValueError, match="n1 lies already"):
@@ -206,11 +206,11 @@ def test_a_member_may_begin_to_lie_where_the_protocol_bears_it() -> None:
 def test_a_link_may_be_slow_lossy_or_double_until_it_is_fine_again() -> None:
     def arrivals(how: str) -> list[tuple[str, int]]:
         stage = play("raft", moments=400, seed=3, actions=f"100 {how} 1 3")
-        sent = [e for e in stage.told if e.kind == "send" and {e.node, e.peer} == {1, 3}]
+        sent = [e for e in stage.trace if e.kind == "send" and {e.node, e.peer} == {1, 3}]
         return [
             (end.kind, end.t - start.t)
             for start in sent[-12:-6]
-            for end in stage.told
+            for end in stage.trace
             if end.cause == start.i and end.kind in ("recv", "drop")
         ]
 

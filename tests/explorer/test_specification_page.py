@@ -128,7 +128,7 @@ def test_the_variables_of_the_specification_follow_the_run_and_go_back_with_it()
     def terms(moment: int) -> list[str]:
         stage = session.at(moment)
         assert stage.broken is None
-        shown = stage.monitor.late[-1].shown(stage.hosts)
+        shown = stage.monitor.durable_invariants[-1].shown(stage.hosts)
         return [variables["currentTerm"] for variables in shown["nodes"].values()]
 
     assert set(terms(150)) == {"1"}

@@ -33,7 +33,7 @@ def test_a_story_begins_with_one_node_and_the_laboratory_repeats_its_last_run(st
     assert first["scenario"].nodes == 1
     actions = [Action.parse(text) for text in last["actions"]]
     run = Session(last["scenario"]).at(last["screens"][-1]["last"], actions)
-    assert run.told == last["events"] and run.broken is None
+    assert run.trace == last["events"] and run.broken is None
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.name)

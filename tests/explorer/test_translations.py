@@ -93,10 +93,10 @@ def test_every_role_and_timer_has_a_chinese_name() -> None:
     met = set[str]()
     for lesson in LESSONS:
         actions, moments = lesson.solution()
-        events = Session(lesson.scenario).at(moments[-1], actions).told
+        events = Session(lesson.scenario).at(moments[-1], actions).trace
         met |= roles(events)
         timers |= {event.what for event in events if event.kind == "timer"}
     for name in protocols.names():
-        met |= roles(Session(Scenario(protocol=name)).at(100).told)
+        met |= roles(Session(Scenario(protocol=name)).at(100).trace)
     assert {role for role in met if f"role.{role}" not in words("zh")} == set()
     assert {timer for timer in timers if f"timer.{timer}" not in words("zh")} == set()

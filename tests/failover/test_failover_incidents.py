@@ -230,6 +230,6 @@ def test_the_mutant_shows_the_incident(incident, symptom, edits):
     with ExitStack() as stack:
         for owner, method, old, new in edits:
             mutant = edited(method, getattr(owner, method), old, new)
-            stack.enter_context(dataclasses.replace(mutant, owner=owner).at_work())
+            stack.enter_context(dataclasses.replace(mutant, owner=owner).patched())
         with pytest.raises((Violation, AssertionError), match=symptom):
             list(map(incident, range(20)))

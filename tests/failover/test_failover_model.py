@@ -135,7 +135,7 @@ MUTANTS = [
 @pytest.mark.slow
 @pytest.mark.parametrize(("broken", "bounds"), MUTANTS)
 def test_every_mutant_is_caught(broken, bounds):
-    with broken.at_work():
+    with broken.patched():
         if any(simulate(seed).failure for seed in range(60)):
             return
         space = space_of(system(True, **{"faults": 1} | bounds))
@@ -152,7 +152,7 @@ def test_an_old_primary_that_fetches_its_own_writes_without_acknowledging_skips_
         return settle(world.start("db1"), topology, policy)[0].server("db1").skipped
 
     broken = edited("it only copies", Situation.lacks_own_writes, "primary is not None", "False")
-    with replace(broken, owner=Situation).at_work():
+    with replace(broken, owner=Situation).patched():
         assert skipped()
     assert not skipped()
 
@@ -165,6 +165,6 @@ def test_a_switch_that_takes_the_replicas_away_first_hangs():
         return settle(world.write("db1"), topology, policy)[1].serving
 
     broken = edited("replicas first", Changes.demote, "(Demote(old),)", "self._fences(change)")
-    with replace(broken, owner=Changes).at_work():
+    with replace(broken, owner=Changes).patched():
         assert switched() == ""
     assert switched() == "db2"

@@ -155,7 +155,7 @@ def test_the_simulator_says_it_at_the_first_seed(kind: type[Counter]) -> None:
     failure = simulate_checked(protocol(kind), 0, Settings(faults=(), nodes=2)).failure
     assert failure is not None
     assert SENTENCES[kind] in failure.text
-    assert failure.promise in ("LawOfValues", "Determinism", "Codec", "Timers")
+    assert failure.invariant in ("LawOfValues", "Determinism", "Codec", "Timers")
 
 
 @ALL

@@ -31,7 +31,7 @@ def known(protocol: str, mutant: Mutant, request: pytest.FixtureRequest) -> int 
     """
     if request.config.getoption("--regenerate"):
         return None
-    row = _table(protocol)[2].get(mutant.says)
+    row = _table(protocol)[2].get(mutant.description)
     return None if row is None else int(row.split(" | ")[3].removesuffix(" |").replace(",", "")) - 1
 
 
@@ -59,11 +59,15 @@ def tell(
     text, found, rows = _table(protocol)
     if request.config.getoption("--regenerate"):
         faults = told(settings.faults)
-        rows[mutant.says] = f"| {mutant} | {faults} | {failure.promise} | {failure.seed + 1:,} |"
-        table = "".join(f"{rows[m.says]}\n" for m in mutants if m.says in rows)
+        rows[mutant.description] = (
+            f"| {mutant} | {faults} | {failure.invariant} | {failure.seed + 1:,} |"
+        )
+        table = "".join(f"{rows[m.description]}\n" for m in mutants if m.description in rows)
         PAGE.write_text(text[: found.start()] + found[1] + HEAD + table + text[found.end() :])
     else:
-        assert mutant.says in rows, "pytest --regenerate writes its row (pages/mutant_tables.py)"
+        assert mutant.description in rows, (
+            "pytest --regenerate writes its row (pages/mutant_tables.py)"
+        )
         assert len(rows) == len(mutants), f"rows without a mutant: {rows.keys()}"
 
 

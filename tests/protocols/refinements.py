@@ -33,7 +33,7 @@ def fails(protocol: Protocol, seeds: Iterable[int], settings: Settings | None = 
     """Does the specification refuse a step of `protocol` in one of `seeds`?"""
     broken, settings = alone(protocol), settings or Settings(liveness=False)
     failures = (simulate(broken, seed, settings).failure for seed in seeds)
-    return any(failure is not None and failure.promise == REFINEMENT for failure in failures)
+    return any(failure is not None and failure.invariant == REFINEMENT for failure in failures)
 
 
 def refused(
@@ -41,12 +41,12 @@ def refused(
 ) -> Failure:
     """Return how the specification refuses a step of `mutant`, in one of `seeds`."""
     sane = alone(protocol)
-    infected = mutant.infect(sane)
+    infected = mutant.apply_to(sane)
     settings = settings or Settings(liveness=False)
     for seed in seeds:
-        with mutant.at_work():
+        with mutant.patched():
             failure = simulate(infected, seed, settings).failure
-        if failure is not None and failure.promise == REFINEMENT:
+        if failure is not None and failure.invariant == REFINEMENT:
             control = simulate(sane, seed, settings).failure
             assert control is None, control
             return failure
@@ -65,7 +65,7 @@ def breaking(
     """Parametrize a test with the mutants in `cases`, and their settings, that a specification must
     refuse: all but those `allowed`, each for a reason.
     """
-    assert allowed.keys() <= {case[0].says for case in cases}, "a reason for no mutant"
-    wanted = [case[:2] for case in cases if case[0].says not in allowed]
+    assert allowed.keys() <= {case[0].description for case in cases}, "a reason for no mutant"
+    wanted = [case[:2] for case in cases if case[0].description not in allowed]
     names = [str(mutant) for mutant, _ in wanted]
     return pytest.mark.parametrize(("mutant", "settings"), wanted, ids=names)

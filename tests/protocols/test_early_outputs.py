@@ -61,7 +61,7 @@ def mutated(model: Model, mutant: Mutant) -> Model:
 
     def make(sane):
         node = sane()
-        node.__class__ = classes.setdefault(type(node), mutant.of(type(node)))
+        node.__class__ = classes.setdefault(type(node), mutant.subclass_of(type(node)))
         return node
 
     return replace(model, nodes={id: partial(make, sane) for id, sane in model.nodes.items()})
@@ -89,9 +89,9 @@ def test_a_member_recovers_although_its_log_lacks_values_that_it_had_applied(nam
     def observed(cluster, host, survive):
         applied = host.applied
         crash(cluster, host, survive)
-        if host.durable is not None:
-            restarted = cluster.make(host.id, host.options)
-            host.restore.restore(restarted, host.durable)
+        if host.durable_state is not None:
+            restarted = cluster.make_node(host.id, host.options)
+            host.stable_codec.restore(restarted, host.durable_state)
             lacked.append(applied > protocol.view(restarted).last)
 
     monkeypatch.setattr(Cluster, "crash", observed)

@@ -50,7 +50,7 @@ NO_DRIFT = replaced(
 OLDER_VERSION = replaced(
     "the rules of versions without promises", give_promise=lambda node: 0, **OWN_TIMEOUT.attributes
 )
-older_class = cache(OLDER_VERSION.of)
+older_class = cache(OLDER_VERSION.subclass_of)
 
 
 @pytest.fixture(params=["raft", "multipaxos", "viewstamped", "zab"])
@@ -222,21 +222,21 @@ def test_servers_without_check_quorum_and_pre_vote_keep_their_earlier_promises(l
     "mutant", [OWN_TIMEOUT, NOT_STORED, SHORTENED_AT_ONCE, OLD_PROMISES], ids=str
 )
 def test_the_model_checker_kills_a_mutant(log, mutant):
-    assert_stale(search(mutant.infect(log)))
+    assert_stale(search(mutant.apply_to(log)))
 
 
 @pytest.mark.slow
 def test_the_allowance_for_drift_is_needed_and_enough(log):
     bounds = ([{**SLOW, "clock_drift_ms": 150}], 700, 50, 0)
     assert_holds(search(log, *bounds))
-    assert_stale(search(NO_DRIFT.infect(log), *bounds))
+    assert_stale(search(NO_DRIFT.apply_to(log), *bounds))
 
 
 @pytest.mark.slow
 def test_older_members_are_safe_unless_one_leads_with_a_longer_timeout(log):
     mixed = {**QUICK, "older": True}, SLOW
     assert_holds(search(log, mixed, faults=0))
-    assert_stale(search(MISSING_PROMISES.infect(log), mixed, faults=0))
+    assert_stale(search(MISSING_PROMISES.apply_to(log), mixed, faults=0))
     assert_stale(search(log, (QUICK, {**SLOW, "older": True}), faults=0))
 
 

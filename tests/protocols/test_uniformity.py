@@ -58,7 +58,7 @@ def test_simulated_members_differ_in_exactly_the_free_options(protocol):
     differing = set()
     for seed in range(60):
         sim = build(protocol, seed, Settings(liars=0))
-        first, *others = (protocol.option_values(sim.make(id, {})) for id in sim.hosts)
+        first, *others = (protocol.option_values(sim.make_node(id, {})) for id in sim.hosts)
         differing |= {name for other in others for name in first if other[name] != first[name]}
     free = {name for name, rule in protocol.uniformity.items() if isinstance(rule, Free)}
     assert differing == free - FROM_THE_PROGRAM
@@ -67,4 +67,4 @@ def test_simulated_members_differ_in_exactly_the_free_options(protocol):
 def test_a_given_option_overrules_the_drawn_ones_that_contradict_it():
     raft, settings = protocols.load("raft"), Settings(options={"election_timeout_ms": 50})
     for seed in range(20):
-        assert build(raft, seed, settings).make(1, {}).options.election_timeout_ms == 50
+        assert build(raft, seed, settings).make_node(1, {}).options.election_timeout_ms == 50

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from comitia.kernel import NodeId, replace
 from comitia.kernel.admission import Admission, Introduction, PeerRefusal
-from comitia.sim.events import CHAOS
+from comitia.sim.events import FAULT
 from comitia.sim.faults.lost_disks import DiskLossInjector
 from comitia.sim.mutants import Mutant
 
@@ -46,8 +46,8 @@ def gives_the_old_number(self: DiskLossInjector) -> None:
             if other in admissions.running:
                 admissions.running[other].identity = identities[other]
         identities[id] = replace(identities[id], cluster=cluster)
-        admissions.ended(self.sim.hosts[id])
-        self.sim.at(1, CHAOS, None, "restart", self.sim.hosts[id])
+        admissions.process_ended(self.sim.hosts[id])
+        self.sim.schedule(1, FAULT, None, "restart", self.sim.hosts[id])
 
 
 MUTANTS = (

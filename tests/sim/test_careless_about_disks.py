@@ -22,7 +22,7 @@ KILLED = [
     for mutant in MUTANTS
     if name != "abd" or mutant.owner is not DiskLossInjector
 ]
-TABLE = [replace(mutant, says=f"{name}: {mutant}") for name, mutant in KILLED]
+TABLE = [replace(mutant, description=f"{name}: {mutant}") for name, mutant in KILLED]
 
 
 @pytest.mark.slow
@@ -33,5 +33,5 @@ def test_a_mutant_that_is_careless_about_disks_is_noticed(
     row = TABLE[KILLED.index((name, mutant))]
     first = known("disks", row, request)
     failure = kill(protocols.load(name), mutant, 4000, SWARM, first=first)
-    print(f"{name}: {mutant}: {failure.promise}, after {failure.seed + 1} seeds")
+    print(f"{name}: {mutant}: {failure.invariant}, after {failure.seed + 1} seeds")
     tell("disks", TABLE, row, SWARM, failure, request)

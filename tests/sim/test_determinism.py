@@ -57,7 +57,7 @@ def test_a_seed_run_twice_names_the_attribute_that_chance_has_written() -> None:
     assert simulate_checked(protocol, 1, CALM).failure is None, "nothing is wrong with one run"
     failure = simulate_checked(protocol, 1, replace(CALM, twice=True)).failure
     assert failure is not None
-    assert failure.promise == "Determinism"
+    assert failure.invariant == "Determinism"
     assert "HiddenDice.lucky of n" in failure.text
     assert "in the next, after fire [ask]; a step may depend on nothing but" in failure.text
     told = explain(protocol, failure, replace(CALM, twice=True))
@@ -72,7 +72,7 @@ def test_a_failure_that_chance_has_brought_about_is_put_down_to_chance() -> None
 
     protocol = replace(DURABLE, make=Oops)
     found = {
-        f.promise for seed in range(1, 6) if (f := simulate_checked(protocol, seed, CALM).failure)
+        f.invariant for seed in range(1, 6) if (f := simulate_checked(protocol, seed, CALM).failure)
     }
     assert found == {"Determinism"}
 
@@ -110,13 +110,13 @@ def test_an_error_is_told_with_its_method_and_line() -> None:
 
     failure = simulate_checked(replace(DURABLE, make=Wrong), 1, CALM).failure
     assert failure is not None
-    assert failure.promise == "NoError"
+    assert failure.invariant == "NoError"
     assert failure.text.startswith(
         "Wrong.on_timer raised KeyError: 'ask' (test_determinism.py, line "
     )
     failure = simulate_checked(replace(DURABLE, invariants=(Careless,)), 1, CALM).failure
     assert failure is not None
-    assert failure.promise == "Careless"
+    assert failure.invariant == "Careless"
     assert "Careless.on_deliver raised AssertionError: assert not " in failure.text
 
 
@@ -124,7 +124,7 @@ def test_an_error_is_told_with_its_method_and_line() -> None:
 @pytest.mark.parametrize("protocol", [DURABLE, FORGETFUL], ids=["right", "wrong"])
 def test_what_is_no_matter_of_chance_is_judged_as_before(protocol: Any) -> None:
     outcomes = [simulate_checked(protocol, seed, replace(CALM, twice=True)) for seed in range(4)]
-    assert {o.failure.promise for o in outcomes if o.failure} <= {"Agreement", "Linearizability"}
+    assert {o.failure.invariant for o in outcomes if o.failure} <= {"Agreement", "Linearizability"}
     assert any(o.failure for o in outcomes) == (protocol is FORGETFUL)
 
 

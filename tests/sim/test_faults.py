@@ -25,7 +25,7 @@ def writing(count: int) -> Host:
     host.boot(node)
     for index in range(count):
         node.current_term = index + 1
-        host.pending.append((host.values(node), []))
+        host.pending_writes.append((host.read_stable(node), []))
     return host
 
 
@@ -84,13 +84,18 @@ def test_an_upgrade_reaches_every_member_one_after_the_other() -> None:
 def test_members_of_different_wire_versions_do_not_hear_each_other() -> None:
     sim = build(RAFT, 0, Settings(faults=(), nodes=3))
     sim.begin()
-    sim.injector.wire = 1
-    sim.injector.install(sim.hosts[2])
-    cut = {(src, to) for src in (1, 2, 3) for to in (1, 2, 3) if sim.blocked[src * sim.width + to]}
+    sim.injector.new_wire_version = 1
+    sim.injector.install_upgrade(sim.hosts[2])
+    cut = {
+        (src, to)
+        for src in (1, 2, 3)
+        for to in (1, 2, 3)
+        if sim.link_blocked[src * sim.link_stride + to]
+    }
     assert cut == {(1, 2), (2, 1), (3, 2), (2, 3)}
-    sim.injector.install(sim.hosts[1])
-    sim.injector.install(sim.hosts[3])
-    assert not any(sim.blocked)
+    sim.injector.install_upgrade(sim.hosts[1])
+    sim.injector.install_upgrade(sim.hosts[3])
+    assert not any(sim.link_blocked)
 
 
 @pytest.mark.slow
@@ -110,7 +115,7 @@ def led(id: int, voters: tuple[int, ...], leader: int = 1) -> Any:
 
 
 def rates(sim: Simulation) -> list[int]:
-    return [host.rate for host in sim.hosts.values()]
+    return [host.clock_rate for host in sim.hosts.values()]
 
 
 @pytest.mark.slow

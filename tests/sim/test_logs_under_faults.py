@@ -48,7 +48,7 @@ def test_a_log_that_is_cut_whoever_needs_it_is_noticed(
     seed = {"raft": 9, "zab": 21, "viewstamped": 41, "multipaxos": 133}[protocol]
     failure = simulate(protocols.load(protocol), seed).failure
     assert failure is not None
-    assert failure.promise == "CatchesUp"
+    assert failure.invariant == "CatchesUp"
 
 
 @pytest.mark.slow

@@ -20,7 +20,11 @@ LOST = Settings(faults=("crash", "sync", "partition", "delay", *IDENTITY))
 
 def watched(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """Count what happens to disks and members from now on."""
-    seen, swap, done = Counter[str](), DiskLossInjector.swap, DiskLossInjector.done
+    seen, swap, done = (
+        Counter[str](),
+        DiskLossInjector.swap_disk,
+        DiskLossInjector.on_operator_answer,
+    )
 
     def counted_swap(self: DiskLossInjector, host: Any, values: Any, *others: Any) -> None:
         seen["lost" if values is None else "old"] += 1
@@ -31,8 +35,8 @@ def watched(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
         done(self, request)
         seen["changes"] += self.voters != before
 
-    monkeypatch.setattr(DiskLossInjector, "swap", counted_swap)
-    monkeypatch.setattr(DiskLossInjector, "done", counted_done)
+    monkeypatch.setattr(DiskLossInjector, "swap_disk", counted_swap)
+    monkeypatch.setattr(DiskLossInjector, "on_operator_answer", counted_done)
     return seen
 
 

@@ -30,7 +30,7 @@ def test_draws_stay_in_their_ranges_and_reach_both_ends() -> None:
 
 def test_a_waiting_time_has_about_the_mean_it_was_asked_for() -> None:
     rng = Rng(0, "waiting")
-    drawn = [rng.waiting(1000) for _ in range(20_000)]
+    drawn = [rng.exponential(1000) for _ in range(20_000)]
     assert 970 < sum(drawn) / len(drawn) < 1030
     assert max(drawn) > 5000  # a long tail
 
@@ -39,7 +39,7 @@ def test_some_chooses_that_many_different_ones() -> None:
     rng = Rng(0, "some")
     seen = set()
     for _ in range(200):
-        chosen = rng.some([1, 2, 3, 4], 2)
+        chosen = rng.sample([1, 2, 3, 4], 2)
         assert len(set(chosen)) == 2
         seen.add(tuple(chosen))
     assert len(seen) == 6

@@ -47,7 +47,7 @@ def with_nodes(kind: type[Any]) -> Protocol:
 def test_a_node_that_exits_is_a_finding() -> None:
     failure = simulate(with_nodes(Exits), 0).failure
     assert failure is not None
-    assert failure.promise == "NoError"
+    assert failure.invariant == "NoError"
     assert failure.text.startswith("Exits.on_message raised SystemExit: 0 (test_runaways.py, line ")
 
 
@@ -65,7 +65,7 @@ def test_messages_that_breed_for_ever_end_the_run() -> None:
     settings = Settings(faults=(), nodes=2, clients=1, steps=1)
     failure = simulate(with_nodes(Storms), 0, settings).failure
     assert failure is not None
-    assert failure.promise == "Liveness"
+    assert failure.invariant == "Liveness"
     assert "nodes keep each other busy" in failure.text
 
 

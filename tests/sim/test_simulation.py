@@ -142,14 +142,14 @@ def test_a_value_changed_in_place_is_noticed() -> None:
 
     broken = replace(DURABLE, make=Mutable)
     found = {simulate(broken, seed, Settings(faults=CALM)).failure for seed in range(200)}
-    assert {failure.promise for failure in found if failure} == {"LawOfValues"}
+    assert {failure.invariant for failure in found if failure} == {"LawOfValues"}
 
 
 @pytest.mark.slow
 def test_who_cannot_go_on_without_one_member_fails_liveness_with_fewer_faults() -> None:
     settings = Settings(faults=("loss", "minority", "crash"), steps=200)
     failure = next(f for seed in range(50) if (f := simulate(DURABLE, seed, settings).failure))
-    assert failure.promise == "Liveness"
+    assert failure.invariant == "Liveness"
     told = explain(DURABLE, failure, settings)
     assert "minority" in told.settings.faults
     assert "loss" not in told.settings.faults, "that was not to blame"
@@ -175,10 +175,10 @@ def test_what_keeps_a_cluster_from_recovering_is_shrunk_to_its_cause() -> None:
     stuck = replace(DURABLE, make=DeafAfterARestart)
     settings = Settings(faults=("loss", "delay", "crash", "sync", "pause"))
     failure = next(f for seed in range(50) if (f := simulate(stuck, seed, settings).failure))
-    assert failure.promise == "Liveness"
+    assert failure.invariant == "Liveness"
     told = explain(stuck, failure, settings)
     assert told.steps <= 5, str(told)
-    assert "crash" in [event.kind for event in told.events[: told.healed]]
+    assert "crash" in [event.kind for event in told.events[: told.healed_index]]
     assert "then everything heals" in str(told)
 
 
@@ -205,13 +205,13 @@ def test_promises_are_asked_of_honest_nodes_only() -> None:
 
 def test_a_mutant_is_killed_and_a_harmless_one_survives() -> None:
     mutant = replaced("nothing is stable", stable=())
-    assert kill(DURABLE, mutant, 50, Settings(faults=CALM)).promise in ("Agreement", "Validity")
+    assert kill(DURABLE, mutant, 50, Settings(faults=CALM)).invariant in ("Agreement", "Validity")
     with pytest.raises(Survived, match="survived 5 seeds"):
         kill(DURABLE, replaced("another leader's number", leader=1), 5, Settings(faults=CALM))
 
 
 def test_a_seed_at_which_the_protocol_itself_fails_kills_no_mutant() -> None:
-    broken = replaced("nothing is stable", stable=()).infect(DURABLE)
+    broken = replaced("nothing is stable", stable=()).apply_to(DURABLE)
     harmless = replaced("another leader's number", leader=1)
     with pytest.raises(AssertionError, match="not the mutant's doing"):
         kill(broken, harmless, 50, Settings(faults=CALM))
@@ -222,7 +222,14 @@ def test_allowing_one_fault_more_shifts_no_other_draw() -> None:
 
     def plan(faults: tuple[str, ...], seed: int) -> Any:
         drawn = draw_plan(Rng(seed, "plan"), faults, (3, 5), None)
-        return drawn.voters, drawn.clients, drawn.think, drawn.delay[0], drawn.calm, drawn.long
+        return (
+            drawn.voters,
+            drawn.clients,
+            drawn.think_time,
+            drawn.delay[0],
+            drawn.fault_interval,
+            drawn.fault_duration,
+        )
 
     for seed in range(50):
         assert plan(ALL, seed) == plan((), seed) == plan(("loss", *EXTREME), seed)
@@ -249,5 +256,5 @@ def test_the_same_tape_without_chance_gives_the_same_violation() -> None:
     violation = run_to_end(FORGETFUL, sim, settings)
     header, events = record(FORGETFUL, 0, settings)
     assert violation is not None
-    assert header.promise == violation.promise
+    assert header.promise == violation.invariant
     assert events[-1].text == str(violation)

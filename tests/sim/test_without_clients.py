@@ -85,14 +85,14 @@ def test_a_protocol_without_clients_is_simulated_and_its_promises_are_held() -> 
     assert sum(simulate(RING, seed, Settings(faults=())).steps for seed in range(3)) > 3000
     failure = simulate(HASTY, 0, Settings(faults=CALM)).failure
     assert failure is not None
-    assert failure.promise == "Exclusion"
+    assert failure.invariant == "Exclusion"
 
 
 @pytest.mark.slow
 def test_faults_of_operators_do_not_reach_who_serves_nobody() -> None:
     """A token is not made for crashes, but nothing else may go wrong."""
     found = {simulate(RING, seed, Settings(faults=ALL)).failure for seed in range(20)}
-    assert {failure.promise for failure in found if failure is not None} <= {"Exclusion"}
+    assert {failure.invariant for failure in found if failure is not None} <= {"Exclusion"}
 
 
 @pytest.mark.parametrize(

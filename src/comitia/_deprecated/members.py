@@ -44,9 +44,9 @@ def old_keywords(*names: str) -> Callable[[F], F]:
 
         signature = inspect.signature(function)
         rest = inspect.Parameter("deprecated", inspect.Parameter.VAR_KEYWORD)
-        vars(call)["__signature__"] = signature.replace(
-            parameters=[*signature.parameters.values(), rest]
-        )
+        if all(each.kind is not rest.kind for each in signature.parameters.values()):
+            signature = signature.replace(parameters=[*signature.parameters.values(), rest])
+        vars(call)["__signature__"] = signature
         vars(call)["old_keywords"] = names  # for the check of released signatures
         return cast(F, call)
 

@@ -75,7 +75,7 @@ class RaftChecks(HostObserver):
         self._raft.members[node.id] = self
         nodes = {each._node.id: each._node for each in self._running()}
         try:
-            self._watched = monitor.step(node, nodes, self._watched, Turn(self._host))
+            self._watched = monitor.check_step(node, nodes, self._watched, Turn(self._host))
         except Broken as error:
             self._world.fail(type(monitor.current).__name__, str(error))
         if node.voted_for is not None and (node.current_term, node.voted_for) != self._vote:

@@ -111,9 +111,9 @@ class ExplorerApi:
         return {
             "moment": run.moment,
             "starts": starts,
-            "events": run.told[starts[0] :] if starts else [],
+            "events": run.trace[starts[0] :] if starts else [],
             "over": run.moment < query.moment or run.over,
-            "reached": lessons.named(query.lesson).reached(run.told) if query.lesson else [],
+            "reached": lessons.named(query.lesson).reached(run.trace) if query.lesson else [],
         }
 
     def next(self, query: RunRequest) -> dict[str, Any]:
@@ -121,11 +121,17 @@ class ExplorerApi:
         run = self._simulate(query, query.moment)
         verdict = run.verdict()
         # Only a refinement has `shown`.  Importing its class would ship all of TLA+ to browsers.
-        refinements: list[Any] = [each for each in run.monitor.late if hasattr(each, "shown")]
+        refinements: list[Any] = [
+            each for each in run.monitor.durable_invariants if hasattr(each, "shown")
+        ]
         return {
             "specification": refinements[0].shown(run.hosts) if refinements else None,
             "choices": run.choices(),
-            "unsynced": {id: len(host.pending) for id, host in run.hosts.items() if host.pending},
+            "unsynced": {
+                id: len(host.pending_writes)
+                for id, host in run.hosts.items()
+                if host.pending_writes
+            },
             "verdict": {"ok": verdict.ok, "text": str(verdict)},
         }
 
@@ -179,7 +185,7 @@ class ExplorerApi:
                 return {"trace": None}
             shrunk = explain(protocol, failure, settings)
         if not shrunk.events:
-            raise ValueError(f"{failure.promise}: {failure.text}")
+            raise ValueError(f"{failure.invariant}: {failure.text}")
         header = msgspec.structs.replace(shrunk.header, replay="")  # no command has the edits
         self._recording, self._recorded = recording_data(header, shrunk.events), scenario
         return {"trace": self._recording}

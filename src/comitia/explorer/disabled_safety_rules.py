@@ -35,4 +35,4 @@ def without(protocol: Protocol, rule: str) -> Protocol:
     if (protocol.name, rule) not in RULES:
         known = ", ".join(rule for name, rule in RULES if name == protocol.name) or "none"
         raise ValueError(f"{protocol.name} cannot be without {rule!r}; there are: {known}")
-    return RULES[protocol.name, rule]().infect(protocol)
+    return RULES[protocol.name, rule]().apply_to(protocol)

@@ -31,16 +31,16 @@ class LenientMonitor(InvariantMonitor):
                 self.violation = str(error) or "it does not hold"
         return None
 
-    def step(
+    def check_step(
         self, node: Node, nodes: Mapping[NodeId, Node], before: tuple[Any, ...] | None, out: Out
     ) -> tuple[Any, ...]:
-        return self._check(super().step, node, nodes, before, out) or ()
+        return self._check(super().check_step, node, nodes, before, out) or ()
 
-    def released(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
-        self._check(super().released, node, nodes)
+    def check_durable_step(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
+        self._check(super().check_durable_step, node, nodes)
 
-    def notify(self, hook: str, *what: Any) -> None:
-        self._check(super().notify, hook, *what)
+    def notify(self, hook: str, *arguments: Any) -> None:
+        self._check(super().notify, hook, *arguments)
 
 
 class LenientLogChecker(LogChecker):
@@ -49,18 +49,18 @@ class LenientLogChecker(LogChecker):
     violation: tuple[str, str] | None = None
     """The name and the message of the first violated invariant."""
 
-    def decided(self, node: NodeId, slot: Slot, previous: Slot, value: bytes) -> Op | None:
+    def record_decision(self, node: NodeId, slot: Slot, previous: Slot, value: bytes) -> Op | None:
         try:
-            return super().decided(node, slot, previous, value)
+            return super().record_decision(node, slot, previous, value)
         except Violation as error:
-            self.violation = self.violation or (error.promise, error.text)
-            return self.asked.get(value)
+            self.violation = self.violation or (error.invariant, error.text)
+            return self.ops_by_value.get(value)
 
-    def complete(self, node: NodeId, op: Op, place: Slot, result: Any, time: int) -> bool:
+    def complete(self, node: NodeId, op: Op, effect_slot: Slot, result: Any, time: int) -> bool:
         try:
-            return super().complete(node, op, place, result, time)
+            return super().complete(node, op, effect_slot, result, time)
         except Violation as error:
-            self.violation = self.violation or (error.promise, error.text)
+            self.violation = self.violation or (error.invariant, error.text)
             return super().complete(node, op, self.frontier + 1, result, time)
 
 

@@ -100,12 +100,12 @@ class Lesson:
         run, progress, done, seen = session.at(0), LessonProgress(self), list[Action](), 0
         coming, moments = list(self.before), list[int]()
         while run.moment < MAX_HINT_MOMENTS:
-            for event in run.told[seen:]:
+            for event in run.trace[seen:]:
                 if progress.take(event):
                     moments.append(run.moment)
                     at = len(progress.reached)
                     coming = list(self.tasks[at].hints) if at < len(self.tasks) else []
-            seen = len(run.told)
+            seen = len(run.trace)
             if len(moments) > tasks:
                 return done, moments
             if coming and coming[0].when(progress.state):

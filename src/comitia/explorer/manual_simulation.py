@@ -24,10 +24,10 @@ from comitia.kernel import ByzantineFaults, NodeId, Protocol, Request
 from comitia.kernel.error_origin import USER_ERRORS
 from comitia.sim.client import SimulatedClient
 from comitia.sim.events import CLIENT, FORWARD, MESSAGE, SNAPSHOT, SYNC, TIMER
-from comitia.sim.host import Host, Received
+from comitia.sim.host import Host, SnapshotMessage
 from comitia.sim.log_invariants import Violation
 from comitia.sim.rng import Rng, threshold
-from comitia.sim.run import Settings, build, corrupt
+from comitia.sim.run import Settings, build, make_byzantine
 from comitia.sim.simulation import Simulation
 from comitia.sim.tracing import TracingCluster
 from comitia.sim.workload import Op
@@ -92,7 +92,7 @@ class ManualSimulation(TracingCluster, Simulation):
         self.client_rng = CopyableRng(self.seed, "clients")
         self.node_rng = CopyableRng(self.seed, "nodes")
         self.injector.rng = CopyableRng(self.seed, "chaos")
-        self.laws = False
+        self.checks_contract = False
         self.starts = [0]
         """For each moment, the number of its first trace event."""
         self.broken: Violation | None = None
@@ -118,32 +118,34 @@ class ManualSimulation(TracingCluster, Simulation):
 
     def copy(self) -> Self:
         """Return a copy of the run that continues independently."""
-        shared = [self.make, self.workload, self.codec, self.plan, self.broken]
-        shared += [part for host in self.hosts.values() for part in (host.restore, host.values)]
+        shared = [self.make_node, self.workload, self.codec, self.plan, self.broken]
+        shared += [
+            part for host in self.hosts.values() for part in (host.stable_codec, host.read_stable)
+        ]
         memo: dict[int, Any] = {id(part): part for part in shared}
-        memo[id(self.told)] = list(self.told)
+        memo[id(self.trace)] = list(self.trace)
         memo[id(self.starts)] = list(self.starts)
         return deepcopy(self, memo)
 
     # Events that happen by themselves.
 
-    def keep_pace(self, unit: int) -> None:
-        super().keep_pace(unit)
-        self.delay, self.delay_tail = self.least, self.jitter
+    def set_time_unit(self, unit: int) -> None:
+        super().set_time_unit(unit)
+        self.min_delay, self.mean_extra_delay = self.least, self.jitter
 
     def open(self) -> None:
         """Start all nodes of the simulated cluster, which is step 0 of the run."""
-        self.delay, self.delay_tail = self.least, self.jitter
+        self.min_delay, self.mean_extra_delay = self.least, self.jitter
         self.guard(self.begin)
-        for id in sorted(self.liars):
+        for id in sorted(self.byzantine_ids):
             self.record("note", id, what="liar", text="lies")
 
     def advance(self) -> bool:
         """Advance the simulation by one step; return False if no further event can happen."""
         while not self.over and (event := self._next()) is not None:
-            before = len(self.told)
+            before = len(self.trace)
             self._execute(event)
-            if len(self.told) > before:
+            if len(self.trace) > before:
                 self.starts.append(before)
                 return True
         return False
@@ -160,7 +162,7 @@ class ManualSimulation(TracingCluster, Simulation):
         host = event[3]
         if event[0] >= FOREVER:  # the sync of a stalled disk
             return True
-        return host is not None and host.node is not None and self.stopped[host.id] > self.time
+        return host is not None and host.node is not None and self.paused_until[host.id] > self.time
 
     def _execute(self, event: tuple[Any, ...]) -> None:
         self.heap.remove(event)
@@ -168,7 +170,7 @@ class ManualSimulation(TracingCluster, Simulation):
         self.arriving = self.sends.pop(event[1], None)
         # An event that was held back, or that the user skipped, happens now and not in the past.
         late = (max(event[0], self.time), *event[1:])
-        self.guard(lambda: self.take(late))
+        self.guard(lambda: self.handle_event(late))
         self.arriving = None
 
     def guard(self, act: Callable[[], object]) -> None:
@@ -183,45 +185,48 @@ class ManualSimulation(TracingCluster, Simulation):
             raise
         except USER_ERRORS as error:
             node = None
-            if self.step is not None and (node := self.told[self.step].node) is not None:
-                started = self.told[self.step].kind == "start"
-                self._end(self.hosts[node], {} if started else self.was)
-            violation = self.name(error)
+            if (
+                self.step_index is not None
+                and (node := self.trace[self.step_index].node) is not None
+            ):
+                started = self.trace[self.step_index].kind == "start"
+                self._end_step(self.hosts[node], {} if started else self.attributes_before)
+            violation = self.violation_from(error)
             self.broken, self.over = self.broken or violation, True
             self.record("violation", node, text=str(violation))
         if self.broken is None and (noted := noted_violation(self.monitor, self.log_checker)):
             self.broken = noted
             self.record("violation", text=str(noted))
 
-    def draw(self, host: Host, options: Sequence[Any]) -> int:
+    def choose_index(self, host: Host, options: Sequence[Any]) -> int:
         texts = [choice_text(plain(option)) for option in options] if self.scripted else []
         if not texts or (wanted := self.scripted.pop(0)) not in texts:
-            return super().draw(host, options)
+            return super().choose_index(host, options)
         index = texts.index(wanted)
         self.record("choose", host.id, what=plain(options[index]), text=f"of {len(texts)} options")
         return index
 
     # Tracing.
 
-    def _sent_at(self, src: NodeId, to: NodeId, message: Any) -> int | None:
+    def _send_event_index(self, src: NodeId, to: NodeId, message: Any) -> int | None:
         return self.arriving
 
-    def post(self, src: NodeId, to: NodeId, message: Any, kind: int = MESSAGE) -> None:
-        Simulation.post(self, src, to, message, kind)
+    def send(self, src: NodeId, to: NodeId, message: Any, kind: int = MESSAGE) -> None:
+        Simulation.send(self, src, to, message, kind)
 
     def transmit(self, src: NodeId, to: NodeId, message: Any, kind: int) -> None:
         sent = self.record("send", src, peer=to, what=_body(message))
-        before = self.number
+        before = self.event_number
         super().transmit(src, to, message, kind)
-        for number in range(before + 1, self.number + 1):
+        for number in range(before + 1, self.event_number + 1):
             self.sends[number] = sent.i
-        if (src, to) in self.degraded and self.number > before:
+        if (src, to) in self.degraded and self.event_number > before:
             self._apply_link_fault(src, to, before, sent.i)
-        if before == self.number:
+        if before == self.event_number:
             self.record("drop", to, peer=src, what=_body(message), cause=sent.i)
 
-    def lost(self, kind: int, host: Host, event: tuple[Any, ...]) -> None:
-        super().lost(kind, host, event)
+    def discard_event(self, kind: int, host: Host, event: tuple[Any, ...]) -> None:
+        super().discard_event(kind, host, event)
         if kind in NETWORK_EVENTS:
             src, message = event[4], event[5]
             text = "nobody is there"
@@ -229,18 +234,18 @@ class ManualSimulation(TracingCluster, Simulation):
                 "drop", host.id, peer=src, what=_body(message), cause=self.arriving, text=text
             )
 
-    def take_forwarded(self, host: Host, op: Op) -> None:
-        self.step = self.record("recv", host.id, what=_body(op), cause=self.arriving).i
-        super().take_forwarded(host, op)
+    def propose_forwarded(self, host: Host, op: Op) -> None:
+        self.step_index = self.record("recv", host.id, what=_body(op), cause=self.arriving).i
+        super().propose_forwarded(host, op)
 
     # Clients: each performs one operation, which the user starts.
 
-    def completed(self, op: Op) -> None:
-        self.by_process.pop(op.client).attempt += 1
+    def on_completed(self, op: Op) -> None:
+        self.clients_by_id.pop(op.client).wakeup_number += 1
 
     def give_up(self, client: SimulatedClient, op: Op) -> None:
-        self.end(op, "info")
-        del self.by_process[client.process]
+        self.end_operation(op, "info")
+        del self.clients_by_id[client.id]
 
     def start_operation(self, host: Host, f: str, key: str, protocol: Protocol) -> None:
         """Start a simulated client that performs `f`, such as "read" or "write", on `key`.
@@ -249,24 +254,24 @@ class ManualSimulation(TracingCluster, Simulation):
         """
         client = SimulatedClient(len(self.clients) + 1)
         self.clients.append(client)
-        self.by_process[client.process] = client
+        self.clients_by_id[client.id] = client
         self.written += f == "write"
         value = self.written if f == "write" else None
         data = b"" if value is None else b"%s=%d" % (key.encode(), value)
-        op = Op(client.process, 1, f, key, value, data)
+        op = Op(client.id, 1, f, key, value, data)
         if (ask := protocol.make_request) is not None:
             data = b"" if value is None else b"%d" % value
             request = partial(_request, ask, f, key, data)
-            op = replace(op, value=data or None, data=data, ask=request)
-        client.op, client.tries, client.attempt, client.refused = op, 1, 1, False
+            op = replace(op, value=data or None, data=data, make_request=request)
+        client.op, client.tries, client.wakeup_number, client.refused = op, 1, 1, False
         self.invoke(op)
-        self.step = len(self.told) - 1
-        self.at(CLIENT_TIMEOUT, CLIENT, None, client, client.attempt)
-        if host.node is not None and self.stopped[host.id] <= self.time:
+        self.step_index = len(self.trace) - 1
+        self.schedule(CLIENT_TIMEOUT, CLIENT, None, client, client.wakeup_number)
+        if host.node is not None and self.paused_until[host.id] <= self.time:
             self.attempt(op, host)
         else:
             client.refused = True
-        self.step = None
+        self.step_index = None
 
     # The enabled events, and the user's choice among them.
 
@@ -289,8 +294,8 @@ class ManualSimulation(TracingCluster, Simulation):
             return EnabledEvent("fire", host.id, max(b[0], self.time), a)
         if kind == SYNC and a == host.incarnation:
             return EnabledEvent("sync", host.id, due, "")
-        if kind == CLIENT and b == a.attempt:
-            return EnabledEvent("client", None, due, f"client {a.process}")
+        if kind == CLIENT and b == a.wakeup_number:
+            return EnabledEvent("client", None, due, f"client {a.id}")
         return None
 
     def find_in_flight(self, message: int) -> tuple[Any, ...]:
@@ -362,7 +367,7 @@ class ManualSimulation(TracingCluster, Simulation):
         sent = self.sends.pop(event[1], None)
         src, message = event[4], event[5]
         if event[2] == SNAPSHOT:
-            self.streaming.discard((src, event[3].id))
+            self.snapshot_transfers.discard((src, event[3].id))
         self.record("drop", event[3].id, peer=src, what=_body(message), cause=sent, text=text)
 
     def repeat(self, message: int) -> None:
@@ -371,8 +376,8 @@ class ManualSimulation(TracingCluster, Simulation):
         `message` is the number of the trace event that sent it.
         """
         event = self.find_in_flight(message)
-        self.at(event[0] - self.time + self.least, *event[2:])
-        self.sends[self.number] = message
+        self.schedule(event[0] - self.time + self.least, *event[2:])
+        self.sends[self.event_number] = message
         self.record("dup", event[3].id, peer=event[4], what=_body(event[5]), cause=message)
 
     def delay_message(self, message: int, by: int) -> None:
@@ -389,9 +394,9 @@ class ManualSimulation(TracingCluster, Simulation):
 
     def pause(self, host: Host, stop: bool) -> None:
         """Pause the process of `host` if `stop` is true, otherwise resume it."""
-        if (self.stopped[host.id] > self.time) == stop:
+        if (self.paused_until[host.id] > self.time) == stop:
             raise ImpossibleAction(f"n{host.id} is paused" if stop else f"n{host.id} is not paused")
-        self.stopped[host.id] = FOREVER if stop else 0
+        self.paused_until[host.id] = FOREVER if stop else 0
         self.record("pause", host.id, what=stop, text="" if stop else "it goes on")
 
     def stall(self, host: Host, stop: bool) -> None:
@@ -411,12 +416,12 @@ class ManualSimulation(TracingCluster, Simulation):
 
     def make_byzantine(self, host: Host, lies: ByzantineFaults) -> None:
         """Restart `host` as a Byzantine (malicious) node, keeping the contents of its disk."""
-        if host.id in self.liars:
+        if host.id in self.byzantine_ids:
             raise ImpossibleAction(f"n{host.id} lies already")
         if host.node is not None:
-            self.crash(host, len(host.pending))
-        corrupt(self, lies, host.id)
-        self.stopped[host.id] = 0
+            self.crash(host, len(host.pending_writes))
+        make_byzantine(self, lies, host.id)
+        self.paused_until[host.id] = 0
         self.guard(lambda: self.start(host))
         self.record("note", host.id, what="liar", text="lies")
 
@@ -424,7 +429,7 @@ class ManualSimulation(TracingCluster, Simulation):
 
     def cut(self, links: Sequence[tuple[NodeId, NodeId]]) -> None:
         """Cut these links, and drop the messages in flight on them."""
-        self.injector.pairs |= set(links)
+        self.injector.partitioned_links |= set(links)
         self._link("partition")
         for event in list(self.heap):
             if event[2] in NETWORK_EVENTS and (event[4], event[3].id) in links:
@@ -451,19 +456,19 @@ class ManualSimulation(TracingCluster, Simulation):
             if how == "slow":
                 self._move(event, event[0] + SLOW_LINK_DELAY)
             elif how == "double":
-                self.at(event[0] - self.time + self.least, *event[2:])
-                self.sends[self.number] = sent
+                self.schedule(event[0] - self.time + self.least, *event[2:])
+                self.sends[self.event_number] = sent
             elif self.carried[src, to] % 2 == 0:
                 self._remove(event, "the link loses every other message")
 
     def heal_links(self, links: Sequence[tuple[NodeId, NodeId]]) -> None:
         """Restore these cut links, or all of them if `links` is empty."""
-        self.injector.pairs -= set(links) if links else self.injector.pairs
+        self.injector.partitioned_links -= set(links) if links else self.injector.partitioned_links
         self._link("heal")
 
     def _link(self, kind: str) -> None:
-        self.injector.link()
-        cut = sorted(self.injector.pairs)
+        self.injector.update_links()
+        cut = sorted(self.injector.partitioned_links)
         text = ", ".join(f"n{src} to n{to}" for src, to in cut) or "every link works"
         self.record(kind, None, what=cut, text=text)
 
@@ -491,13 +496,13 @@ def _body(message: Any) -> Any:
     if isinstance(message, Op):
         value = {} if message.value is None else {"value": plain(message.value)}
         return {"type": "Forward", "f": message.f, "key": message.key, **value}
-    return plain(message.message if isinstance(message, Received) else message)
+    return plain(message.message if isinstance(message, SnapshotMessage) else message)
 
 
 def _name(message: Any) -> str:
     if isinstance(message, Op):
         return "Forward"
-    return type(message.message if isinstance(message, Received) else message).__name__
+    return type(message.message if isinstance(message, SnapshotMessage) else message).__name__
 
 
 def start_simulation(
@@ -520,7 +525,7 @@ def start_simulation(
     run.plan = replace(run.plan, loss=threshold(loss, 100))
     run.scripted = list(choices)
     if lenient:
-        run.monitor = LenientMonitor([*run.monitor.invariants, *run.monitor.late])
+        run.monitor = LenientMonitor([*run.monitor.invariants, *run.monitor.durable_invariants])
         run.log_checker = LenientLogChecker(run.log_checker.has_clients)
     run.open()
     return run

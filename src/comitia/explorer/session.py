@@ -122,7 +122,7 @@ class Session:
             for edit in self.scenario.edits.items():
                 publish_source(*edit)
             for mutant in self._edits:
-                patches.enter_context(mutant.at_work())
+                patches.enter_context(mutant.patched())
             yield
 
     def _check_scenario(self) -> list[Node]:
@@ -222,7 +222,7 @@ def act(run: ManualSimulation, protocol: Protocol, action: Action) -> None:
     """
     if run.over:
         raise ImpossibleAction("an invariant is violated: go back to a moment before that")
-    before, does = len(run.told), ACTIONS[action.verb]
+    before, does = len(run.trace), ACTIONS[action.verb]
     text = " ".join((action.verb, *action.arguments))
     try:
         inspect.signature(does).bind(run, protocol, *action.arguments)
@@ -271,7 +271,7 @@ def _links(run: ManualSimulation, sides: tuple[str, ...]) -> list[tuple[NodeId, 
 
 def _crash(run: ManualSimulation, protocol: Protocol, node: str) -> None:
     host = _up(run, node)
-    run.crash(host, len(host.pending))
+    run.crash(host, len(host.pending_writes))
 
 
 def _lose(run: ManualSimulation, protocol: Protocol, node: str) -> None:
@@ -282,7 +282,7 @@ def _start(run: ManualSimulation, protocol: Protocol, node: str) -> None:
     host = _host(run, node)
     if host.node is not None:
         raise ImpossibleAction(f"n{host.id} is up")
-    run.stopped[host.id] = 0
+    run.paused_until[host.id] = 0
     run.guard(lambda: run.start(host))
 
 
@@ -307,7 +307,7 @@ def _sync(run: ManualSimulation, protocol: Protocol, node: str) -> None:
 
 
 def _clock(run: ManualSimulation, protocol: Protocol, node: str, ms: str) -> None:
-    run.injector.jump(_up(run, node), _integer(ms) * 1000)
+    run.injector.shift_clock(_up(run, node), _integer(ms) * 1000)
 
 
 def _lie(run: ManualSimulation, protocol: Protocol, node: str) -> None:

@@ -49,7 +49,7 @@ class Scene:
         timers: list[list[tuple[int | None, str, int]]] = []
 
         def observe() -> None:
-            for event in run.told[run.starts[-1] :]:
+            for event in run.trace[run.starts[-1] :]:
                 state.take(event)
             timers.append([(c.node, c.what, c.due) for c in run.choices() if c.kind == "fire"])
 
@@ -79,7 +79,7 @@ class Scene:
             "scenario": self.scenario,
             "look": plain(session.protocol.appearance),
             "actions": list(map(str, done)),
-            "events": run.told,
+            "events": run.trace,
             "starts": run.starts,
             "timers": timers,
             "screens": screens,

@@ -15,7 +15,7 @@ from comitia.explorer.manual_simulation import NETWORK_EVENTS, ManualSimulation,
 from comitia.explorer.session import Action, Scenario, Session, act
 from comitia.history.trace import Header, TraceEvent, plain
 from comitia.kernel import Protocol
-from comitia.sim.host import Received
+from comitia.sim.host import SnapshotMessage
 
 
 def follow(
@@ -66,7 +66,7 @@ def _replay(session: Session, events: Sequence[TraceEvent]) -> tuple[list[Action
             break
     recorded = [event.text.partition(":")[0] for event in events if event.kind == "violation"]
     if recorded or run.broken:  # older traces lack the views after the violating step
-        return done, run.broken is not None and [run.broken.promise] == recorded
+        return done, run.broken is not None and [run.broken.invariant] == recorded
     return done, all(_same_view(run, id, view) for id, view in views.items())
 
 
@@ -108,7 +108,9 @@ def _sent(run: ManualSimulation, event: TraceEvent) -> int | None:
     found, wanted = [], _fields(event.what)
     for number, kind, host, src, message in (entry[1:6] for entry in run.heap):
         if kind in NETWORK_EVENTS and host.id == event.node and src == event.peer:
-            body = _fields(plain(message.message if isinstance(message, Received) else message))
+            body = _fields(
+                plain(message.message if isinstance(message, SnapshotMessage) else message)
+            )
             if body["type"] == wanted["type"] and number in run.sends:
                 alike = sum(body.get(name) == value for name, value in wanted.items())
                 found.append((-alike, number))

@@ -31,10 +31,10 @@ class LinkControl(Protocol):
     from a `FaultInjector`: to update the links and to stop a host.
     """
 
-    pairs: set[tuple[NodeId, NodeId]]
-    wires: dict[NodeId, int]
+    partitioned_links: set[tuple[NodeId, NodeId]]
+    wire_versions: dict[NodeId, int]
 
-    def link(self) -> None: ...
+    def update_links(self) -> None: ...
     def stop(self, host: Host) -> None: ...
 
 
@@ -47,16 +47,18 @@ class AdmissionEnvironment(Protocol):
     time: int
     faults_on: bool
     hosts: dict[NodeId, Host]
-    stopped: dict[NodeId, int]
+    paused_until: dict[NodeId, int]
     disk_replaced: set[NodeId]
     view: Callable[[Any], View]
 
     @property
     def injector(self) -> LinkControl: ...
     def start(self, host: Host) -> None: ...
-    def let_in(self, host: Host, peer: NodeId) -> None: ...
+    def link_admitted(self, host: Host, peer: NodeId) -> None: ...
     def note(self, kind: str, host: NodeId, text: str) -> None: ...
-    def later(self, mean: int, call: Callable[[Any], None], argument: Any, rng: Rng) -> None: ...
+    def call_later(
+        self, mean_delay: int, callback: Callable[[Any], None], argument: Any, rng: Rng
+    ) -> None: ...
 
 
 class SimulatedAdmission:
@@ -65,7 +67,7 @@ class SimulatedAdmission:
     def __init__(self, sim: AdmissionEnvironment, initial_members: Iterable[NodeId]) -> None:
         self.sim, self.initial_members = sim, tuple(initial_members)
         self.rng = Rng(sim.seed, "meetings")
-        self.drawn = self.rounds = 0
+        self.last_id = self.rounds = 0
         self.identities = {id: self.new_identity(id) for id in sim.hosts}
         """The identity that is stored on each host's disk."""
         self.running: dict[NodeId, Admission] = {}
@@ -74,8 +76,8 @@ class SimulatedAdmission:
 
     def new_identity(self, id: NodeId) -> DiskIdentity:
         """Return a fresh identity for an empty disk of host `id`."""
-        self.drawn += 1
-        return DiskIdentity(b"disk %d of n%d" % (self.drawn, id))
+        self.last_id += 1
+        return DiskIdentity(b"disk %d of n%d" % (self.last_id, id))
 
     def bootstrap(self) -> None:
         """Bootstrap the cluster: all hosts shake hands before anything else happens."""
@@ -94,85 +96,90 @@ class SimulatedAdmission:
         Return whether the host's node may start now.  It may not if the check of its own disk
         fails, or if it must wait for the cluster's bootstrap.
         """
-        self.ended(host)  # a process that still waits for the bootstrap may be restarted too
+        # A process that still waits for the bootstrap may be restarted too.
+        self.process_ended(host)
         id = host.id
         initial_members = self.initial_members if id in self.initial_members else ()
         admission = Admission(id, "sim", self.identities[id], initial_members)
-        self.drawn += 1  # later processes have greater ids
-        if admission.start(host.mark, self.drawn.to_bytes(8, "big")) is not None:
+        self.last_id += 1  # later processes have greater ids
+        if admission.start(host.durable_writes, self.last_id.to_bytes(8, "big")) is not None:
             return False
         self.running[id] = admission
-        self.save(id)
+        self.save_identity(id)
         return not admission.founding
 
-    def ended(self, host: Host) -> None:
+    def process_ended(self, host: Host) -> None:
         """Close the links of `host`, whose process has ended.
 
         Each connected peer then saves to its disk what it knows about the other hosts.
         """
         if self.running.pop(host.id, None) is not None:
             for id in self.running:
-                if (host.id, id) not in self.unadmitted and self.awake(id):
-                    self.save(id)
+                if (host.id, id) not in self.unadmitted and self.is_responsive(id):
+                    self.save_identity(id)
             for id in self.sim.hosts:
                 if id != host.id:
                     self.unadmitted |= {(id, host.id), (host.id, id)}
-            self.sim.injector.link()
+            self.sim.injector.update_links()
 
-    def save(self, id: NodeId) -> None:
+    def save_identity(self, id: NodeId) -> None:
         """Write the identity record of host `id` to its simulated disk.  The record identifies that
         disk, and includes what the host knows about its peers' disks.
         """
         self.identities[id] = self.running[id].identity
 
-    def awake(self, id: NodeId) -> bool:
+    def is_responsive(self, id: NodeId) -> bool:
         """Return whether the process of `id` runs and is not paused."""
-        return id in self.running and self.sim.stopped[id] <= self.sim.time
+        return id in self.running and self.sim.paused_until[id] <= self.sim.time
 
-    def round(self, _: None = None) -> None:
+    def run_round(self, _: None = None) -> None:
         """Run the periodic work of all hosts: retry missing handshakes and, every few rounds, send
         progress reports and save the identities to disk."""
         self.rounds += 1
         for src, to in sorted(self.unadmitted):
-            if self.awake(src) and self.awake(to) and self.reaches(src, to):
+            if self.is_responsive(src) and self.is_responsive(to) and self.can_connect(src, to):
                 self.handshake(src, to)
         for id in sorted(self.running):
-            if self.rounds % REPORT_EVERY == 0 and self.awake(id):
+            if self.rounds % REPORT_EVERY == 0 and self.is_responsive(id):
                 self.send_progress(id)
-            if self.rounds % (REPORT_EVERY * SAVE_EVERY) == 0 and self.awake(id):
-                self.save(id)
+            if self.rounds % (REPORT_EVERY * SAVE_EVERY) == 0 and self.is_responsive(id):
+                self.save_identity(id)
         for id, admission in sorted(self.running.items()):
             if self.sim.hosts[id].node is None and not admission.founding:
                 self.sim.start(self.sim.hosts[id])  # it was waiting for the bootstrap
         # The rounds stop once the faults are over and all running hosts have shaken hands.
         if self.sim.faults_on or any({*pair} <= self.running.keys() for pair in self.unadmitted):
-            self.sim.later(DIAL_INTERVAL, self.round, None, self.rng)
+            self.sim.call_later(DIAL_INTERVAL, self.run_round, None, self.rng)
 
-    def reaches(self, src: NodeId, to: NodeId) -> bool:
+    def can_connect(self, src: NodeId, to: NodeId) -> bool:
         """Return whether hosts `src` and `to` can exchange a handshake: the network between them
         works in both directions, and both use the same wire format.
         """
-        cut, wires = self.sim.injector.pairs, self.sim.injector.wires
-        return (src, to) not in cut and (to, src) not in cut and wires[src] == wires[to]
+        partitioned, versions = self.sim.injector.partitioned_links, self.sim.injector.wire_versions
+        return (
+            (src, to) not in partitioned
+            and (to, src) not in partitioned
+            and versions[src] == versions[to]
+        )
 
     def handshake(self, src: NodeId, to: NodeId) -> None:
         """Simulate a handshake in which host `src` connects to host `to`.  The link opens if each
         host accepts the disk identity that the other presents.
         """
         if self.accepts(to, src, self.introduction_of(src)) and self.accepts(
-            src, to, self.introduction_of(to), True
+            src, to, self.introduction_of(to), dialled=True
         ):
             self.unadmitted.discard((src, to))
-            self.sim.injector.link()
+            self.sim.injector.update_links()
             if src in self.sim.disk_replaced:
-                self.sim.let_in(self.sim.hosts[src], to)
+                self.sim.link_admitted(self.sim.hosts[src], to)
 
     def introduction_of(self, id: NodeId) -> Introduction:
         """Return the handshake message with which host `id` would now identify its disk to a
         peer.
         """
         host, admission = self.sim.hosts[id], self.running[id]
-        admission.mark = host.mark
+        admission.mark = host.durable_writes
         if host.node is not None:
             view = self.sim.view(host.node)
             admission.members = frozenset((*view.voters, *view.learners))
@@ -186,7 +193,7 @@ class SimulatedAdmission:
         for to in sorted(self.running):
             if to != src and (src, to) not in self.unadmitted:
                 report = src, to, self.running[src], self.running[to], intro
-                self.sim.later(20, self.receive_progress, report, self.rng)
+                self.sim.call_later(20, self.receive_progress, report, self.rng)
 
     def receive_progress(
         self, report: tuple[NodeId, NodeId, Admission, Admission, Introduction]
@@ -195,12 +202,12 @@ class SimulatedAdmission:
         report is dropped if the connection between the two has closed since it was sent.
         """
         src, to, sender, receiver, intro = report
-        same = self.running.get(src) is sender and self.running.get(to) is receiver
-        if not same or (src, to) in self.unadmitted or not self.reaches(src, to):
+        same_processes = self.running.get(src) is sender and self.running.get(to) is receiver
+        if not same_processes or (src, to) in self.unadmitted or not self.can_connect(src, to):
             return
-        if self.awake(to) and not self.accepts(to, src, intro):
+        if self.is_responsive(to) and not self.accepts(to, src, intro):
             self.unadmitted |= {(src, to), (to, src)}
-            self.sim.injector.link()
+            self.sim.injector.update_links()
 
     def accepts(self, id: NodeId, peer: NodeId, intro: Introduction, dialled: bool = False) -> bool:
         """Return whether host `id` accepts `intro`, the handshake message in which `peer`
@@ -217,21 +224,21 @@ class SimulatedAdmission:
             before = without_marks(admission.identity)
             admission.met(peer, intro, dialled)
             if without_marks(admission.identity) != before:
-                self.save(id)
+                self.save_identity(id)
             return True
         if refusal.outdated == id:
             admission.outdated(intro)
-            self.save(id)
+            self.save_identity(id)
             self.sim.note("note", id, refusal.reason)
             self.sim.injector.stop(self.sim.hosts[id])
         return False
 
     # Queries for the fault injector.
 
-    def knows(self, id: NodeId, of: NodeId, disk: bytes) -> Disk | None:
-        """Return the record that host `id` has saved about the disk of its peer `of`.
+    def recorded_disk(self, id: NodeId, peer: NodeId, disk: bytes) -> Disk | None:
+        """Return the record that host `id` has saved about the disk of its `peer`.
 
         Returns None if it has no such record, or if the recorded disk's ID is not `disk`.
         """
-        found = dict(self.identities[id].known).get(of)
-        return found if found is not None and found.id == disk else None
+        record = dict(self.identities[id].known).get(peer)
+        return record if record is not None and record.id == disk else None

@@ -8,13 +8,13 @@ from comitia.sim.workload import Op
 class SimulatedClient:
     """A client with at most one operation in flight, which it retries until it is answered."""
 
-    __slots__ = ("attempt", "op", "process", "refused", "seq", "served", "tries")
+    __slots__ = ("id", "op", "refused", "seq", "served_after_healing", "tries", "wakeup_number")
 
     def __init__(self, process: int) -> None:
-        self.process = process
-        self.seq = self.attempt = self.tries = 0
+        self.id = process
+        self.seq = self.wakeup_number = self.tries = 0
         self.op: Op | None = None
         self.refused = True
         """Whether the last attempt certainly had no effect, or there was none."""
-        self.served = False
+        self.served_after_healing = False
         """Whether this client was served after everything healed."""

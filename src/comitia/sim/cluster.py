@@ -3,8 +3,8 @@
 `Simulation` draws their times from a seed; `Replay` reads them from a recording.  A node handles
 one input in a *step*, and a *turn* is a batch of steps that share one write to disk.  This module
 implements the two durability rules of the node contract: the messages and answers of a turn wait
-until its state is on disk (`finish`, `sync`) unless they are early, and a crash (`crash`) keeps a
-prefix of the writes in flight.
+until its state is on disk (`finish_step`, `sync`) unless they are early, and a crash (`crash`)
+keeps a prefix of the writes in flight.
 """
 
 from __future__ import annotations
@@ -38,22 +38,23 @@ from comitia.sim.host import (
     DELIVER_EARLY,
     EXECUTE_TENTATIVELY,
     INSTALL,
-    KEEP,
     REFUSE,
     ROLL_BACK,
     SEND,
     SEND_SNAPSHOT,
     STEP,
+    TAKE_SNAPSHOT,
+    TRUE_CLOCK_RATE,
     Host,
     Outputs,
-    Received,
+    SnapshotMessage,
     take_early,
 )
 from comitia.sim.invariants import InvariantMonitor
 from comitia.sim.log_invariants import LogChecker, Violation
 from comitia.sim.workload import Op, Workload
 
-Make = Callable[[NodeId, Mapping[str, Any]], Node]
+NodeFactory = Callable[[NodeId, Mapping[str, Any]], Node]
 """A factory of nodes; it takes an ID and options that override those of the cluster."""
 
 
@@ -72,28 +73,31 @@ class Cluster:
     def __init__(
         self,
         ids: Sequence[NodeId],
-        make: Make,
+        make_node: NodeFactory,
         invariants: Sequence[Invariant],
         workload: Workload,
-        laws: bool = False,
-        liars: frozenset[NodeId] = frozenset(),
+        checks_contract: bool = False,
+        byzantine_ids: frozenset[NodeId] = frozenset(),
     ) -> None:
-        """`make` is a factory for nodes.  If `laws` is true, every step is checked for values that
-        the node has mutated in place.
+        """`make_node` is a factory for nodes.  If `checks_contract` is true, every step is checked
+        for values that the node has mutated in place.
 
-        `liars` are the IDs of the Byzantine nodes, which the invariants do not cover.
+        `byzantine_ids` are the IDs of the Byzantine nodes, which the invariants do not cover.
         """
         self.time = 0
         """The true virtual time in microseconds; the clocks of hosts may deviate from it."""
-        self.make, self.workload, self.laws, self.liars = make, workload, laws, liars
-        self.log_checker = LogChecker(has_clients=not workload.alone)
-        self.votes: dict[tuple[bytes, Slot, bytes], set[NodeId]] = {}
+        self.make_node = make_node
+        self.workload = workload
+        self.checks_contract = checks_contract
+        self.byzantine_ids = byzantine_ids
+        self.log_checker = LogChecker(has_clients=not workload.without_log)
+        self.tentative_replies: dict[tuple[bytes, Slot, bytes], set[NodeId]] = {}
         """By (value, slot, vote): the nodes that have sent the client this tentative result."""
         self.hosts = {id: Host(self, id, workload.machine()) for id in ids}
         self.nodes: dict[NodeId, Node] = {}
         """The honest nodes that are up."""
         self.monitor = InvariantMonitor(invariants)
-        self.tokens = 0
+        self.last_token = 0
         """The counter from which requests get their tokens.
 
         Operators' requests use negative tokens, as in real hosts, so that the replay of a shrunk
@@ -111,7 +115,7 @@ class Cluster:
 
     # A subclass provides these.
 
-    def post(self, src: NodeId, to: NodeId, message: Message) -> None:
+    def send(self, src: NodeId, to: NodeId, message: Message) -> None:
         """Send `message` over the simulated network."""
         raise NotImplementedError
 
@@ -119,27 +123,27 @@ class Cluster:
         """Pass a client's operation on from host `src` to the leader's host."""
         raise NotImplementedError
 
-    def arm(self, host: Host, timer: Timer, after: tuple[int, int]) -> None:
+    def set_timer(self, host: Host, timer: Timer, after: tuple[int, int]) -> None:
         """Set `timer` for the node on `host`; `after` is the range of possible delays."""
         raise NotImplementedError
 
-    def disarm(self, host: Host, timer: Timer) -> None:
+    def cancel_timer(self, host: Host, timer: Timer) -> None:
         """Cancel a timer of a node."""
         host.timers.pop(timer, None)
 
-    def draw(self, host: Host, options: Sequence[Any]) -> int:
+    def choose_index(self, host: Host, options: Sequence[Any]) -> int:
         """Make a random choice among `options` for the node on `host`; return the chosen index."""
         raise NotImplementedError
 
-    def wrote(self, host: Host) -> None:
-        """Hook for subclasses: `host` has queued a disk write in `host.pending`.  The subclass
-        makes it durable now, or schedules that for later.
+    def on_write_queued(self, host: Host) -> None:
+        """Hook for subclasses: `host` has queued a disk write in `host.pending_writes`.  The
+        subclass makes it durable now, or schedules that for later.
         """
         raise NotImplementedError
 
     def clock(self, host: Host) -> Micros:
         """Return the time that the clock of `host` shows."""
-        return (self.time * host.rate >> 10) + host.offset
+        return self.time * host.clock_rate // TRUE_CLOCK_RATE + host.clock_offset
 
     def note(self, kind: str, host: NodeId, text: str) -> None:
         """Record an event outside the nodes, such as a partition, for the trace."""
@@ -151,7 +155,7 @@ class Cluster:
         If `refused`, the attempt had no effect; otherwise it was interrupted, and may have had one.
         """
 
-    def completed(self, op: Op) -> None:
+    def on_completed(self, op: Op) -> None:
         """Hook for subclasses: called when the client has received the result of its operation
         `op`.
         """
@@ -162,113 +166,118 @@ class Cluster:
         """Deliver `message` from `src` to the node of `host`."""
         assert host.node is not None
         host.node.on_message(src, message, host)
-        self.finish(host)
+        self.finish_step(host)
 
-    def receive_snapshot(self, host: Host, src: NodeId, received: Received) -> None:
+    def receive_snapshot(self, host: Host, src: NodeId, snapshot: SnapshotMessage) -> None:
         """Store on `host` the snapshot that has arrived from `src`, and deliver the accompanying
         protocol message to the host's node.
         """
         assert host.node is not None
-        before = host.snapshots.get(received.slot)
-        host.snapshots[received.slot] = received.state
-        host.receiving, host.installs = received.slot, False
-        host.node.on_snapshot(src, received.message, digest_of(host, received.state), host)
-        host.receiving = None
-        if not host.installs and before is not None:
-            host.snapshots[received.slot] = before  # a peer's snapshot may be forged
-        self.finish(host)
+        own_snapshot = host.snapshots.get(snapshot.slot)
+        host.snapshots[snapshot.slot] = snapshot.state
+        host.incoming_snapshot_slot, host.snapshot_accepted = snapshot.slot, False
+        host.node.on_snapshot(src, snapshot.message, digest_of(host, snapshot.state), host)
+        host.incoming_snapshot_slot = None
+        if not host.snapshot_accepted and own_snapshot is not None:
+            host.snapshots[snapshot.slot] = own_snapshot  # a peer's snapshot may be forged
+        self.finish_step(host)
 
     def fire(self, host: Host, timer: Timer) -> None:
         """Fire `timer` at the node of `host`."""
         assert host.node is not None
         host.timers.pop(timer, None)
         host.node.on_timer(timer, host)
-        self.finish(host)
+        self.finish_step(host)
 
     def request(self, host: Host, request: Request) -> None:
         """Pass `request` to the node of `host`."""
         assert host.node is not None
         self.monitor.notify("on_request", host.id, request)
         if isinstance(request, Propose):
-            self.log_checker.handed(request.value, 1_000_000 if host.id in self.liars else 1)
+            # A Byzantine node may repeat it.
+            copies = 1_000_000 if host.id in self.byzantine_ids else 1
+            self.log_checker.add_proposal(request.value, copies)
         host.node.on_request(request, host)
-        self.finish(host)
+        self.finish_step(host)
 
-    def save(self, host: Host) -> None:
+    def save_snapshot(self, host: Host) -> None:
         """Begin to write a snapshot of the state machine of `host`."""
-        host.saving = host.applied, host.machine.save()
+        host.pending_snapshot = host.applied, host.machine.save()
 
-    def keep(self, host: Host) -> None:
+    def snapshot_requested(self, host: Host) -> None:
         """Begin a snapshot of the state machine on `host`, as its node has requested.  Do nothing
         if the host is already writing a snapshot.
         """
-        assert not host.ahead, "a snapshot of what is not decided"
-        if host.saving is None:
-            host.saving = host.applied, host.machine.save()
+        assert not host.tentative, "a snapshot of what is not decided"
+        if host.pending_snapshot is None:
+            host.pending_snapshot = host.applied, host.machine.save()
 
-    def saved(self, host: Host) -> None:
+    def snapshot_saved(self, host: Host) -> None:
         """Finish writing the snapshot that `host` began earlier, and notify the host's node that it
         may compact its log.
         """
-        assert host.saving is not None
-        (slot, state), host.saving = host.saving, None
-        if slot > host.newest:
+        assert host.pending_snapshot is not None
+        (slot, state), host.pending_snapshot = host.pending_snapshot, None
+        if slot > host.snapshot_slot:
             host.snapshots[slot] = state
-            host.newest = slot
+            host.snapshot_slot = slot
             self.request(host, Compact(slot, digest=digest_of(host, state)))
 
-    def crash(self, host: Host, survive: int) -> None:
-        """Kill the process of `host`.  Of its unsynced disk writes, the first `survive` reach the
-        disk and the rest are lost.
+    def crash(self, host: Host, surviving_writes: int) -> None:
+        """Kill the process of `host`.  Of its unsynced disk writes, the first `surviving_writes`
+        reach the disk and the rest are lost.
         """
-        if survive:
-            host.durable = host.pending[survive - 1][0]
-            host.mark += survive
-            for _, outputs in host.pending[:survive]:  # durable steps count, though unsent
-                for what, subject, _ in outputs:
-                    if what == STEP:
-                        self.step_released(subject)
-        cut_off = [
-            *host.waiting.values(),
-            *host.reads.values(),
-            *(op for _, op in host.parked),
+        if surviving_writes:
+            host.durable_state = host.pending_writes[surviving_writes - 1][0]
+            host.durable_writes += surviving_writes
+            # Durable steps count, though unsent.
+            for _, outputs in host.pending_writes[:surviving_writes]:
+                for kind, subject, _ in outputs:
+                    if kind == STEP:
+                        self.check_durable_step(subject)
+        interrupted = [
+            *host.ops_by_value.values(),
+            *host.ops_by_token.values(),
+            *(op for _, op in host.waiting_reads),
         ]
         host.clear()
         self.nodes.pop(host.id, None)
-        for op in cut_off:
-            self.retry(op, False)
+        for op in interrupted:
+            self.retry(op, refused=False)
 
-    def forget(self, host: Host) -> None:
+    def format_disk(self, host: Host) -> None:
         """Erase the disk of the stopped `host`.  Its node will restart as if it were new, without
         being told that it has lost its state.
         """
-        host.durable, host.snapshots = None, {}
+        host.durable_state, host.snapshots = None, {}
 
     def lose_disk(self, host: Host) -> None:
         """Erase the disk of the stopped `host`.  At its restart, its node is told that it has lost
         its state, and must rejoin the cluster.
         """
-        self.forget(host)
+        self.format_disk(host)
         self.rejoining.add(host.id)
 
     def must_rejoin(self, host: Host) -> bool:
         """Return whether `host`, which once lost its disk, has yet to record on its new disk that
         it has rejoined the cluster."""
-        if host.node is None or host.durable is None:
+        if host.node is None or host.durable_state is None:
             return True
-        node: Any = self.make(host.id, host.options)
-        assert host.restore is not None
-        host.restore.restore(node, host.durable)
+        node: Any = self.make_node(host.id, host.options)
+        assert host.stable_codec is not None
+        host.stable_codec.restore(node, host.durable_state)
         return bool(getattr(node, "forgotten", False))
 
     def replace_disk(
-        self, host: Host, values: Values | None, snapshots: Mapping[Slot, Any], mark: int
+        self, host: Host, values: Values | None, snapshots: Mapping[Slot, Any], durable_writes: int
     ) -> None:
         """Give a host that is down another disk: an empty one, or an older copy of its own."""
-        host.durable, host.snapshots, host.mark = values, dict(snapshots), mark
+        host.durable_state = values
+        host.snapshots = dict(snapshots)
+        host.durable_writes = durable_writes
         self.disk_replaced.add(host.id)
 
-    def let_in(self, host: Host, peer: NodeId) -> None:
+    def link_admitted(self, host: Host, peer: NodeId) -> None:
         """Hook for subclasses: called when `peer` has accepted a handshake from `host`, although
         the disk of `host` was lost or rolled back.
 
@@ -281,21 +290,21 @@ class Cluster:
 
     def start(self, host: Host) -> None:
         """Start or restart the process of `host` from the state on its disk."""
-        node = self.make(host.id, host.options)
+        node = self.make_node(host.id, host.options)
         host.boot(node)
-        if host.id in self.rejoining and host.durable is None:
+        if host.id in self.rejoining and host.durable_state is None:
             vars(node)["forgotten"] = True
         if host.incarnation > 1 and host.id not in self.disk_replaced:
             self.monitor.notify("on_restart", node)
-        if host.id not in self.liars and host.id not in self.disk_replaced:
+        if host.id not in self.byzantine_ids and host.id not in self.disk_replaced:
             self.nodes[host.id] = node
             self.nodes = dict(sorted(self.nodes.items()))
         node.on_start(host)
-        self.finish(host)
+        self.finish_step(host)
 
     # Steps, and the disk.
 
-    def finish(self, host: Host) -> None:
+    def finish_step(self, host: Host) -> None:
         """Finish a step of the node on `host`.  By default this calls `end_turn`, which writes the
         node's state to disk and sends its messages.
 
@@ -304,15 +313,15 @@ class Cluster:
         """
         self.end_turn(host)
 
-    def step_released(self, node: Node) -> None:
+    def check_durable_step(self, node: Node) -> None:
         """Check the invariants that apply only to durable state.  `node` is a copy of a node, taken
         after a step whose disk write has now become durable.
         """
         nodes = self.nodes
         if any(not host.incarnation for host in self.hosts.values()):  # not all have started
-            fresh = {id: self.make(id, host.options) for id, host in self.hosts.items()}
+            fresh = {id: self.make_node(id, host.options) for id, host in self.hosts.items()}
             nodes = {**fresh, **nodes}
-        self.monitor.released(node, nodes)
+        self.monitor.check_durable_step(node, nodes)
 
     def hold_turn(self, host: Host) -> None:
         """Finish a node's step, but postpone its disk write and its messages, so that they are
@@ -322,28 +331,28 @@ class Cluster:
         self.steps += 1
         self.check_step(host, host.node)
 
-    def turn_over(self, host: Host) -> None:
+    def turn_expired(self, host: Host) -> None:
         """End the open turn of the node on `host`: write the node's state to disk, and send its
         messages.  A turn is a batch of steps that share one disk write; `hold_turn` keeps it open.
         """
         self.end_turn(host)
 
     def check_step(self, host: Host, node: Node) -> None:
-        """After a step of `node`, check the invariants.  If the flag `self.laws` is set, also check
-        that the node has not mutated any of its values in place.
+        """After a step of `node`, check the invariants.  If the flag `self.checks_contract` is set,
+        also check that the node has not mutated any of its values in place.
         """
-        if self.liars and host.id in self.liars:
+        if self.byzantine_ids and host.id in self.byzantine_ids:
             return
         if self.disk_replaced and host.id in self.disk_replaced:
             return
-        host.watched = self.monitor.step(node, self.nodes, host.watched, host)
-        if self.monitor.late:
+        host.watched_values = self.monitor.check_step(node, self.nodes, host.watched_values, host)
+        if self.monitor.durable_invariants:
             host.outputs.append((STEP, node.clone(), None))
-        if self.laws:
-            if host.law is None:
-                host.law = ImmutabilityCheck(node)
+        if self.checks_contract:
+            if host.immutability_check is None:
+                host.immutability_check = ImmutabilityCheck(node)
             else:
-                host.law.check()
+                host.immutability_check.check()
 
     def end_turn(self, host: Host) -> None:
         """End a turn of the node on `host`; a turn is a batch of steps that share one disk write.
@@ -355,91 +364,93 @@ class Cluster:
         self.steps += 1
         node.on_turn(host)
         self.check_step(host, node)
-        values = host.values(node)
-        if values != host.written:
+        values = host.read_stable(node)
+        if values != host.written_state:
             self._write(host, node, values)
         elif host.outputs:
             outputs, host.outputs = host.outputs, []
-            if host.pending:
-                host.pending[-1][1].extend(outputs)
+            if host.pending_writes:
+                host.pending_writes[-1][1].extend(outputs)
             else:
-                self._release(host, outputs)
-        if host.has_early:
+                self._release_outputs(host, outputs)
+        if host.has_early_outputs:
             self._release_early(host)
 
     def _write(self, host: Host, node: Node, values: Values) -> None:
         outputs, host.outputs = host.outputs, []
-        if node.apart and host.written is not None:
+        if node.apart and host.written_state is not None:
             # Simulate storage that writes these groups of attributes one after the other.
-            held = dict(zip(node.stable, host.written, strict=True))
+            on_disk = dict(zip(node.stable, host.written_state, strict=True))
             for group in node.apart:
-                held.update((name, getattr(node, name)) for name in group)
-                halfway = tuple(held[name] for name in node.stable)
-                if halfway != values:
-                    host.pending.append((halfway, []))
-        host.written = values
-        host.pending.append((values, outputs))
-        self.wrote(host)
+                on_disk.update((name, getattr(node, name)) for name in group)
+                partial_state = tuple(on_disk[name] for name in node.stable)
+                if partial_state != values:
+                    host.pending_writes.append((partial_state, []))
+        host.written_state = values
+        host.pending_writes.append((values, outputs))
+        self.on_write_queued(host)
 
     def sync(self, host: Host, count: int) -> None:
         """Complete the oldest `count` pending disk writes of `host`, and send the messages and
         answers that were waiting for those writes to be durable.
         """
-        done, host.pending = host.pending[:count], host.pending[count:]
-        host.durable = done[-1][0]
-        host.mark += count
-        for _, outputs in done:
-            self._release(host, outputs)
-        if host.has_early:
+        synced, host.pending_writes = host.pending_writes[:count], host.pending_writes[count:]
+        host.durable_state = synced[-1][0]
+        host.durable_writes += count
+        for _, outputs in synced:
+            self._release_outputs(host, outputs)
+        if host.has_early_outputs:
             self._release_early(host)
 
     def _release_early(self, host: Host) -> None:
         """Release the early deliveries and answers of the turns whose writes are still pending."""
         early: Outputs = []
-        all_taken = all(take_early(outputs, early) for _, outputs in host.pending)
-        host.has_early = not all_taken or bool(host.outputs)  # an open turn may have more
-        self._release(host, early)
+        all_taken = all(take_early(outputs, early) for _, outputs in host.pending_writes)
+        host.has_early_outputs = not all_taken or bool(host.outputs)  # an open turn may have more
+        self._release_outputs(host, early)
 
-    def _release(self, host: Host, outputs: Outputs) -> None:
-        for what, subject, object in outputs:
-            if what == SEND:
-                if type(object) not in self.codec_checked or subject not in self.hosts:
-                    self.check_sendable(object, subject)
-                self.post(host.id, subject, object)
-            elif what in (DELIVER, DELIVER_EARLY):
-                self.deliver(host, subject, object)
-            elif what in (ANSWER, ANSWER_EARLY):
-                self.answered(host, subject, object)
-            elif what == REFUSE:
-                self.refused(host, subject, object)
-            elif what == KEEP:
-                self.keep(host)
-            elif what == EXECUTE_TENTATIVELY:
-                self.execute_tentatively(host, subject, *object)
-            elif what == ROLL_BACK:
+    def _release_outputs(self, host: Host, outputs: Outputs) -> None:
+        for kind, subject, payload in outputs:
+            if kind == SEND:
+                if type(payload) not in self.codec_checked or subject not in self.hosts:
+                    self.check_sendable(payload, subject)
+                self.send(host.id, subject, payload)
+            elif kind in (DELIVER, DELIVER_EARLY):
+                self.deliver(host, subject, payload)
+            elif kind in (ANSWER, ANSWER_EARLY):
+                self.handle_answer(host, subject, payload)
+            elif kind == REFUSE:
+                self.handle_refusal(host, subject, payload)
+            elif kind == TAKE_SNAPSHOT:
+                self.snapshot_requested(host)
+            elif kind == EXECUTE_TENTATIVELY:
+                self.execute_tentatively(host, subject, *payload)
+            elif kind == ROLL_BACK:
                 self.roll_back(host)
-            elif what == STEP:
-                self.step_released(subject)
-            elif what == SEND_SNAPSHOT:
-                self.check_sendable(object.message)
-                self.post(host.id, subject, object)
+            elif kind == STEP:
+                self.check_durable_step(subject)
+            elif kind == SEND_SNAPSHOT:
+                self.check_sendable(payload.message)
+                self.send(host.id, subject, payload)
             else:
-                assert what == INSTALL, what
-                self.installed(host, subject, object)
+                assert kind == INSTALL, kind
+                self.install_snapshot(host, subject, payload)
 
     def check_sendable(self, message: Message, to: NodeId | None = None) -> None:
         """Raise LawBroken if the receiver `to` is unknown, or if `message` does not survive
         encoding and decoding.
 
-        Unless the flag `laws` is set, the encoding is checked only for the first message of each
-        class.
+        Unless the flag `checks_contract` is set, the encoding is checked only for the first message
+        of each class.
         """
         if to is not None and to not in self.hosts:
-            who = " ".join(f"n{id}" for id in self.hosts)
-            raise LawBroken(f"{message} is sent to {to!r}, but there are only {who}", "Codec")
+            host_names = " ".join(f"n{id}" for id in self.hosts)
+            raise LawBroken(
+                f"{message} is sent to {to!r}, but there are only {host_names}", "Codec"
+            )
         if self.codec is not None and type(message) not in self.codec_checked:
             check_message(self.codec, message)
-            if not self.laws:
+            if not self.checks_contract:
                 self.codec_checked.add(type(message))
 
     # Clients.
@@ -448,27 +459,29 @@ class Cluster:
         """Record that a client invokes `op`."""
         self.log_checker.invoke(op, self.time)
 
-    def end(self, op: Op, happened: str) -> None:
-        """Record that the client operation `op` has ended without a result.  `happened` is "fail"
+    def end_operation(self, op: Op, outcome: str) -> None:
+        """Record that the client operation `op` has ended without a result.  `outcome` is "fail"
         if it definitely had no effect, and "info" if it timed out with an unknown outcome.
         """
-        self.log_checker.end(op, happened, self.time)
+        self.log_checker.end_operation(op, outcome, self.time)
 
     def attempt(self, op: Op, host: Host) -> None:
         """Submit a client's `op` to the running `host`; a write is forwarded to the leader."""
         node = host.node
         assert node is not None
-        if op.ask is not None or not op.data:
-            self.tokens += 1
-            host.reads[self.tokens] = op
-            self.request(host, op.ask(self.tokens) if op.ask else Read(self.tokens))
+        if op.make_request is not None or not op.data:
+            self.last_token += 1
+            host.ops_by_token[self.last_token] = op
+            self.request(
+                host, op.make_request(self.last_token) if op.make_request else Read(self.last_token)
+            )
             return
         relays = getattr(node, "relays", False)
         leader = host.id if relays else getattr(node, "leader", host.id)
         if leader is None:
-            self.retry(op, True)
+            self.retry(op, refused=True)
             return
-        host.waiting[op.data] = op
+        host.ops_by_value[op.data] = op
         if leader == host.id:
             self.request(host, Propose(op.data))
         else:
@@ -476,22 +489,22 @@ class Cluster:
 
     def deliver(self, host: Host, slot: Slot, value: bytes) -> None:
         """Apply `value`, which the node of `host` reports as decided at `slot`."""
-        if host.id in self.liars:
+        if host.id in self.byzantine_ids:
             return
         if slot <= host.applied:
             raise Violation("Integrity", f"n{host.id} delivers slot {slot} twice in one lifetime")
         if host.id not in self.disk_replaced:
             self.monitor.notify("on_deliver", host.id, slot, value)
-        op = self.log_checker.decided(host.id, slot, host.applied, value)
+        op = self.log_checker.record_decision(host.id, slot, host.applied, value)
         host.applied = slot
-        if host.ahead and host.ahead.pop(slot, value) != value:
+        if host.tentative and host.tentative.pop(slot, value) != value:
             raise Violation("TakenBack", f"n{host.id} has executed something else at slot {slot}")
         if op is not None:  # harmless if it was applied tentatively before
-            place, result = host.machine.apply(slot, op)
-            if host.waiting.pop(value, None) is not None:
-                self.complete(host, op, place, result)
-        if host.parked:
-            self._serve_parked(host)
+            effect_slot, result = host.machine.apply(slot, op)
+            if host.ops_by_value.pop(value, None) is not None:
+                self.complete(host, op, effect_slot, result)
+        if host.waiting_reads:
+            self._serve_waiting_reads(host)
 
     def execute_tentatively(
         self, host: Host, slot: Slot, value: bytes, vote: bytes, needed: int
@@ -503,87 +516,92 @@ class Cluster:
         client accepts the result: the value counts as decided, and no node may deliver another one
         at that slot.
         """
-        expected = host.applied + len(host.ahead) + 1
-        if host.id in self.liars or slot != expected or host.reads or host.parked:
+        next_slot = host.applied + len(host.tentative) + 1
+        if (
+            host.id in self.byzantine_ids
+            or slot != next_slot
+            or host.ops_by_token
+            or host.waiting_reads
+        ):
             return  # reads must not see tentative values
-        if not host.ahead:
-            host.behind = host.machine.save()
-        host.ahead[slot] = value
-        op = self.log_checker.asked[value]
-        place, result = host.machine.apply(slot, op)
-        votes = self.votes.setdefault((value, slot, vote), set())
-        votes.add(host.id)
-        if len(votes | self.liars) >= needed:
-            self.log_checker.decided(host.id, slot, slot - 1, value)
-            self.complete(host, op, place, result)
+        if not host.tentative:
+            host.state_before_tentative = host.machine.save()
+        host.tentative[slot] = value
+        op = self.log_checker.ops_by_value[value]
+        effect_slot, result = host.machine.apply(slot, op)
+        repliers = self.tentative_replies.setdefault((value, slot, vote), set())
+        repliers.add(host.id)
+        if len(repliers | self.byzantine_ids) >= needed:
+            self.log_checker.record_decision(host.id, slot, slot - 1, value)
+            self.complete(host, op, effect_slot, result)
 
     def roll_back(self, host: Host) -> None:
         """Undo the values that `host` has applied tentatively, before they were decided, because
         its node no longer expects them to be decided."""
-        if host.ahead:
-            host.machine.load(host.behind)
-            host.ahead.clear()
+        if host.tentative:
+            host.machine.load(host.state_before_tentative)
+            host.tentative.clear()
 
-    def installed(self, host: Host, slot: Slot, state: Any) -> None:
+    def install_snapshot(self, host: Host, slot: Slot, state: Any) -> None:
         """Load `state` into the state machine of `host`.  `state` is a snapshot at `slot` that the
         host's node has accepted from a peer.
         """
-        host.ahead.clear()
+        host.tentative.clear()
         host.machine.load(state)
         host.applied = slot
-        self._serve_parked(host)
+        self._serve_waiting_reads(host)
 
-    def complete(self, host: Host, op: Op, place: Slot, result: Any) -> None:
+    def complete(self, host: Host, op: Op, effect_slot: Slot, result: Any) -> None:
         """Complete the client operation `op` with the `result` from `host`, unless the operation
-        has already ended.  `place` is the log slot at which it took effect.
+        has already ended.  `effect_slot` is the log slot at which it took effect.
         """
-        if self.log_checker.complete(host.id, op, place, result, self.time):
-            self.completed(op)
+        if self.log_checker.complete(host.id, op, effect_slot, result, self.time):
+            self.on_completed(op)
 
-    def _serve_parked(self, host: Host) -> None:
-        ready = [(slot, op) for slot, op in host.parked if slot <= host.applied]
-        host.parked = [(slot, op) for slot, op in host.parked if slot > host.applied]
+    def _serve_waiting_reads(self, host: Host) -> None:
+        ready = [(slot, op) for slot, op in host.waiting_reads if slot <= host.applied]
+        host.waiting_reads = [(slot, op) for slot, op in host.waiting_reads if slot > host.applied]
         for _, op in ready:
             self.complete(host, op, host.applied, host.machine.read(op))
 
-    def answered(self, host: Host, request: Request, result: Any) -> None:
+    def handle_answer(self, host: Host, request: Request, result: Any) -> None:
         """Handle the `result` with which the node on `host` has answered `request`.  If the request
         came from a client, answer that client; a read first waits until the host has applied its
         read index.
         """
-        if host.id in self.liars:
+        if host.id in self.byzantine_ids:
             return
         self.monitor.notify("on_answer", host.id, request, result)
-        op = host.reads.pop(getattr(request, "token", 0), None)
-        if op is not None and op.ask is not None:
+        op = host.ops_by_token.pop(getattr(request, "token", 0), None)
+        if op is not None and op.make_request is not None:
             self.complete(host, op, host.applied, result)
         elif op is not None:
-            host.parked.append((result, op))
-            self._serve_parked(host)
+            host.waiting_reads.append((result, op))
+            self._serve_waiting_reads(host)
         elif op is None:
-            self.operator_answered(request)
+            self.on_operator_answer(request)
 
-    def operator_answered(self, request: Request) -> None:
+    def on_operator_answer(self, request: Request) -> None:
         """Hook for subclasses: a node has answered `request`, which came from an operator and not
         from a client.
         """
 
-    def refused(self, host: Host, request: Request, reason: str) -> None:
+    def handle_refusal(self, host: Host, request: Request, reason: str) -> None:
         """Handle the refusal of `request` by the node on `host`.  A refused request has had no
         effect, so a client that sent it may retry.
         """
         if isinstance(request, Propose):
-            if host.id not in self.liars:
-                self.log_checker.spent(host.id, request.value, "refuses")
-            op = host.waiting.pop(request.value, None)
+            if host.id not in self.byzantine_ids:
+                self.log_checker.consume_proposal(host.id, request.value, "refuses")
+            op = host.ops_by_value.pop(request.value, None)
         else:
-            op = host.reads.pop(getattr(request, "token", 0), None)
+            op = host.ops_by_token.pop(getattr(request, "token", 0), None)
         if op is not None:
-            self.retry(op, True)
+            self.retry(op, refused=True)
 
     # Failures.
 
-    def name(self, error: BaseException) -> Violation:
+    def violation_from(self, error: BaseException) -> Violation:
         """Convert an exception from a node or an invariant to a Violation that names its cause."""
         if isinstance(error, Violation):
             return error
@@ -592,5 +610,7 @@ class Cluster:
             return Violation(type(self.monitor.current).__name__, str(error))
         if isinstance(error, LawBroken):
             return Violation(error.law, str(error))
-        who, said = locate_error(error)
-        return Violation(type(who).__name__ if isinstance(who, Invariant) else "NoError", said)
+        origin, description = locate_error(error)
+        return Violation(
+            type(origin).__name__ if isinstance(origin, Invariant) else "NoError", description
+        )

@@ -21,10 +21,10 @@ from comitia.sim.replay.tape import Input, Recording
 from comitia.sim.run import Failure, Outcome, Settings, build, run_to_end, simulate
 
 DETERMINISM = "Determinism"
-LAWS = ("LawOfValues", "Codec", "Timers", DETERMINISM)
+CONTRACT_RULES = ("LawOfValues", "Codec", "Timers", DETERMINISM)
 """The rules of the node contract; a failure names one of these if it is the real cause."""
 
-BECAUSE = (
+DETERMINISM_HINT = (
     "a step may depend on nothing but the node's attributes and its input: not on random "
     "numbers, a clock, the order of a set, or anything outside"
 )
@@ -35,9 +35,9 @@ class StepSnapshot(NamedTuple):
 
     input: Input
     host: int
-    kind: str
+    class_name: str
     state: dict[str, Any]
-    said: tuple[Any, ...]
+    outputs: tuple[Any, ...]
 
 
 class StepRecording(Recording):
@@ -46,12 +46,15 @@ class StepRecording(Recording):
     """
 
     def __init__(self, *arguments: Any) -> None:
-        self.noted: list[StepSnapshot] = []
+        self.step_snapshots: list[StepSnapshot] = []
         super().__init__(*arguments)
 
     def check_step(self, host: Host, node: Node) -> None:
-        state, said = attributes_of(node), tuple(w for w in host.outputs if w[0] != STEP)
-        self.noted.append(StepSnapshot(self.tape[-1], host.id, type(node).__name__, state, said))
+        state = attributes_of(node)
+        outputs = tuple(output for output in host.outputs if output[0] != STEP)
+        self.step_snapshots.append(
+            StepSnapshot(self.tape[-1], host.id, type(node).__name__, state, outputs)
+        )
         super().check_step(host, node)
 
 
@@ -63,12 +66,14 @@ def simulate_checked(protocol: Protocol, seed: int, settings: Settings) -> Outco
     failure = outcome.failure
     if failure is None and not settings.twice:
         return outcome
-    if failure is not None and failure.promise in LAWS:
+    if failure is not None and failure.invariant in CONTRACT_RULES:
         return outcome
-    return replace(outcome, failure=_cause(protocol, seed, settings, failure) or failure)
+    return replace(
+        outcome, failure=_find_contract_violation(protocol, seed, settings, failure) or failure
+    )
 
 
-def _cause(
+def _find_contract_violation(
     protocol: Protocol, seed: int, settings: Settings, failure: Failure | None
 ) -> Failure | None:
     """Rerun `seed` twice; return a failure if it violates the node contract or the runs differ."""
@@ -76,35 +81,45 @@ def _cause(
     for _ in range(2):
         run = build(protocol, seed, settings, StepRecording)
         assert isinstance(run, StepRecording)
-        run.laws = True
+        run.checks_contract = True
         violation = run_to_end(protocol, run, settings)
-        if violation is not None and violation.promise in LAWS:
-            return Failure(seed, violation.promise, violation.text, run.steps)
+        if violation is not None and violation.invariant in CONTRACT_RULES:
+            return Failure(seed, violation.invariant, violation.text, run.steps)
         runs.append((run, violation))
-    (first, one), (second, other) = runs
-    for number, (a, b) in enumerate(zip(first.noted, second.noted, strict=False), 1):
-        if said := _difference(a, b):
-            return Failure(seed, DETERMINISM, f"{said}; {BECAUSE}", number)
-    invariants = {found and found.promise for found in (failure, one, other)}
+    (first, first_violation), (second, second_violation) = runs
+    for step_number, (first_step, second_step) in enumerate(
+        zip(first.step_snapshots, second.step_snapshots, strict=False), 1
+    ):
+        if difference := _difference(first_step, second_step):
+            return Failure(seed, DETERMINISM, f"{difference}; {DETERMINISM_HINT}", step_number)
+    invariants = {
+        result and result.invariant for result in (failure, first_violation, second_violation)
+    }
     if len(invariants) > 1:
-        said = " and ".join(sorted(f"broke {name}" if name else "held" for name in invariants))
-        return Failure(seed, DETERMINISM, f"the same seed {said}; {BECAUSE}", first.steps)
+        difference = " and ".join(
+            sorted(f"broke {name}" if name else "held" for name in invariants)
+        )
+        return Failure(
+            seed, DETERMINISM, f"the same seed {difference}; {DETERMINISM_HINT}", first.steps
+        )
     return None
 
 
 def _difference(one: StepSnapshot, other: StepSnapshot) -> str:
     """Describe how the same step differs between two runs; empty if it does not."""
-    after = f"after {one.input.name} {_short_text(one.input.arguments)}"
+    trigger = f"after {one.input.name} {_short_text(one.input.arguments)}"
     for name in {**one.state, **other.state}:
-        a, b = one.state.get(name), other.state.get(name)
-        if a != b and not callable(a) and seal(a) != seal(b):
-            where = f"{one.kind}.{name} of n{one.host}"
+        value, other_value = one.state.get(name), other.state.get(name)
+        if value != other_value and not callable(value) and seal(value) != seal(other_value):
+            attribute = f"{one.class_name}.{name} of n{one.host}"
             return (
-                f"{where} is {_short_text(a)} in one run and {_short_text(b)} in the next, {after}"
+                f"{attribute} is {_short_text(value)} in one run "
+                f"and {_short_text(other_value)} in the next, {trigger}"
             )
-    if one.said != other.said:
+    if one.outputs != other.outputs:
         return (
-            f"n{one.host} ({one.kind}) says one thing in one run and another in the next, {after}"
+            f"n{one.host} ({one.class_name}) says one thing in one run "
+            f"and another in the next, {trigger}"
         )
     return ""
 

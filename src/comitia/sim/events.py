@@ -12,13 +12,13 @@ FORWARD: Final = 1
 TIMER: Final = 2
 SYNC: Final = 3
 """A sync of a host's disk completes."""
-TURN: Final = 4
+TURN_END: Final = 4
 """A turn that was held open to batch input ends."""
 SNAPSHOT: Final = 5
 """A whole snapshot has arrived over the network."""
-SAVED: Final = 6
+SNAPSHOT_SAVED: Final = 6
 """A snapshot of the state machine has reached the disk."""
 CLIENT: Final = 7
-CHAOS: Final = 8
-CALL: Final = 9
+FAULT: Final = 8
+CALLBACK: Final = 9
 """A delayed callback within the simulator: a function and its argument."""

@@ -15,7 +15,7 @@ from comitia.kernel.node_contract import (
     check_timer_range,
 )
 from comitia.kernel.stable_state import StableCodec, Values
-from comitia.sim.invariants import tuple_of
+from comitia.sim.invariants import attribute_reader
 from comitia.sim.workload import Op, SimulatedStateMachine
 
 if TYPE_CHECKING:
@@ -28,39 +28,42 @@ if TYPE_CHECKING:
     ANSWER,
     REFUSE,
     INSTALL,
-    KEEP,
+    TAKE_SNAPSHOT,
     EXECUTE_TENTATIVELY,
     ROLL_BACK,
     STEP,
     DELIVER_EARLY,
     ANSWER_EARLY,
 ) = range(12)
-"""The kinds of a node's outputs, which a host buffers as tuples (kind, subject, object).
+"""The kinds of a node's outputs, which a host buffers as tuples (kind, subject, payload).
 
 STEP carries a copy of the node, for invariants that observe a step only once it is durable.
 """
 
 Outputs = list[tuple[int, Any, Any]]
 
+TRUE_CLOCK_RATE = 1024
+"""The `clock_rate` of a host whose clock runs neither fast nor slow."""
+
 
 def take_early(outputs: Outputs, early: Outputs) -> bool:
     """Move the early deliveries and answers in `outputs` to `early`, up to the first output for the
     application that must wait for the disk.  Return whether there is no such output.
     """
-    rest: Outputs = []
-    for at, output in enumerate(outputs):
+    remaining: Outputs = []
+    for index, output in enumerate(outputs):
         if output[0] in (DELIVER_EARLY, ANSWER_EARLY):
             early.append(output)
         elif output[0] in (SEND, SEND_SNAPSHOT, STEP):
-            rest.append(output)
+            remaining.append(output)
         else:
-            outputs[:at] = rest
+            outputs[:index] = remaining
             return False
-    outputs[:] = rest
+    outputs[:] = remaining
     return True
 
 
-class Received(Message):
+class SnapshotMessage(Message):
     """A snapshot in transit between two hosts.  `state` is the state machine's state at `slot`, and
     `message` is the protocol message that accompanies it.
     """
@@ -76,36 +79,36 @@ class Host(Out):
     """
 
     __slots__ = (
-        "ahead",
         "applied",
-        "behind",
+        "clock_offset",
+        "clock_rate",
         "cluster",
-        "durable",
-        "has_early",
+        "durable_state",
+        "durable_writes",
+        "has_early_outputs",
         "id",
+        "immutability_check",
         "incarnation",
-        "installs",
-        "law",
+        "incoming_snapshot_slot",
         "machine",
-        "mark",
-        "newest",
         "node",
-        "offset",
+        "ops_by_token",
+        "ops_by_value",
         "options",
         "outputs",
-        "parked",
-        "pending",
-        "rate",
-        "reads",
-        "receiving",
-        "restore",
-        "saving",
+        "pending_snapshot",
+        "pending_writes",
+        "read_stable",
+        "snapshot_accepted",
+        "snapshot_slot",
         "snapshots",
+        "stable_codec",
+        "state_before_tentative",
+        "tentative",
         "timers",
-        "values",
-        "waiting",
-        "watched",
-        "written",
+        "waiting_reads",
+        "watched_values",
+        "written_state",
     )
 
     def __init__(self, cluster: Cluster, id: NodeId, machine: SimulatedStateMachine) -> None:
@@ -116,51 +119,52 @@ class Host(Out):
         """None while the process is down."""
         self.incarnation = 0
         self.outputs: Outputs = []
-        self.has_early = False  # early deliveries or answers may be among the pending outputs
+        # Early deliveries or answers may be among the pending outputs.
+        self.has_early_outputs = False
         self.timers: dict[Timer, Any] = {}
 
         # The disk: its durable state, and the writes handed to it in order, each with the outputs
         # that wait for it.
-        self.durable: Values | None = None
-        self.written: Values | None = None
-        self.pending: list[tuple[Values, Outputs]] = []
-        self.mark = 0  # the number of writes that have reached the disk
+        self.durable_state: Values | None = None
+        self.written_state: Values | None = None
+        self.pending_writes: list[tuple[Values, Outputs]] = []
+        self.durable_writes = 0  # the number of writes that have reached the disk
         self.snapshots: dict[Slot, Any] = {}
-        self.saving: tuple[Slot, Any] | None = None  # the snapshot that is being written
+        self.pending_snapshot: tuple[Slot, Any] | None = None  # the snapshot that is being written
 
         # The state machine, and the clients that wait for it.
         self.applied: Slot = 0
-        self.ahead: dict[Slot, bytes] = {}  # values applied tentatively
-        self.behind: Any = None  # the state before the tentative values
-        self.newest: Slot = 0  # the newest snapshot that the node knows of
-        self.receiving: Slot | None = None  # the slot of the snapshot being delivered
-        self.installs = False  # whether the node installs that snapshot
-        self.waiting: dict[bytes, Op] = {}
-        self.reads: dict[int, Op] = {}
-        self.parked: list[tuple[Slot, Op]] = []
+        self.tentative: dict[Slot, bytes] = {}  # values applied tentatively
+        self.state_before_tentative: Any = None  # the state before the tentative values
+        self.snapshot_slot: Slot = 0  # the newest snapshot that the node knows of
+        self.incoming_snapshot_slot: Slot | None = None  # the slot of the snapshot being delivered
+        self.snapshot_accepted = False  # whether the node installs that snapshot
+        self.ops_by_value: dict[bytes, Op] = {}
+        self.ops_by_token: dict[int, Op] = {}
+        self.waiting_reads: list[tuple[Slot, Op]] = []
 
         # The clock: its speed in 1,024ths of true time, and its reading at time 0.
-        self.rate = 1024
-        self.offset = 0
+        self.clock_rate = TRUE_CLOCK_RATE
+        self.clock_offset = 0
 
         # The last values of the attributes that invariants watch.
-        self.watched: tuple[Any, ...] | None = None
-        self.law: ImmutabilityCheck | None = None
-        self.values: Any = None
-        self.restore: StableCodec | None = None
+        self.watched_values: tuple[Any, ...] | None = None
+        self.immutability_check: ImmutabilityCheck | None = None
+        self.read_stable: Any = None
+        self.stable_codec: StableCodec | None = None
 
     def boot(self, node: Node) -> None:
         """Start `node`, a newly created object, on this host.  Its stable state is restored from
         the host's disk, and the host's state machine from the stored snapshot.
         """
         check_node(node)
-        if self.restore is None:
-            kind: Any = type(node)
-            self.restore = _codec(kind)
-            self.values = tuple_of(node.stable)
-        if self.durable is not None:
-            self.restore.restore(node, self.durable)
-        self.written = self.durable
+        if self.stable_codec is None:
+            node_class: Any = type(node)
+            self.stable_codec = _codec(node_class)
+            self.read_stable = attribute_reader(node.stable)
+        if self.durable_state is not None:
+            self.stable_codec.restore(node, self.durable_state)
+        self.written_state = self.durable_state
         slot = getattr(node, "snapshot_slot", 0)
         assert slot == 0 or slot in self.snapshots, (
             f"n{self.id} restarts from a snapshot at {slot} that its disk does not hold"
@@ -168,9 +172,9 @@ class Host(Out):
         # Snapshots that the state does not mention are leftovers of a crash.
         self.snapshots = {slot: self.snapshots[slot]} if slot else {}
         self.machine.load(self.snapshots.get(slot))
-        self.applied = self.newest = slot
-        self.ahead.clear()
-        self.watched, self.law = None, None
+        self.applied = self.snapshot_slot = slot
+        self.tentative.clear()
+        self.watched_values, self.immutability_check = None, None
         self.node = node
         self.incarnation += 1
 
@@ -178,12 +182,12 @@ class Host(Out):
         """Discard all volatile state, as a crash does."""
         self.node = None
         self.outputs = []
-        self.pending = []
-        self.saving = None
+        self.pending_writes = []
+        self.pending_snapshot = None
         self.timers.clear()
-        self.waiting.clear()
-        self.reads.clear()
-        self.parked.clear()
+        self.ops_by_value.clear()
+        self.ops_by_token.clear()
+        self.waiting_reads.clear()
 
     # The methods of `Out`.
 
@@ -202,40 +206,44 @@ class Host(Out):
     def send_early(self, to: NodeId, message: Message) -> None:
         # Sent before the sync: a crash may lose the state of this step, but not this message.
         self.cluster.check_sendable(message)
-        self.cluster.post(self.id, to, message)
+        self.cluster.send(self.id, to, message)
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
         assert isinstance(self.node, Replica)
         slot = self.node.snapshot_slot
         assert slot in self.snapshots, f"n{self.id} sends a snapshot that its host never reported"
-        self.outputs.append((SEND_SNAPSHOT, to, Received(message, slot, self.snapshots[slot])))
+        self.outputs.append(
+            (SEND_SNAPSHOT, to, SnapshotMessage(message, slot, self.snapshots[slot]))
+        )
 
     def install(self, slot: Slot) -> None:
-        assert slot == self.receiving, f"n{self.id} installs {slot}, but {self.receiving} came"
-        self.installs = True
-        self.newest = max(self.newest, slot)  # it may be sent on before the next sync
+        assert slot == self.incoming_snapshot_slot, (
+            f"n{self.id} installs {slot}, but {self.incoming_snapshot_slot} came"
+        )
+        self.snapshot_accepted = True
+        self.snapshot_slot = max(self.snapshot_slot, slot)  # it may be sent on before the next sync
         self.outputs.append((INSTALL, slot, self.snapshots[slot]))
 
     def keep(self, slot: Slot) -> None:
-        self.outputs.append((KEEP, slot, None))
+        self.outputs.append((TAKE_SNAPSHOT, slot, None))
 
     def set_timer(self, timer: Timer, after: tuple[int, int]) -> None:
         check_timer_range(after)
-        self.cluster.arm(self, timer, after)
+        self.cluster.set_timer(self, timer, after)
 
     def cancel_timer(self, timer: Timer) -> None:
-        self.cluster.disarm(self, timer)
+        self.cluster.cancel_timer(self, timer)
 
     def choose(self, options: Sequence[T]) -> T:
         check_options(options)
-        return options[self.cluster.draw(self, options)]
+        return options[self.cluster.choose_index(self, options)]
 
     def deliver(self, slot: Slot, value: bytes) -> None:
         self.outputs.append((DELIVER, slot, value))
 
     def deliver_early(self, slot: Slot, value: bytes) -> None:
         self.outputs.append((DELIVER_EARLY, slot, value))
-        self.has_early = True
+        self.has_early_outputs = True
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
         self.outputs.append((EXECUTE_TENTATIVELY, slot, (value, vote, needed)))
@@ -248,13 +256,13 @@ class Host(Out):
 
     def answer_early(self, request: Request, result: object) -> None:
         self.outputs.append((ANSWER_EARLY, request, result))
-        self.has_early = True
+        self.has_early_outputs = True
 
     def refuse(self, request: Request, reason: str) -> None:
         self.outputs.append((REFUSE, request, reason))
 
 
 @cache
-def _codec(kind: type[Node]) -> StableCodec:
+def _codec(node_class: type[Node]) -> StableCodec:
     """Return the codec for the stable state of a node class; cached, as nodes restart often."""
-    return StableCodec(kind)
+    return StableCodec(node_class)

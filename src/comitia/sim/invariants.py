@@ -16,22 +16,24 @@ class InvariantMonitor:
 
     def __init__(self, invariants: Sequence[Invariant]) -> None:
         self.invariants = tuple(invariant for invariant in invariants if not invariant.released)
-        self.late = tuple(invariant for invariant in invariants if invariant.released)
+        self.durable_invariants = tuple(invariant for invariant in invariants if invariant.released)
         """The invariants that observe a step only once it is durable."""
         self.current: Invariant | None = None
         """The invariant that was called last, to which an exception is attributed."""
         names = tuple(sorted({name for invariant in self.invariants for name in invariant.watch}))
-        self.read_watched: Callable[[Any], tuple[Any, ...]] = tuple_of(names)
+        self.read_watched: Callable[[Any], tuple[Any, ...]] = attribute_reader(names)
         self.watchers = [
             (sum(1 << names.index(name) for name in invariant.watch), invariant)
             for invariant in self.invariants
             if invariant.watch
         ]
-        self.concerned: dict[int, tuple[list[Invariant], list[Invariant]]] = {}
+        self.affected_by_mask: dict[int, tuple[list[Invariant], list[Invariant]]] = {}
         """By bit mask of changed attributes: the invariants to call with `on_step` and
         `on_step_at`.
         """
-        self.always = [invariant for invariant in self.invariants if not invariant.watch]
+        self.every_step_invariants = [
+            invariant for invariant in self.invariants if not invariant.watch
+        ]
         self.hooks = {
             hook: [
                 (invariant, getattr(invariant, hook))
@@ -41,7 +43,7 @@ class InvariantMonitor:
             for hook in HOOKS
         }
 
-    def step(
+    def check_step(
         self,
         node: Node,
         nodes: Mapping[NodeId, Node],
@@ -56,52 +58,54 @@ class InvariantMonitor:
         """
         watched = self.read_watched(node)
         if watched != before:
-            invariants, timed = self._concerned(watched, before)
+            invariants, timed = self._affected_invariants(watched, before)
             for invariant in invariants:
                 self.current = invariant
                 invariant.on_step(node, nodes)
             for invariant in timed:
                 self.current = invariant
                 invariant.on_step_at(node, nodes, out.now)
-        for invariant in self.always:
+        for invariant in self.every_step_invariants:
             self.current = invariant
             invariant.on_step(node, nodes)
         return watched
 
-    def _concerned(
+    def _affected_invariants(
         self, watched: tuple[Any, ...], before: tuple[Any, ...] | None
     ) -> tuple[list[Invariant], list[Invariant]]:
-        changed = -1
+        changed_mask = -1  # all bits are set
         if before is not None:
-            changed, bit = 0, 1
-            for now, was in zip(watched, before, strict=True):
-                if now is not was and now != was:
-                    changed |= bit
+            changed_mask, bit = 0, 1
+            for value, old_value in zip(watched, before, strict=True):
+                if value is not old_value and value != old_value:
+                    changed_mask |= bit
                 bit <<= 1
-        concerned = self.concerned.get(changed)
-        if concerned is None:
-            asked = [invariant for bits, invariant in self.watchers if bits & changed]
-            concerned = self.concerned[changed] = (
-                [invariant for invariant in asked if overrides(invariant, "on_step")],
-                [invariant for invariant in asked if overrides(invariant, "on_step_at")],
+        affected = self.affected_by_mask.get(changed_mask)
+        if affected is None:
+            watching = [
+                invariant for watch_mask, invariant in self.watchers if watch_mask & changed_mask
+            ]
+            affected = self.affected_by_mask[changed_mask] = (
+                [invariant for invariant in watching if overrides(invariant, "on_step")],
+                [invariant for invariant in watching if overrides(invariant, "on_step_at")],
             )
-        return concerned
+        return affected
 
-    def released(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
+    def check_durable_step(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
         """Check the invariants that apply only to durable state.  This is called once the state of
         `node` after a step has been written to disk.
         """
-        for invariant in self.late:
+        for invariant in self.durable_invariants:
             self.current = invariant
             invariant.on_step(node, nodes)
 
-    def notify(self, hook: str, *what: Any) -> None:
-        """Call the method named `hook`, with the arguments `what`, on every invariant that
+    def notify(self, hook: str, *arguments: Any) -> None:
+        """Call the method named `hook`, with the arguments `arguments`, on every invariant that
         overrides that method.
         """
         for invariant, callback in self.hooks[hook]:
             self.current = invariant
-            callback(*what)
+            callback(*arguments)
 
 
 def overrides(invariant: Invariant, hook: str) -> bool:
@@ -109,7 +113,8 @@ def overrides(invariant: Invariant, hook: str) -> bool:
     return getattr(type(invariant), hook) is not getattr(Invariant, hook)
 
 
-def tuple_of(names: tuple[str, ...]) -> Any:
+def attribute_reader(names: tuple[str, ...]) -> Any:
+    """Return a function that reads the attributes `names` of a node, always as a tuple."""
     if not names:
         return lambda node: ()
     get = attrgetter(*names)

@@ -26,9 +26,9 @@ from comitia.sim.workload import Op
 class Violation(Exception):
     """An invariant does not hold."""
 
-    def __init__(self, promise: str, text: str) -> None:
-        super().__init__(f"{promise}: {text}")
-        self.promise, self.text = promise, text
+    def __init__(self, invariant: str, text: str) -> None:
+        super().__init__(f"{invariant}: {text}")
+        self.invariant, self.text = invariant, text
 
 
 class LogChecker:
@@ -36,105 +36,113 @@ class LogChecker:
 
     def __init__(self, has_clients: bool = True) -> None:
         self.values: dict[Slot, bytes] = {}
-        self.before: dict[Slot, Slot] = {}
+        self.previous_slots: dict[Slot, Slot] = {}
         self.has_clients = has_clients
         """If False, nodes decide values of their own, and Validity is not checked."""
-        self.asked: dict[bytes, Op] = {}
-        self.copies: dict[bytes, int] = {}
+        self.ops_by_value: dict[bytes, Op] = {}
+        self.open_proposals: dict[bytes, int] = {}
         """By value: how often it was proposed to a node, minus its refusals and decisions."""
-        self.open: dict[int, tuple[Op, Slot]] = {}
+        self.in_flight: dict[int, tuple[Op, Slot]] = {}
         """By client: its operation in flight, and the `frontier` at the time of its invocation."""
         self.frontier: Slot = 0
         """The highest slot that any completed operation has observed."""
         self.history: list[Event] = []
-        self.done = 0
+        self.completed_count = 0
 
     def invoke(self, op: Op, time: int) -> None:
         """Record that a client invokes `op`."""
-        assert op.client not in self.open, "a client does one thing at a time"
-        self.open[op.client] = op, self.frontier
+        assert op.client not in self.in_flight, "a client does one thing at a time"
+        self.in_flight[op.client] = op, self.frontier
         if op.data:
-            self.asked[op.data] = op
+            self.ops_by_value[op.data] = op
         self.history.append(Event("invoke", op.client, op.f, op.value, op.key, time * 1000))
 
-    def handed(self, value: bytes, copies: int = 1) -> None:
+    def is_in_flight(self, op: Op) -> bool:
+        """Return whether `op` was invoked, and has not ended yet."""
+        current, _ = self.in_flight.get(op.client, (None, 0))
+        return current is op
+
+    def add_proposal(self, value: bytes, copies: int = 1) -> None:
         """Record that `value` was proposed to a node, so that it may appear in the log up to
         `copies` more times.  `copies` is large for a Byzantine node, which may propose the value
         repeatedly.
         """
-        self.copies[value] = self.copies.get(value, 0) + copies
+        self.open_proposals[value] = self.open_proposals.get(value, 0) + copies
 
-    def spent(self, node: NodeId, value: bytes, what: str) -> None:
-        """Record that `node` has decided or refused one proposal of `value`; `what` says which, for
+    def consume_proposal(self, node: NodeId, value: bytes, verb: str) -> None:
+        """Record that `node` has decided or refused one proposal of `value`; `verb` says which, for
         the error message.
 
         Raises Violation if the value has now been decided or refused more often than it was
         proposed.
         """
-        self.copies[value] = left = self.copies[value] - 1
-        if left < 0:
+        self.open_proposals[value] = remaining = self.open_proposals[value] - 1
+        if remaining < 0:
             raise Violation(
-                "Refusal", f"n{node} {what} {value!r}: more decisions and refusals than requests"
+                "Refusal", f"n{node} {verb} {value!r}: more decisions and refusals than requests"
             )
 
-    def decided(self, node: NodeId, slot: Slot, previous: Slot, value: bytes) -> Op | None:
+    def record_decision(self, node: NodeId, slot: Slot, previous: Slot, value: bytes) -> Op | None:
         """Record that `node` delivers `value` at `slot`, directly after the slot `previous`.
 
         Returns the client operation that proposed the value, if any.  Raises Violation if the
         delivery breaks an invariant of the log.
         """
-        known = self.values.get(slot)
-        if known is None:
+        decided_value = self.values.get(slot)
+        if decided_value is None:
             self.values[slot] = value
-            self.before[slot] = previous
-            if value and value not in self.asked and self.has_clients:
+            self.previous_slots[slot] = previous
+            if value and value not in self.ops_by_value and self.has_clients:
                 raise Violation("Validity", f"n{node} delivers {value!r}, for which nobody asked")
-            if value in self.copies:
-                self.spent(node, value, "delivers")
-        elif known != value:
+            if value in self.open_proposals:
+                self.consume_proposal(node, value, "delivers")
+        elif decided_value != value:
             raise Violation(
-                "Agreement", f"n{node} delivers {value!r} at slot {slot}, others {known!r}"
+                "Agreement", f"n{node} delivers {value!r} at slot {slot}, others {decided_value!r}"
             )
-        elif self.before[slot] != previous:
+        elif self.previous_slots[slot] != previous:
             raise Violation(
                 "TotalOrder",
-                f"n{node} delivers slot {slot} after {previous}, others after {self.before[slot]}",
+                f"n{node} delivers slot {slot} after {previous}, "
+                f"others after {self.previous_slots[slot]}",
             )
-        return self.asked.get(value)
+        return self.ops_by_value.get(value)
 
-    def complete(self, node: NodeId, op: Op, place: Slot, result: Any, time: int) -> bool:
-        """Record that `op` took effect at slot `place`; raise Violation if that is not
+    def complete(self, node: NodeId, op: Op, effect_slot: Slot, result: Any, time: int) -> bool:
+        """Record that `op` took effect at slot `effect_slot`; raise Violation if that is not
         linearizable.
 
         Returns False, and records nothing, if `op` has already completed, failed or timed out.
         """
-        waiting = self.open.get(op.client)
-        if waiting is None or waiting[0] is not op:
+        if not self.is_in_flight(op):
             return False
-        after = waiting[1]
-        if op.ask is not None:
-            pass  # without a log, `judge` checks the history at the end of the run
-        elif place < after or (op.data and place == after):
+        _, frontier_at_invocation = self.in_flight[op.client]
+        if op.make_request is not None:
+            pass  # without a log, `check_history` checks the history at the end of the run
+        elif effect_slot < frontier_at_invocation or (
+            op.data and effect_slot == frontier_at_invocation
+        ):
             raise Violation(
                 "Linearizability",
-                f"{op.f} {op.key} of client {op.client}, answered by n{node}, is at slot {place}, "
-                f"but clients knew of slot {after} before it was asked",
+                f"{op.f} {op.key} of client {op.client}, answered by n{node}, is at slot "
+                f"{effect_slot}, but clients knew of slot {frontier_at_invocation} "
+                "before it was asked",
             )
-        del self.open[op.client]
-        if place > self.frontier:
-            self.frontier = place
-        self.done += 1
+        del self.in_flight[op.client]
+        if effect_slot > self.frontier:
+            self.frontier = effect_slot
+        self.completed_count += 1
         self.history.append(Event("ok", op.client, op.f, result, op.key, time * 1000))
         return True
 
-    def end(self, op: Op, happened: str, time: int) -> None:
-        """Record that the client operation `op` has ended without a result.  `happened` is "fail"
+    def end_operation(self, op: Op, outcome: str, time: int) -> None:
+        """Record that the client operation `op` has ended without a result.  `outcome` is "fail"
         if it definitely had no effect, and "info" if it timed out with an unknown outcome.
         """
-        del self.open[op.client]
-        self.history.append(Event(happened, op.client, op.f, None, op.key, time * 1000))
+        del self.in_flight[op.client]
+        self.history.append(Event(outcome, op.client, op.f, None, op.key, time * 1000))
 
-    def judge(self) -> None:
+    def check_history(self) -> None:
         """Check the clients' history with the linearizability checker.  Raises Violation."""
         verdict = check(operations(self.history), Register(), expired=_SearchBudget())
         if verdict.ok is False:
@@ -146,9 +154,9 @@ class _SearchBudget:
     of calls instead of a fixed time, which keeps the simulation deterministic.
     """
 
-    def __init__(self, questions: int = 20) -> None:
-        self.left = questions
+    def __init__(self, max_calls: int = 20) -> None:
+        self.calls_left = max_calls
 
     def __call__(self) -> bool:
-        self.left -= 1
-        return self.left < 0
+        self.calls_left -= 1
+        return self.calls_left < 0

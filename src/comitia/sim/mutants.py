@@ -22,15 +22,17 @@ from dataclasses import dataclass, replace
 from types import FunctionType
 from typing import Any
 
+from comitia._deprecated.members import old_keywords, old_members
 from comitia.kernel import Node, NodeId, Protocol
 from comitia.sim.run import Failure, Settings, simulate
 
 
+@old_members("at_work", "infect", "of", "says")
 @dataclass(frozen=True)
 class Mutant:
     """A deliberate bug: replacements for some attributes or methods of a node class."""
 
-    says: str
+    description: str
     """A sentence that says what is broken."""
     attributes: dict[str, Any]
     """The attributes that a subclass overrides."""
@@ -38,71 +40,73 @@ class Mutant:
     """If set, the class that is patched in place during the run, instead of a node class."""
 
     def __str__(self) -> str:
-        return self.says
+        return self.description
 
-    def of(self, sane: type[Node]) -> type[Node]:
-        """Return a subclass of the node class `sane` that contains this mutant's bug."""
-        return type(sane.__name__, (sane,), self.attributes)
+    def subclass_of(self, node_class: type[Node]) -> type[Node]:
+        """Return a subclass of the node class `node_class` that contains this mutant's bug."""
+        return type(node_class.__name__, (node_class,), self.attributes)
 
-    def infect(self, protocol: Protocol) -> Protocol:
+    def apply_to(self, protocol: Protocol) -> Protocol:
         """Return a copy of `protocol` whose nodes have the mutation.
 
         A node is mutated only if its class has all the attributes that this mutant replaces.
         """
         if self.owner is not None:
             return protocol
-        make, broken = protocol.make, self.attributes
-        classes: dict[type[Node], type[Node]] = {}
+        make_node, overrides = protocol.make, self.attributes
+        subclasses: dict[type[Node], type[Node]] = {}
 
         def mutated(id: NodeId, voters: tuple[NodeId, ...], **options: Any) -> Node:
-            node = make(id, voters, **options)
-            sane = type(node)
-            if all(hasattr(sane, name) for name in broken):
-                if sane not in classes:
-                    classes[sane] = self.of(sane)
-                node.__class__ = classes[sane]
+            node = make_node(id, voters, **options)
+            node_class = type(node)
+            if all(hasattr(node_class, name) for name in overrides):
+                if node_class not in subclasses:
+                    subclasses[node_class] = self.subclass_of(node_class)
+                node.__class__ = subclasses[node_class]
             return node
 
         return replace(protocol, make=mutated)
 
     @contextmanager
-    def at_work(self) -> Iterator[None]:
+    def patched(self) -> Iterator[None]:
         """Monkey-patch the class `owner` with this mutation for the duration of a `with` block.
 
-        This does nothing if the mutant has no `owner`.  Such a mutant is applied by `infect`, which
-        subclasses the node class.
+        This does nothing if the mutant has no `owner`.  Such a mutant is applied by `apply_to`,
+        which subclasses the node class.
         """
-        sane = {name: vars(self.owner)[name] for name in self.attributes if self.owner}
-        for name in sane:
+        originals = {name: vars(self.owner)[name] for name in self.attributes if self.owner}
+        for name in originals:
             setattr(self.owner, name, self.attributes[name])
         try:
             yield
         finally:
-            for name, attribute in sane.items():
+            for name, attribute in originals.items():
                 setattr(self.owner, name, attribute)
 
 
-def replaced(says: str, **attributes: Any) -> Mutant:
+@old_keywords("says")
+def replaced(description: str, **attributes: Any) -> Mutant:
     """Return a mutant (a deliberate bug) that overrides methods or other attributes of a node class
-    with the keyword arguments.  `says` describes the bug.
+    with the keyword arguments.  `description` describes the bug.
     """
-    return Mutant(says, attributes)
+    return Mutant(description, attributes)
 
 
-def edited(says: str, method: FunctionType, old: str, new: str) -> Mutant:
+@old_keywords("says")
+def edited(description: str, method: FunctionType, old: str, new: str) -> Mutant:
     """Return a mutant that edits the source code of `method`: it replaces the text `old` with
-    `new`.  `old` must occur exactly once, and `says` describes the injected bug.
+    `new`.  `old` must occur exactly once, and `description` describes the injected bug.
     """
     source = textwrap.dedent(inspect.getsource(method))
     assert source.count(old) == 1, f"{method.__qualname__} has {old!r} {source.count(old)} times"
     scope: dict[str, Any] = {}
     # Annotations stay text, as in the module that defines the method.
     flags = __future__.annotations.compiler_flag
-    source, name = source.replace(old, new), f"<mutant: {says}>"
-    code = compile(source, name, "exec", flags)
-    linecache.cache[name] = (len(source), None, source.splitlines(keepends=True), name)
+    source, filename = source.replace(old, new), f"<mutant: {description}>"
+    code = compile(source, filename, "exec", flags)
+    linecache.cache[filename] = (len(source), None, source.splitlines(keepends=True), filename)
     exec(code, method.__globals__, scope)
-    return Mutant(says, scope)
+    return Mutant(description, scope)
 
 
 class Survived(AssertionError):
@@ -123,12 +127,12 @@ def kill(
     `first`, a seed that has killed the mutant before, is tried before all others.  Raises Survived
     if `seeds` seeds pass, and AssertionError if the seed also fails without the mutation.
     """
-    infected = mutant.infect(protocol)
+    mutated = mutant.apply_to(protocol)
     for seed in (*(() if first is None else (first,)), *range(seeds)):
-        with mutant.at_work():
-            failure = simulate(infected, seed, settings).failure
+        with mutant.patched():
+            failure = simulate(mutated, seed, settings).failure
         if failure is not None:
-            own = simulate(protocol, seed, settings).failure
-            assert own is None, f"not the mutant's doing: {own}"
+            unmutated_failure = simulate(protocol, seed, settings).failure
+            assert unmutated_failure is None, f"not the mutant's doing: {unmutated_failure}"
             return failure
-    raise Survived(f"{mutant.says}: survived {seeds} seeds")
+    raise Survived(f"{mutant.description}: survived {seeds} seeds")

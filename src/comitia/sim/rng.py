@@ -21,11 +21,13 @@ _unpack = struct.Struct(f"<{_WORDS}I").unpack
 
 ALWAYS = 1 << 32
 """The probability 1 for `Rng.chance`, which takes probabilities as fractions of 2**32."""
+EXPONENTIAL_SCALE = 3 << 15
+"""The mean of the sum that `Rng.exponential` draws: 1.5, with 16 bits after the binary point."""
 
 
-def threshold(parts: int, of: int) -> int:
-    """Return the probability `parts` / `of` in the form that `Rng.chance` takes."""
-    return parts * ALWAYS // of
+def threshold(numerator: int, denominator: int) -> int:
+    """Return the probability `numerator` / `denominator` in the form that `Rng.chance` takes."""
+    return numerator * ALWAYS // denominator
 
 
 def _stream(seed: bytes) -> Iterator[int]:
@@ -67,15 +69,15 @@ class Rng:
         """Return one of `items`."""
         return items[self.below(len(items))]
 
-    def some(self, items: Sequence[T], count: int) -> list[T]:
+    def sample(self, items: Sequence[T], count: int) -> list[T]:
         """Return `count` different elements of `items`, in their order."""
         chosen: list[T] = []
-        for seen, item in enumerate(items):
-            if self.below(len(items) - seen) < count - len(chosen):
+        for index, item in enumerate(items):
+            if self.below(len(items) - index) < count - len(chosen):
                 chosen.append(item)
         return chosen
 
-    def waiting(self, mean: int) -> int:
+    def exponential(self, mean: int) -> int:
         """Return a random waiting time, roughly exponential, between 0 and about 22 times `mean`.
 
         This draws 32 random bits.  It adds the number of their leading zeros, which is
@@ -83,4 +85,4 @@ class Rng:
         averages 1.5, so it is multiplied by two thirds of `mean`.
         """
         bits = self.bits()
-        return mean * (((32 - bits.bit_length()) << 16) + (bits & 0xFFFF)) // 98304
+        return mean * (((32 - bits.bit_length()) << 16) + (bits & 0xFFFF)) // EXPONENTIAL_SCALE

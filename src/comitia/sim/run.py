@@ -15,8 +15,8 @@ from comitia.kernel.error_origin import USER_ERRORS
 from comitia.kernel.node_contract import check_attribute_types
 from comitia.kernel.uniformity import Free
 from comitia.sim.faults.byzantine import Adversary, draw_byzantine_nodes
-from comitia.sim.faults.kinds import ALL, CHANGES, OPERATOR, draw_plan
-from comitia.sim.liveness_check import recover
+from comitia.sim.faults.kinds import ALL, MEMBERSHIP_FAULTS, OPERATOR, Plan, draw_plan
+from comitia.sim.liveness_check import check_recovery
 from comitia.sim.log_invariants import Violation
 from comitia.sim.rng import Rng
 from comitia.sim.simulation import Simulation
@@ -66,12 +66,12 @@ class Settings:
             **({"attacks": list(self.attacks)} if self.attacks else {}),
         }
 
-    def command(self, protocol: str, which: str) -> str:
+    def command(self, protocol: str, seed_option: str) -> str:
         """Return the `comitia sim` command line that repeats a simulation with these settings.
-        `which` is the option that selects the seeds, such as `--seed 7`.
+        `seed_option` is the option that selects the seeds, such as `--seed 7`.
         """
         words = [f"PYTHONHASHSEED={self.hashes}"] if self.target and self.hashes else []
-        words.append(f"comitia sim {self.target or protocol} {which}")
+        words.append(f"comitia sim {self.target or protocol} {seed_option}")
         if self.faults != ALL:
             words.append(f"--faults {','.join(self.faults) or 'none'}")
         if self.nodes is not None:
@@ -101,11 +101,17 @@ class Failure:
 
     seed: int
     promise: str
+    """The name under which campaigns store `invariant`."""
     text: str
     step: int
 
+    @property
+    def invariant(self) -> str:
+        """The name of the violated invariant."""
+        return self.promise
+
     def __str__(self) -> str:
-        return f"seed {self.seed}: {self.promise} after {self.step} steps: {self.text}"
+        return f"seed {self.seed}: {self.invariant} after {self.step} steps: {self.text}"
 
 
 @dataclass(frozen=True)
@@ -133,65 +139,111 @@ def build(
     protocol: Protocol,
     seed: int,
     settings: Settings,
-    kind: type[Simulation] = Simulation,
+    simulation_class: type[Simulation] = Simulation,
     adversary: Adversary | None = None,
 ) -> Simulation:
     """Create the simulation for `seed`, without starting it.  The seed determines the run's random
     parameters, such as the cluster size and the faults.
     """
     rng = Rng(seed, "plan")
-    faults = tuple(fault for fault in settings.faults if fault not in protocol.excluded_faults)
-    idle = not serves(protocol, settings)
-    if protocol.make_request is not None or idle:  # no log to compact, no leader to move
-        impossible = {*OPERATOR, *CHANGES}
-        if not idle and hasattr(protocol.make(1, (1, 2, 3)), "members"):
-            impossible -= {*CHANGES}
-        faults = tuple(f for f in faults if f not in impossible)
+    without_clients = not serves_clients(protocol, settings)
+    faults = _applicable_faults(protocol, settings, without_clients)
     sizes = protocol.sizes if settings.nodes is None else (settings.nodes,)
-    clients = 0 if idle else settings.clients
+    clients = 0 if without_clients else settings.clients
     plan = draw_plan(rng, faults, sizes, clients, Rng(seed, "identity"))
-    stress = _accepted(protocol, protocol.stress)
-    drawn = {name: rng.choose(values) for name, values in sorted(stress.items())}
-    if rng.below(2):
-        drawn = {}  # half of the seeds test the default options
+    initial_options, uniform_options, upgrade_options = _draw_options(protocol, seed, plan, rng)
     voters = tuple(range(1, plan.voters + 1))
-    makers = dict.fromkeys(voters, protocol.make)
+    factories = dict.fromkeys(voters, protocol.make)
     if adversary is None and protocol.byzantine is not None:
-        liars = draw_byzantine_nodes(protocol.byzantine, seed, voters, settings.liars)
-        lying = partial(protocol.byzantine.make, liars=liars, seed=seed, attacks=settings.attacks)
-        makers.update(dict.fromkeys(liars, lying))
-        adversary = Adversary(liars)
-    rolling = {
-        name: values for name, values in stress.items() if name not in protocol.equal_options
-    }
-    initial = dict.fromkeys(range(1, plan.voters + plan.spares + 1), drawn)
-    own = Rng(seed, "options")
-    if drawn and protocol.mixed and own.below(2):
-        rolling |= _accepted(protocol, protocol.mixed)
-        free = [name for name in rolling if isinstance(protocol.uniformity.get(name), Free)]
-        for id in initial:
-            initial[id] = drawn | {name: own.choose(rolling[name]) for name in free}
-    common = {name: drawn[name] for name in protocol.equal_options if name in drawn}
-    make = partial(_make, protocol.make, makers, voters, initial, common, settings.options)
-    invariants = [promise() for promise in protocol.invariants]
+        byzantine_ids = draw_byzantine_nodes(protocol.byzantine, seed, voters, settings.liars)
+        make_byzantine_node = partial(
+            protocol.byzantine.make, liars=byzantine_ids, seed=seed, attacks=settings.attacks
+        )
+        factories.update(dict.fromkeys(byzantine_ids, make_byzantine_node))
+        adversary = Adversary(byzantine_ids)
+    make_node = partial(
+        _make_node,
+        protocol.make,
+        factories,
+        voters,
+        initial_options,
+        uniform_options,
+        settings.options,
+    )
+    invariants = [invariant_class() for invariant_class in protocol.invariants]
     workload = settings.workload()
     if protocol.make_request is not None and isinstance(workload, Registers):
         workload = RequestWorkload(protocol.make_request, protocol.verbs)
-    elif idle:
+    elif without_clients:
         workload = NoWorkload()
     # The immutability check costs more than everything else, so only seed 0 and one seed in 64 run
     # it at every step.  The others check the types of the nodes' attributes at the end.
-    laws = rng.below(64) == 0 or seed == 0
-    sim = kind(seed, plan, make, invariants, workload, protocol.view, laws, adversary, rolling)
+    checks_contract = rng.below(64) == 0 or seed == 0
+    sim = simulation_class(
+        seed,
+        plan,
+        make_node,
+        invariants,
+        workload,
+        protocol.view,
+        checks_contract,
+        adversary,
+        upgrade_options,
+    )
     sim.codec = protocol.codec
-    sim.lies = protocol.byzantine
-    sim.tolerated = (
+    sim.byzantine = protocol.byzantine
+    sim.max_faulty = (
         protocol.byzantine.max_faulty(plan.voters) if protocol.byzantine is not None else 0
     )
     return sim
 
 
-def serves(protocol: Protocol, settings: Settings) -> bool:
+def _applicable_faults(
+    protocol: Protocol, settings: Settings, without_clients: bool
+) -> tuple[str, ...]:
+    """Return the faults of `settings` that apply to `protocol`."""
+    faults = tuple(fault for fault in settings.faults if fault not in protocol.excluded_faults)
+    if protocol.make_request is not None or without_clients:  # no log to compact, no leader to move
+        impossible = {*OPERATOR, *MEMBERSHIP_FAULTS}
+        if not without_clients and hasattr(protocol.make(1, (1, 2, 3)), "members"):
+            impossible -= {*MEMBERSHIP_FAULTS}
+        faults = tuple(fault for fault in faults if fault not in impossible)
+    return faults
+
+
+def _draw_options(
+    protocol: Protocol, seed: int, plan: Plan, rng: Rng
+) -> tuple[dict[NodeId, dict[str, Any]], dict[str, Any], dict[str, Any]]:
+    """Draw the protocol's options for one run.  Return (each host's initial options, those that are
+    equal on all hosts, the values among which a rolling upgrade chooses).
+    """
+    stress_options = _accepted_options(protocol, protocol.stress)
+    drawn_options = {name: rng.choose(values) for name, values in sorted(stress_options.items())}
+    if rng.below(2):
+        drawn_options = {}  # half of the seeds test the default options
+    upgrade_options = {
+        name: values
+        for name, values in stress_options.items()
+        if name not in protocol.equal_options
+    }
+    initial_options = dict.fromkeys(range(1, plan.voters + plan.spares + 1), drawn_options)
+    options_rng = Rng(seed, "options")
+    if drawn_options and protocol.mixed and options_rng.below(2):
+        upgrade_options |= _accepted_options(protocol, protocol.mixed)
+        free_options = [
+            name for name in upgrade_options if isinstance(protocol.uniformity.get(name), Free)
+        ]
+        for id in initial_options:
+            initial_options[id] = drawn_options | {
+                name: options_rng.choose(upgrade_options[name]) for name in free_options
+            }
+    uniform_options = {
+        name: drawn_options[name] for name in protocol.equal_options if name in drawn_options
+    }
+    return initial_options, uniform_options, upgrade_options
+
+
+def serves_clients(protocol: Protocol, settings: Settings) -> bool:
     """Return whether clients can send requests to nodes of `protocol`.
 
     Nodes of a mutex, of gossip or of an election accept none: only their invariants are checked.
@@ -203,7 +255,7 @@ def serves(protocol: Protocol, settings: Settings) -> bool:
     )
 
 
-def _accepted(protocol: Protocol, table: Mapping[str, Any]) -> Mapping[str, Any]:
+def _accepted_options(protocol: Protocol, table: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return `table` without the declared options that `make` does not take.
 
     A user's variant of a protocol may replace `make` with a function that fixes them.
@@ -215,32 +267,38 @@ def _accepted(protocol: Protocol, table: Mapping[str, Any]) -> Mapping[str, Any]
     return {name: values for name, values in table.items() if name not in fixed}
 
 
-def _make(
-    make: Callable[..., Node],
-    makers: Mapping[NodeId, Callable[..., Node]],
+def _make_node(
+    make_node: Callable[..., Node],
+    factories: Mapping[NodeId, Callable[..., Node]],
     voters: tuple[NodeId, ...],
-    initial: Mapping[NodeId, Mapping[str, Any]],
-    common: Mapping[str, Any],
-    given: Mapping[str, Any],
+    initial_options: Mapping[NodeId, Mapping[str, Any]],
+    uniform_options: Mapping[str, Any],
+    user_options: Mapping[str, Any],
     id: NodeId,
-    own: Mapping[str, Any],
+    host_options: Mapping[str, Any],
 ) -> Node:
-    make = makers.get(id, make)
+    make_node = factories.get(id, make_node)
     try:
-        return make(id, voters, **{**initial.get(id, common), **own, **given})
+        return make_node(
+            id,
+            voters,
+            **{**initial_options.get(id, uniform_options), **host_options, **user_options},
+        )
     except ValueError:
         # Drawn values may contradict each other or a given one, such as a heartbeat and a timeout.
         # This member then keeps its defaults; a wrong given value raises again.
-        return make(id, voters, **{**common, **given})
+        return make_node(id, voters, **{**uniform_options, **user_options})
 
 
-def corrupt(sim: Simulation, lies: ByzantineFaults, id: NodeId) -> None:
+def make_byzantine(sim: Simulation, byzantine: ByzantineFaults, id: NodeId) -> None:
     """Make member `id` Byzantine from its next start on; it keeps its disk."""
-    assert isinstance(sim.make, partial) and sim.make.func is _make
-    make, makers, *rest = sim.make.args
-    sim.liars |= {id}
-    lying = partial(lies.make, liars=sim.liars, seed=sim.seed, attacks=())
-    sim.make = partial(_make, make, {**makers, id: lying}, *rest)
+    assert isinstance(sim.make_node, partial) and sim.make_node.func is _make_node
+    make_node, factories, *rest = sim.make_node.args
+    sim.byzantine_ids |= {id}
+    make_byzantine_node = partial(
+        byzantine.make, liars=sim.byzantine_ids, seed=sim.seed, attacks=()
+    )
+    sim.make_node = partial(_make_node, make_node, {**factories, id: make_byzantine_node}, *rest)
 
 
 def simulate(protocol: Protocol, seed: int, settings: Settings | None = None) -> Outcome:
@@ -248,8 +306,8 @@ def simulate(protocol: Protocol, seed: int, settings: Settings | None = None) ->
     settings = settings or Settings()
     sim = build(protocol, seed, settings)
     violation = run_to_end(protocol, sim, settings)
-    failure = Failure(seed, violation.promise, violation.text, sim.steps) if violation else None
-    served, decided = sim.log_checker.done, len(sim.log_checker.values)
+    failure = Failure(seed, violation.invariant, violation.text, sim.steps) if violation else None
+    served, decided = sim.log_checker.completed_count, len(sim.log_checker.values)
     return Outcome(seed, sim.steps, sim.events, served, sim.time // 1000, failure, decided)
 
 
@@ -259,13 +317,13 @@ def run_to_end(protocol: Protocol, sim: Simulation, settings: Settings) -> Viola
         sim.begin()
         sim.run(settings.steps)
         if settings.liveness:
-            recover(sim, partial(latest_leader, protocol, sim))
+            check_recovery(sim, partial(latest_leader, protocol, sim))
         for node in sim.nodes.values():
             check_attribute_types(node)
-        sim.log_checker.judge()
+        sim.log_checker.check_history()
     # Any exception from a node, above all a failed assertion, is a failure of the run.
     except USER_ERRORS as error:
-        return sim.name(error)
+        return sim.violation_from(error)
     return None
 
 
@@ -277,6 +335,6 @@ def latest_leader(protocol: Protocol, sim: Simulation) -> View | None:
     views = [
         protocol.view(node)
         for node in sim.nodes.values()
-        if (leader := getattr(node, "leader", 0)) == node.id or leader in sim.liars
+        if (leader := getattr(node, "leader", 0)) == node.id or leader in sim.byzantine_ids
     ]
     return max(views, key=lambda view: view.epoch) if views else None

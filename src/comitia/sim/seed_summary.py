@@ -30,11 +30,12 @@ class Tally:
 
     def add(self, outcome: Outcome) -> None:
         """Add the `outcome` of one simulated run to the totals."""
-        one = Tally(1, outcome.steps, outcome.events, outcome.served, outcome.virtual_ms)
-        one.decided, one.marks = outcome.decided, dict.fromkeys(outcome.marks, 1)
+        single = Tally(1, outcome.steps, outcome.events, outcome.served, outcome.virtual_ms)
+        single.decided, single.marks = outcome.decided, dict.fromkeys(outcome.marks, 1)
         if (failure := outcome.failure) is not None:
-            one.failed, one.broken[failure.promise], one.first[failure.promise] = 1, 1, failure
-        self.merge(one)
+            single.failed = single.broken[failure.invariant] = 1
+            single.first[failure.invariant] = failure
+        self.merge(single)
 
     def merge(self, other: Tally) -> None:
         """Add the totals of `other` to this tally."""
@@ -47,7 +48,7 @@ class Tally:
         self.failed += other.failed
         for name, seeds in other.marks.items():
             self.marks[name] = self.marks.get(name, 0) + seeds
-        for promise, failure in other.first.items():
-            self.broken[promise] = self.broken.get(promise, 0) + other.broken[promise]
-            known = self.first.get(promise, failure)
-            self.first[promise] = min(known, failure, key=lambda found: found.seed)
+        for invariant, failure in other.first.items():
+            self.broken[invariant] = self.broken.get(invariant, 0) + other.broken[invariant]
+            earliest = self.first.get(invariant, failure)
+            self.first[invariant] = min(earliest, failure, key=lambda each: each.seed)

@@ -27,7 +27,7 @@ class Op:
     key: str
     value: Any
     data: bytes
-    ask: Callable[[int], Request] | None = None
+    make_request: Callable[[int], Request] | None = None
     """For a protocol without a log: builds the request from a token.
 
     Such a request is retried only if it was refused, since nothing would deduplicate it.
@@ -58,7 +58,7 @@ class Workload(Protocol):
     model: str
     """The name of the sequential model that the history is checked against."""
 
-    alone: bool
+    without_log: bool
     """Whether operations are independent requests, without a log that all hosts must apply."""
 
     def operation(self, client: int, seq: int, rng: Rng) -> Op:
@@ -72,16 +72,15 @@ class Registers:
     """A workload that reads and writes a few registers; every written value is unique."""
 
     model = "register"
-    alone = False
+    without_log = False
 
-    def __init__(self, keys: int = 3, reads: int = 40) -> None:
-        """`reads` is the percentage of operations that read."""
-        self.keys, self.reads = keys, reads
+    def __init__(self, key_count: int = 3, read_percent: int = 40) -> None:
+        """`read_percent` is the percentage of operations that read."""
+        self.key_count, self.read_percent = key_count, read_percent
 
     def operation(self, client: int, seq: int, rng: Rng) -> Op:
-        key = f"r{rng.below(self.keys)}"
-        kind = rng.below(100)
-        if kind < self.reads:
+        key = f"r{rng.below(self.key_count)}"
+        if rng.below(100) < self.read_percent:
             return Op(client, seq, "read", key, None, b"")
         value = client * 10_000 + seq
         data = b"%d.%d" % (client, seq)
@@ -101,9 +100,10 @@ class RegisterMachine:
         self.sessions: dict[int, tuple[int, Slot, Any]] = {}
 
     def apply(self, slot: Slot, op: Op) -> tuple[Slot, Any]:
-        last = self.sessions.get(op.client)
-        if last is not None and op.seq <= last[0]:
-            return last[1], last[2]  # a duplicate
+        if op.client in self.sessions:
+            last_seq, last_slot, last_result = self.sessions[op.client]
+            if op.seq <= last_seq:
+                return last_slot, last_result  # a duplicate
         self.registers[op.key] = op.value
         self.sessions[op.client] = (op.seq, slot, None)
         return slot, None
@@ -124,30 +124,31 @@ class RequestWorkload(Registers):
     to a node as a request of that protocol, instead of being proposed as a log entry.
     """
 
-    alone = True
+    without_log = True
 
     def __init__(
         self,
-        ask: Callable[[int, str, str, bytes], Request],
+        make_request: Callable[[int, str, str, bytes], Request],
         verbs: tuple[str, ...],
-        keys: int = 3,
+        key_count: int = 3,
     ) -> None:
-        super().__init__(keys, reads=40 if "read" in verbs else 0)
-        self.ask, self.deletes = ask, 20 if "delete" in verbs else 0
+        super().__init__(key_count, read_percent=40 if "read" in verbs else 0)
+        self.make_request = make_request
+        self.delete_percent = 20 if "delete" in verbs else 0
 
     def operation(self, client: int, seq: int, rng: Rng) -> Op:
         op = super().operation(client, seq, rng)
-        ask, value, verb = self.ask, op.data or None, op.f
-        if verb == "write" and self.deletes and rng.below(100) < self.deletes:
+        make_request, value, verb = self.make_request, op.data or None, op.f
+        if verb == "write" and self.delete_percent and rng.below(100) < self.delete_percent:
             value, verb = None, "delete"
 
         def request(token: int) -> Request:
-            return ask(token, verb, op.key, op.data)
+            return make_request(token, verb, op.key, op.data)
 
-        return replace(op, value=value, ask=request)
+        return replace(op, value=value, make_request=request)
 
 
 class NoWorkload(Registers):
     """The empty workload, for protocols that have neither clients nor a log."""
 
-    alone = True
+    without_log = True

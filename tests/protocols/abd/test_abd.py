@@ -67,7 +67,7 @@ def test_any_quorum_system_will_do(system: ReadWrite) -> None:
 def test_quorums_that_do_not_meet_lose_writes(read: int, write: int) -> None:
     system = ReadWrite.unchecked(choose(read, FOUR), choose(write, FOUR))
     failure = first_failure(over(system), 300, Settings(nodes=4, liveness=False))
-    assert failure is not None and failure.promise == "Linearizability"
+    assert failure is not None and failure.invariant == "Linearizability"
 
 
 @pytest.mark.slow

@@ -81,14 +81,14 @@ IN_MODELS = [
     ("mutant", "model", "broken"), IN_MODELS, ids=[str(m[0]) for m in IN_MODELS]
 )
 def test_the_model_checker_and_the_specification_kill(mutant, model, broken) -> None:
-    with of(Consus, mutant).at_work():
+    with of(Consus, mutant).patched():
         assert explore(model()).property == broken
         assert explored(CONSUS, model(), 100_000).property == REFINEMENT
 
 
 def test_two_delays_are_too_few_since_a_centre_may_take_over() -> None:
     mutant = edited("decides on votes alone", Consus.hear, "if n >= self.majority", "if n")
-    with of(Consus, mutant).at_work():
+    with of(Consus, mutant).patched():
         assert explore(take_over()).property == "OneOutcome"
         assert explored(CONSUS, models.consus(), 1_000).property == REFINEMENT
 
@@ -99,7 +99,7 @@ def test_one_against_one_never_ends_if_only_a_majority_aborts() -> None:
     assert explore(model).outcome is Outcome.HOLDS
     old = "len(self.voters) - no < self.majority"
     mutant = edited("only a majority aborts", Consus.hear, old, "no >= self.majority")
-    with of(Consus, mutant).at_work():
+    with of(Consus, mutant).patched():
         assert "every transaction ends" in explore(model).property
 
 
@@ -120,7 +120,7 @@ IN_SIMULATIONS = [
 @pytest.mark.parametrize("mutant", IN_SIMULATIONS, ids=str)
 def test_the_simulator_and_the_specification_kill(mutant: Mutant) -> None:
     failure = kill(CONSUS, mutant, 300, SHORT)
-    assert fails(mutant.infect(CONSUS), range(failure.seed, 300), SHORT)
+    assert fails(mutant.apply_to(CONSUS), range(failure.seed, 300), SHORT)
 
 
 @pytest.mark.slow

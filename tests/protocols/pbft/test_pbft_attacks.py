@@ -99,7 +99,7 @@ def fork(protocol: Protocol, settings: Settings) -> Failure:
     """Return the first failure that is more than a standstill."""
     for seed in range(200):
         failure = simulate(protocol, seed, settings).failure
-        if failure is not None and failure.promise != "Liveness":
+        if failure is not None and failure.invariant != "Liveness":
             return failure
     raise AssertionError("no fork")
 
@@ -117,7 +117,7 @@ def test_with_one_liar_too_many_correct_replicas_execute_different_requests(
     options = {"authenticator": authenticator}
     settings = replace(EQUIVOCATING, nodes=nodes, liars=liars, options=options)
     failure = fork(replace(PROTOCOL, invariants=(ExecutedAgree,)), settings)
-    assert failure.promise in ("ExecutedAgree", "Agreement"), str(failure)
+    assert failure.invariant in ("ExecutedAgree", "Agreement"), str(failure)
 
 
 @pytest.mark.slow
@@ -133,7 +133,7 @@ def test_the_story_of_a_standstill_keeps_its_liars_and_who_is_honest() -> None:
     """Two of four are silent: nothing is decided, and nothing false either."""
     settings = Settings(parse_faults("none"), nodes=4, clients=1, liars=2, attacks=("silence",))
     failure = simulate(PROTOCOL, 0, settings).failure
-    assert failure is not None and failure.promise == "Liveness", str(failure)
+    assert failure is not None and failure.invariant == "Liveness", str(failure)
     told = explain(PROTOCOL, failure, settings)
     assert (told.settings.nodes, told.settings.liars) == (4, 2)
     assert not any(event.kind == "deliver" for event in told.events)

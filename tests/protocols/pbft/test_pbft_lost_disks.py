@@ -67,7 +67,7 @@ def test_who_has_forgotten_splits_nobody_even_beside_as_many_liars_as_are_borne(
             LOST.faults, nodes, steps=3000, liars=(nodes - 1) // 3, attacks=attacks, liveness=False
         )
         sim = build(PROTOCOL, seed, settings)
-        sim.tolerated += 1
+        sim.max_faulty += 1
         violation = run_to_end(PROTOCOL, sim, settings)
         assert violation is None, f"seed {seed}: {violation}"
     assert seen["lost"] > 10, seen

@@ -120,7 +120,9 @@ def explore(model: Model) -> Report:
 
 
 def with_mutant(model: Model, mutant: Mutant) -> Model:
-    servers = {id: partial(mutant.of(Raft), *made.args) for id, made in model.nodes.items()}
+    servers = {
+        id: partial(mutant.subclass_of(Raft), *made.args) for id, made in model.nodes.items()
+    }
     return replace(model, nodes=servers, sometimes={})
 
 

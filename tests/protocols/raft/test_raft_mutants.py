@@ -296,7 +296,7 @@ def test_the_simulator_notices_without_knowing_the_rule(
     first = known("raft", mutant, request)
     protocol = uniform(PROTOCOL) if settings is DISKS else PROTOCOL  # for simultaneous candidates
     failure = kill(protocol, mutant, 4000, settings, first=first)
-    print(f"{mutant}: {failure.promise}, after {failure.seed + 1} seeds")
+    print(f"{mutant}: {failure.invariant}, after {failure.seed + 1} seeds")
     tell("raft", [case[0] for case in BY_SIMULATION], mutant, settings, failure, request)
 
 

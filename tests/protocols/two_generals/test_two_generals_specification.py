@@ -25,6 +25,6 @@ def test_the_specification_allows(model) -> None:
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=str)
 def test_the_specification_refuses(mutant: Mutant) -> None:
-    with replace(mutant, owner=General).at_work():
+    with replace(mutant, owner=General).patched():
         report = explored(PROTOCOL, replace(models.cautious(), ends=anything), 10_000)
     assert report.property == REFINEMENT, report

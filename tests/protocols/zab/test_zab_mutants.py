@@ -154,7 +154,7 @@ def test_the_simulator_kills_the_mutant(
     first = known("zab", mutant, request)
     failure = kill(uniform(PROTOCOL), mutant, seeds=3000, settings=settings, first=first)
     print(failure)
-    assert failure.promise == promise, failure
+    assert failure.invariant == promise, failure
     mutants = [case[0] for case in BY_SIMULATION]
     tell("zab", mutants, mutant, settings, failure, request)
 

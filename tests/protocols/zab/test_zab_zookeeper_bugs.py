@@ -235,7 +235,7 @@ def of(server: type[ZabServer]) -> Protocol:
 class Ticket(Mutant):
     """A mutant that is a class already, `server`."""
 
-    def infect(self, protocol: Protocol) -> Protocol:
+    def apply_to(self, protocol: Protocol) -> Protocol:
         return of(self.attributes["server"])
 
 

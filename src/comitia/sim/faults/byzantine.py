@@ -9,14 +9,14 @@ from comitia.sim.rng import Rng
 
 
 def draw_byzantine_nodes(
-    lies: ByzantineFaults, seed: int, voters: tuple[NodeId, ...], count: int | None
+    byzantine: ByzantineFaults, seed: int, voters: tuple[NodeId, ...], count: int | None
 ) -> frozenset[NodeId]:
     """Choose which of `voters` are Byzantine in the run with `seed`.  `count` says how many; if it
     is None, their number is random, but no more than the protocol tolerates.
     """
     rng = Rng(seed, "liars")
-    drawn = rng.between(0, lies.max_faulty(len(voters)))
-    return frozenset(rng.some(list(voters), drawn if count is None else count))
+    drawn_count = rng.between(0, byzantine.max_faulty(len(voters)))
+    return frozenset(rng.sample(list(voters), drawn_count if count is None else count))
 
 
 class Adversary:

@@ -15,10 +15,10 @@ from comitia.sim.host import Host
 from comitia.sim.rng import Rng
 
 
-def _frame(payload: bytes, place: int) -> bytes:
-    """Frame `payload` as record number `place`, with its checksum and its length."""
-    head = zlib.crc32(payload, place).to_bytes(4, "little") + len(payload).to_bytes(4, "little")
-    return head + payload
+def _frame(payload: bytes, index: int) -> bytes:
+    """Frame `payload` as record number `index`, with its checksum and its length."""
+    header = zlib.crc32(payload, index).to_bytes(4, "little") + len(payload).to_bytes(4, "little")
+    return header + payload
 
 
 def _recover(codec: StableCodec, data: bytes) -> tuple[Values | None, int]:
@@ -39,40 +39,43 @@ def _recover(codec: StableCodec, data: bytes) -> tuple[Values | None, int]:
 
 def _records(host: Host, count: int) -> list[bytes]:
     """Encode the disk of `host` as records: the durable state, then `count` writes in flight."""
-    codec = host.restore
+    codec = host.stable_codec
     assert codec is not None
     if not codec.names:
         return []  # nothing is ever written
     records: list[bytes] = []
-    before = None
-    for values in (host.durable, *(values for values, _ in host.pending[:count])):
+    previous = None
+    for values in (host.durable_state, *(values for values, _ in host.pending_writes[:count])):
         if values is not None:
-            if payload := codec.difference(before, values):
+            if payload := codec.difference(previous, values):
                 records.append(_frame(payload, len(records)))
-            before = values
+            previous = values
     return records
 
 
-def check_torn_write(host: Host, survive: int, rng: Rng) -> None:
-    """Assert that recovery after a crash restores exactly the first `survive` writes in flight.
+def check_torn_write(host: Host, surviving_writes: int, rng: Rng) -> None:
+    """Assert that recovery after a crash restores exactly the first `surviving_writes` writes in
+    flight.
 
     The next write, if there is one, is torn: only some of its bytes are on disk.
     """
-    codec = host.restore
+    codec = host.stable_codec
     assert codec is not None
-    whole = _records(host, survive)
-    next_one = b"".join(_records(host, survive + 1)[len(whole) :])
-    torn = next_one[: rng.below(len(next_one))] if next_one else b""
-    values, count = _recover(codec, b"".join(whole) + torn)
-    expected = host.pending[survive - 1][0] if survive else host.durable
-    assert count == len(whole), f"n{host.id}: {count} records recovered of {len(whole)}"
-    if whole:
+    intact = _records(host, surviving_writes)
+    next_record = b"".join(_records(host, surviving_writes + 1)[len(intact) :])
+    torn = next_record[: rng.below(len(next_record))] if next_record else b""
+    values, count = _recover(codec, b"".join(intact) + torn)
+    expected = (
+        host.pending_writes[surviving_writes - 1][0] if surviving_writes else host.durable_state
+    )
+    assert count == len(intact), f"n{host.id}: {count} records recovered of {len(intact)}"
+    if intact:
         assert values == expected, f"n{host.id}: the disk gives back {values!r}, not {expected!r}"
 
 
-def detects_bit_rot(host: Host, survive: int, rng: Rng) -> bool:
+def detects_bit_rot(host: Host, surviving_writes: int, rng: Rng) -> bool:
     """Flip a random bit on the disk of a crashed `host`; return whether recovery detects it."""
-    records = _records(host, survive)
+    records = _records(host, surviving_writes)
     data = bytearray(b"".join(records))
     if not data:
         return True
@@ -81,26 +84,26 @@ def detects_bit_rot(host: Host, survive: int, rng: Rng) -> bool:
     return _detects_damage(host, bytes(data), len(records))
 
 
-def detects_misdirected_write(host: Host, survive: int, rng: Rng) -> bool:
+def detects_misdirected_write(host: Host, surviving_writes: int, rng: Rng) -> bool:
     """Overwrite one record on the disk with another; return whether recovery detects it.
 
     If the disk has only one record, it is overwritten with the same payload, checksummed as if it
     were the second record.
     """
-    records = _records(host, survive)
+    records = _records(host, surviving_writes)
     if not records:
         return True
-    landed = rng.below(len(records))
-    stray = _frame(records[landed][8:], len(records))
+    target_index = rng.below(len(records))
+    misdirected = _frame(records[target_index][8:], len(records))
     if len(records) > 1:
-        stray = records[rng.choose([i for i in range(len(records)) if i != landed])]
-    start = sum(map(len, records[:landed]))
+        misdirected = records[rng.choose([i for i in range(len(records)) if i != target_index])]
+    start = sum(map(len, records[:target_index]))
     data = b"".join(records)
-    data = data[:start] + stray + data[start + len(stray) :]
+    data = data[:start] + misdirected + data[start + len(misdirected) :]
     return _detects_damage(host, data, len(records))
 
 
 def _detects_damage(host: Host, data: bytes, count: int) -> bool:
-    codec = host.restore
+    codec = host.stable_codec
     assert codec is not None
     return _recover(codec, data)[1] < count

@@ -54,7 +54,7 @@ IDENTITY: Final = {
     "replace": "who lost its disk is taken out, and another comes in under a new number",
 }
 """Disk losses, which the hosts' handshake must detect below the protocol (`lost_disks.py`)."""
-CHANGES: Final = ("membership", "replace")
+MEMBERSHIP_FAULTS: Final = ("membership", "replace")
 """The faults that change the membership."""
 EXTREME: Final = {
     "amnesia": "a process starts again with an empty disk, and nobody notices",
@@ -62,8 +62,8 @@ EXTREME: Final = {
 }
 """Faults that crash-tolerant protocols need not survive; `all` does not include them."""
 
-DRAWN: Final = (*NETWORK, *PROCESS, *DISK, *OPERATOR)
-ALL: Final = (*DRAWN, *IDENTITY)
+INDEPENDENT_FAULTS: Final = (*NETWORK, *PROCESS, *DISK, *OPERATOR)
+ALL: Final = (*INDEPENDENT_FAULTS, *IDENTITY)
 GROUPS: Final[dict[str, tuple[str, ...]]] = {
     "all": ALL,
     "none": (),
@@ -104,7 +104,7 @@ class Plan:
     voters: int
     spares: int
     clients: int
-    think: int
+    think_time: int
     """How long a client waits between operations, on average."""
     faults: tuple[str, ...]
     loss: int
@@ -113,9 +113,9 @@ class Plan:
     """The minimum delay of a message, and the mean of the random delay that is added to it."""
     sync: tuple[int, int]
     batch: int
-    calm: int
+    fault_interval: int
     """The mean time between two faults of one kind."""
-    long: int
+    fault_duration: int
     """The mean duration of a partition, a pause or a clogged link."""
 
 
@@ -124,42 +124,42 @@ def draw_plan(
     allowed: Iterable[str],
     sizes: tuple[int, ...],
     clients: int | None,
-    identity: Rng | None = None,
+    identity_rng: Rng | None = None,
 ) -> Plan:
     """Draw the random parameters of one run from `rng`.
 
     The faults that lose or roll back disks (`IDENTITY`) are drawn from the separate generator
-    `identity`, and are left out if that is None.
+    `identity_rng`, and are left out if that is None.
     """
     # One seed in 16 keeps everything on: some bugs need every fault at once.
-    density = ALWAYS if rng.below(16) == 0 else ALWAYS // 2
+    enable_chance = ALWAYS if rng.below(16) == 0 else ALWAYS // 2
     # Draw for every fault there is, allowed or not: allowing one does not shift the draws of the
     # others.
-    drawn = {name: rng.chance(density) for name in (*DRAWN, *EXTREME)}
-    drawn.update((name, True) for name in EXTREME)
+    enabled = {name: rng.chance(enable_chance) for name in (*INDEPENDENT_FAULTS, *EXTREME)}
+    enabled.update((name, True) for name in EXTREME)
     allowed = set(allowed)
-    faults = tuple(name for name in drawn if name in allowed and drawn[name])
-    if identity is not None:
-        faults = _with_lost_disks(identity, faults, allowed)
+    faults = tuple(name for name in enabled if name in allowed and enabled[name])
+    if identity_rng is not None:
+        faults = _with_lost_disks(identity_rng, faults, allowed)
     voters = sizes[rng.below(60) * len(sizes) // 60]
     drawn_clients = rng.between(1, 6)
     loss, duplicate = threshold(rng.between(1, 30), 100), threshold(rng.between(1, 50), 100)
-    delay, late = rng.between(0, 10), rng.choose((2, 10, 60, 250))
+    min_delay, extra_delay = rng.between(0, 10), rng.choose((2, 10, 60, 250))
     sync = rng.between(0, 5), rng.choose((1, 5, 40))
     batch = threshold(rng.between(5, 60), 100)
     return Plan(
         voters=voters,
         spares=2 if "membership" in faults or "replace" in faults else 0,
         clients=drawn_clients if clients is None else clients,
-        think=rng.choose((5, 30, 100, 300)),
+        think_time=rng.choose((5, 30, 100, 300)),
         faults=faults,
         loss=loss if "loss" in faults else 0,
         duplicate=duplicate if "duplicate" in faults else 0,
-        delay=(delay, late if "delay" in faults else 2),
+        delay=(min_delay, extra_delay if "delay" in faults else 2),
         sync=sync if "sync" in faults else (0, 0),
         batch=batch if "batch" in faults else 0,
-        calm=rng.choose((1_000, 3_000, 10_000)),
-        long=rng.choose((200, 1_000, 4_000)),
+        fault_interval=rng.choose((1_000, 3_000, 10_000)),
+        fault_duration=rng.choose((200, 1_000, 4_000)),
     )
 
 
@@ -170,7 +170,7 @@ def _with_lost_disks(rng: Rng, faults: tuple[str, ...], allowed: set[str]) -> tu
     If any are added, the `membership` fault is removed: to decide which hosts may safely lose a
     disk, the simulator must know the current members.
     """
-    lost = tuple(name for name in IDENTITY if rng.below(4) and name in allowed)
-    if rng.below(2) or not lost or ("membership" in faults and rng.below(2)):
+    disk_losses = tuple(name for name in IDENTITY if rng.below(4) and name in allowed)
+    if rng.below(2) or not disk_losses or ("membership" in faults and rng.below(2)):
         return faults
-    return (*(name for name in faults if name != "membership"), *lost)
+    return (*(name for name in faults if name != "membership"), *disk_losses)

@@ -37,32 +37,33 @@ MAX_SNAPSHOTS: Final = 2
 class CatchUpScenario:
     """Isolates one member of a healed cluster under load, and checks that it then catches up."""
 
-    def __init__(self, sim: Simulation, members: tuple[NodeId, ...], away: NodeId) -> None:
-        self.sim, self.members, self.away = sim, members, away
+    def __init__(self, sim: Simulation, members: tuple[NodeId, ...], lagging_id: NodeId) -> None:
+        self.sim, self.members, self.lagging_id = sim, members, lagging_id
         self.laggards = {id: LaggingMembers() for id in members}
 
-    def play(self, last_step: int) -> None:
+    def run(self, step_limit: int) -> None:
         """Isolate one member while clients write, then reconnect it.  Raises Violation if that
         member needs too many snapshots to catch up.
         """
-        sim, began = self.sim, self.sim.time
-        sim.resume_writes(think=5)
-        sim.members = [id for id in self.members if id != self.away]
-        sim.injector.part(self.away)
-        if not self.write(MISSED_SLOTS, last_step):
+        sim, start_time = self.sim, self.sim.time
+        sim.resume_writes(think_time=5)
+        sim.members = [id for id in self.members if id != self.lagging_id]
+        sim.injector.isolate(self.lagging_id)
+        if not self.run_for_slots(MISSED_SLOTS, step_limit):
             return  # the remaining members cannot decide anything, so there is nothing to check
-        sim.transfer = sim.time - began
-        sim.injector.do_mend(sim.injector.cuts)
-        before = sim.installs[self.away]
+        sim.snapshot_transfer_time = sim.time - start_time
+        sim.injector.do_heal_partition(sim.injector.partition_number)
+        installed_before = sim.snapshots_installed[self.lagging_id]
         if (
-            self.write(CATCH_UP_SLOTS, last_step, unless=self.has_caught_up)
-            and sim.installs[self.away] - before > MAX_SNAPSHOTS
+            self.run_for_slots(CATCH_UP_SLOTS, step_limit, stop_if=self.has_caught_up)
+            and sim.snapshots_installed[self.lagging_id] - installed_before > MAX_SNAPSHOTS
         ):
+            installed = sim.snapshots_installed[self.lagging_id] - installed_before
             raise Violation(
                 "CatchesUp",
-                f"n{self.away} was away while {MISSED_SLOTS} slots were decided; "
+                f"n{self.lagging_id} was away while {MISSED_SLOTS} slots were decided; "
                 f"while {CATCH_UP_SLOTS} more were, "
-                f"it was sent the whole state {sim.installs[self.away] - before} times",
+                f"it was sent the whole state {installed} times",
             )
 
     def has_caught_up(self) -> bool:
@@ -72,17 +73,19 @@ class CatchUpScenario:
         member which lacks only those in flight needs one.
         """
         hosts = self.sim.hosts
-        others = (hosts[id].newest for id in self.members if id != self.away)
-        return hosts[self.away].applied > max(others)
+        snapshot_slots = (hosts[id].snapshot_slot for id in self.members if id != self.lagging_id)
+        return hosts[self.lagging_id].applied > max(snapshot_slots)
 
-    def write(self, slots: int, last_step: int, unless: Callable[[], bool] = lambda: False) -> bool:
-        """Run until `slots` more slots are applied, or `unless()` is true; return False if the
+    def run_for_slots(
+        self, slots: int, step_limit: int, stop_if: Callable[[], bool] = lambda: False
+    ) -> bool:
+        """Run until `slots` more slots are applied, or `stop_if()` is true; return False if the
         cluster stalls first.
         """
         hosts = self.sim.hosts
-        until = max(hosts[id].applied for id in self.members) + slots
-        while max(hosts[id].applied for id in self.members) < until and not unless():
-            if self.sim.steps > last_step or not self.sim.heap:
+        target_slot = max(hosts[id].applied for id in self.members) + slots
+        while max(hosts[id].applied for id in self.members) < target_slot and not stop_if():
+            if self.sim.steps > step_limit or not self.sim.heap:
                 return False
             self.sim.run(10)
             self.compact_logs()
@@ -94,30 +97,39 @@ class CatchUpScenario:
         entries since its previous snapshot, unless that host knows of a lagging peer.
         """
         sim = self.sim
-        now = sim.time / sim.unit  # a fast clock: simulated logs may keep no entries
+        now = sim.time / sim.time_unit_us  # a fast clock: simulated logs may keep no entries
         for id in self.members:
             host, laggards = sim.hosts[id], self.laggards[id]
             for peer in self.members:
-                if self.away not in (id, peer) or not sim.injector.pairs:
-                    laggards.heard(peer, sim.hosts[peer].applied, host.applied, now, host.newest)
-            long = host.applied - host.newest >= SNAPSHOT_EVERY
-            if long and host.node is not None and host.saving is None and not laggards.behind:
-                sim.save(host)
-                sim.injector.save_later(host)
+                if self.lagging_id not in (id, peer) or not sim.injector.partitioned_links:
+                    laggards.heard(
+                        peer, sim.hosts[peer].applied, host.applied, now, host.snapshot_slot
+                    )
+            snapshot_due = host.applied - host.snapshot_slot >= SNAPSHOT_EVERY
+            if (
+                snapshot_due
+                and host.node is not None
+                and host.pending_snapshot is None
+                and not laggards.behind
+            ):
+                sim.save_snapshot(host)
+                sim.injector.schedule_snapshot_saved(host)
 
 
-def check_catch_up(sim: Simulation, latest: Callable[[], View | None], last_step: int) -> None:
+def check_catch_up(
+    sim: Simulation, leader_view: Callable[[], View | None], step_limit: int
+) -> None:
     """Isolate a random follower while clients write, then reconnect it and check that it catches
     up.  The check is skipped unless the other members form a quorum without that follower.
     """
-    view = latest()
-    if view is None or view.leader is None or sim.liars:
+    view = leader_view()
+    if view is None or view.leader is None or sim.byzantine_ids:
         return
     members = tuple(
         id
         for id in sorted(sim.members)
         if id in view.voters and isinstance(node := sim.hosts[id].node, Replica) and not node.keeps
     )
-    others = [id for id in members if id != view.leader]
-    if len(others) >= (view.quorum or len(view.voters) // 2 + 1):
-        CatchUpScenario(sim, members, Rng(sim.seed, "away").choose(others)).play(last_step)
+    followers = [id for id in members if id != view.leader]
+    if len(followers) >= (view.quorum or len(view.voters) // 2 + 1):
+        CatchUpScenario(sim, members, Rng(sim.seed, "away").choose(followers)).run(step_limit)

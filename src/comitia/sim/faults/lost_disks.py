@@ -22,14 +22,13 @@ from comitia.kernel import NodeId, Reconfigure, Request, Slot
 from comitia.kernel.admission import DiskIdentity
 from comitia.kernel.stable_state import Values
 from comitia.sim.admission import SimulatedAdmission
-from comitia.sim.events import CHAOS
 from comitia.sim.host import Host
 from comitia.sim.rng import Rng
 
 if TYPE_CHECKING:
     from comitia.sim.simulation import Simulation
 
-COPIES = 3
+MAX_COPIES = 3
 """The most backup copies that are kept of each disk."""
 
 
@@ -39,7 +38,7 @@ class DiskCopy(NamedTuple):
     identity: DiskIdentity
     values: Values
     snapshots: dict[Slot, Any]
-    mark: int
+    durable_writes: int
 
 
 class DiskLossInjector:
@@ -51,54 +50,60 @@ class DiskLossInjector:
         self.copies: dict[NodeId, list[DiskCopy]] = {id: [] for id in sim.hosts}
         self.voters = frozenset(admissions.initial_members)
         """The members, as far as the operator knows."""
-        self.target: frozenset[NodeId] | None = None
+        self.target_voters: frozenset[NodeId] | None = None
         """The voters that the operator has requested; None if no change is in flight."""
-        self.unused = [id for id in sim.hosts if id not in self.voters]
+        self.spare_ids = [id for id in sim.hosts if id not in self.voters]
         """The node IDs that have never been members, and are free for replacements."""
 
     @property
-    def gone(self) -> set[NodeId]:
+    def lost_hosts(self) -> set[NodeId]:
         """The hosts whose disk was replaced or that are permanently dead."""
         return self.sim.disk_replaced | self.sim.injector.dead
 
-    def tolerable(self, host: Host) -> bool:
+    def may_lose_disk(self, host: Host) -> bool:
         """Return whether the cluster can tolerate losing the disk of `host` now."""
-        lost = (self.gone | {host.id}) & self.voters
-        spared = self.target is not None or host.id in self.gone or host.id not in self.voters
-        return not spared and len(lost) <= (len(self.voters) - 1) // 2
+        lost = (self.lost_hosts | {host.id}) & self.voters
+        exempt = (
+            self.target_voters is not None
+            or host.id in self.lost_hosts
+            or host.id not in self.voters
+        )
+        return not exempt and len(lost) <= (len(self.voters) - 1) // 2
 
-    def others(self, host: Host) -> list[NodeId]:
+    def intact_peers(self, host: Host) -> list[NodeId]:
         """Return the IDs of all hosts other than `host`, except those that are permanently dead or
         whose disk was replaced.
         """
-        return [id for id in self.sim.hosts if id != host.id and id not in self.gone]
+        return [id for id in self.sim.hosts if id != host.id and id not in self.lost_hosts]
 
     def begin(self) -> None:
         """Start the periodic handshakes between hosts, and schedule the disk faults that are
         enabled for this run.
         """
-        self.admissions.round()
-        on, calm = self.sim.plan.faults, self.sim.plan.calm
-        for name, mean, strike in (
-            ("lost_disk", calm, self.do_lost_disk),
-            ("old_disk", calm // 4, self.do_copy),
-            ("old_disk", calm, self.do_old_disk),
+        self.admissions.run_round()
+        enabled, interval = self.sim.plan.faults, self.sim.plan.fault_interval
+        for name, mean_interval, inject_fault in (
+            ("lost_disk", interval, self.do_lost_disk),
+            ("old_disk", interval // 4, self.begin_copy),
+            ("old_disk", interval, self.do_old_disk),
             ("replace", 300, self.do_replace),
         ):
-            if name in on:
-                self.again((mean, strike))
+            if name in enabled:
+                self.schedule_next((mean_interval, inject_fault))
 
-    def again(self, what: tuple[int, Callable[[], None]]) -> None:
-        """Schedule the next occurrence of the fault `what`, given as (mean interval, function)."""
-        self.sim.later(what[0], self.strike, what, self.rng)
+    def schedule_next(self, fault: tuple[int, Callable[[], None]]) -> None:
+        """Schedule the next occurrence of `fault`, given as (mean interval, function)."""
+        mean_interval, _ = fault
+        self.sim.call_later(mean_interval, self.inject, fault, self.rng)
 
-    def strike(self, what: tuple[int, Callable[[], None]]) -> None:
-        """Inject the fault `what`, a pair (mean interval, function), and schedule its next
+    def inject(self, fault: tuple[int, Callable[[], None]]) -> None:
+        """Inject `fault`, a pair (mean interval, function), and schedule its next
         occurrence.  Do nothing if fault injection has ended.
         """
         if self.sim.faults_on:
-            what[1]()
-            self.again(what)
+            _, inject_fault = fault
+            inject_fault()
+            self.schedule_next(fault)
 
     # Faults.
 
@@ -106,15 +111,15 @@ class DiskLossInjector:
         """Restart a random host with an empty disk but the same node ID.  Do nothing unless all
         other hosts would detect that the disk was replaced.
         """
-        tolerable = [host for host in self.sim.hosts.values() if self.tolerable(host)]
-        if not tolerable:
+        candidates = [host for host in self.sim.hosts.values() if self.may_lose_disk(host)]
+        if not candidates:
             return
-        host = self.rng.choose(tolerable)
+        host = self.rng.choose(candidates)
         disk = self.admissions.identities[host.id].disk
-        if all(self.admissions.knows(id, host.id, disk) for id in self.others(host)):
-            self.swap(host, None, {}, self.admissions.new_identity(host.id), 0)
+        if all(self.admissions.recorded_disk(id, host.id, disk) for id in self.intact_peers(host)):
+            self.swap_disk(host, None, {}, self.admissions.new_identity(host.id), 0)
 
-    def do_copy(self) -> None:
+    def begin_copy(self) -> None:
         """Make a backup copy of the disk of a random host, possibly while it is writing.
 
         The copy may hold writes that are not synced yet.  Half of the time it is not atomic: the
@@ -123,34 +128,36 @@ class DiskLossInjector:
         host = self.sim.hosts[self.rng.between(1, len(self.sim.hosts))]
         identity = self.admissions.identities[host.id]
         if self.rng.below(2):
-            self.copy((host, identity))
+            self.finish_copy((host, identity))
         else:
-            self.sim.later(300, self.copy, (host, identity), self.rng)
+            self.sim.call_later(300, self.finish_copy, (host, identity), self.rng)
 
-    def copy(self, begun: tuple[Host, DiskIdentity]) -> None:
+    def finish_copy(self, source: tuple[Host, DiskIdentity]) -> None:
         """Finish a backup of a host's disk by copying the host's current log and snapshots.
-        `begun` is the pair (host, disk identity) that was copied when the backup began.
+        `source` is the pair (host, disk identity) that was copied when the backup began.
         """
-        host, identity = begun
-        count = self.rng.between(0, len(host.pending))
-        values = host.pending[count - 1][0] if count else host.durable
+        host, identity = source
+        count = self.rng.between(0, len(host.pending_writes))
+        values = host.pending_writes[count - 1][0] if count else host.durable_state
         if values is not None and identity.disk == self.admissions.identities[host.id].disk:
             copies = self.copies[host.id]
-            copies.append(DiskCopy(identity, values, dict(host.snapshots), host.mark + count))
-            del copies[:-COPIES]
+            copies.append(
+                DiskCopy(identity, values, dict(host.snapshots), host.durable_writes + count)
+            )
+            del copies[:-MAX_COPIES]
 
     def do_old_disk(self) -> None:
         """Restart a host with an older copy of its disk."""
-        found = [
+        candidates = [
             (host, copy)
             for host in self.sim.hosts.values()
-            if self.tolerable(host)
+            if self.may_lose_disk(host)
             for copy in self.copies[host.id]
             if self.is_known_to_be_old(host, copy)
         ]
-        if found:
-            host, copy = self.rng.choose(found)
-            self.swap(host, copy.values, copy.snapshots, copy.identity, copy.mark)
+        if candidates:
+            host, copy = self.rng.choose(candidates)
+            self.swap_disk(host, copy.values, copy.snapshots, copy.identity, copy.durable_writes)
 
     def is_known_to_be_old(self, host: Host, copy: DiskCopy) -> bool:
         """Return whether all other hosts could detect that the backup `copy` of `host`'s disk is
@@ -159,38 +166,46 @@ class DiskLossInjector:
         This does not use `Admission`, the code under test: a bug there could otherwise suppress the
         very fault that would reveal it.
         """
-        if self.alone(host, copy):
+        if self.was_only_voter(host, copy):
             return False
-        last = copy.identity.lives[-1]
-        for id in self.others(host):
-            heard = self.admissions.knows(id, host.id, copy.identity.disk)
+        last_process = copy.identity.lives[-1]
+        for id in self.intact_peers(host):
+            record = self.admissions.recorded_disk(id, host.id, copy.identity.disk)
             # Later processes have greater ids.
-            if heard is None or (heard.life, heard.mark) <= (last.id, copy.mark):
+            if record is None or (record.life, record.mark) <= (
+                last_process.id,
+                copy.durable_writes,
+            ):
                 return False
         return True
 
-    def alone(self, host: Host, copy: DiskCopy) -> bool:
+    def was_only_voter(self, host: Host, copy: DiskCopy) -> bool:
         """Return whether `host` was the cluster's only voter when the backup `copy` of its disk was
         made.
         """
-        node = self.sim.make(host.id, host.options)
-        assert host.restore is not None
-        host.restore.restore(node, copy.values)
+        node = self.sim.make_node(host.id, host.options)
+        assert host.stable_codec is not None
+        host.stable_codec.restore(node, copy.values)
         return set(self.sim.view(node).voters) <= {host.id}
 
-    def swap(
-        self, host: Host, values: Values | None, snapshots: Any, identity: DiskIdentity, mark: int
+    def swap_disk(
+        self,
+        host: Host,
+        values: Values | None,
+        snapshots: Any,
+        identity: DiskIdentity,
+        durable_writes: int,
     ) -> None:
         """Kill the process of `host`, replace its disk with one that has the given contents and
         `identity`, and schedule its restart.
         """
         sim = self.sim
         if host.node is not None:
-            sim.crash(host, self.rng.between(0, len(host.pending)))
-        sim.replace_disk(host, values, snapshots, mark)
+            sim.crash(host, self.rng.between(0, len(host.pending_writes)))
+        sim.replace_disk(host, values, snapshots, durable_writes)
         self.admissions.identities[host.id] = identity
         self.copies[host.id].clear()
-        sim.at(1 + self.rng.waiting(sim.unit * 300), CHAOS, None, "restart", host)
+        sim.injector.schedule(1 + self.rng.exponential(sim.time_unit_us * 300), "restart", host)
 
     # The operator.
 
@@ -200,38 +215,42 @@ class DiskLossInjector:
         A change removes one such member, adds a spare host, or does both, until the cluster has its
         initial size again.
         """
-        lost = sorted(self.voters & self.gone)
-        if self.target is None and lost:
-            self.target = self.voters - {self.rng.choose(lost)}
+        lost = sorted(self.voters & self.lost_hosts)
+        if self.target_voters is None and lost:
+            self.target_voters = self.voters - {self.rng.choose(lost)}
             # Without a log members come and go one at a time.
-            at_once = self.rng.below(4) and not self.sim.workload.alone
-            if at_once and self.unused:
-                self.target |= {self.unused.pop(0)}
-        elif self.target is None and len(self.voters) < self.sim.plan.voters and self.unused:
-            self.target = self.voters | {self.unused.pop(0)}
-        if self.target:
-            self.ask(self.target)
+            add_in_same_change = self.rng.below(4) and not self.sim.workload.without_log
+            if add_in_same_change and self.spare_ids:
+                self.target_voters |= {self.spare_ids.pop(0)}
+        elif (
+            self.target_voters is None
+            and len(self.voters) < self.sim.plan.voters
+            and self.spare_ids
+        ):
+            self.target_voters = self.voters | {self.spare_ids.pop(0)}
+        if self.target_voters:
+            self.request_voters(self.target_voters)
 
-    def ask(self, target: frozenset[NodeId]) -> None:
+    def request_voters(self, target: frozenset[NodeId]) -> None:
         """Ask a running member to change the set of voters to `target`.
 
         That member may crash before the change is made, so callers must repeat the request until it
         succeeds.
         """
         sim = self.sim
-        asked = [sim.hosts[id] for id in sorted(self.voters & target - self.gone)]
-        if not sim.workload.alone:
-            asked = [host for host in sim.injector.leaders() if host.id not in self.gone]
-        asked = [host for host in asked if host.node is not None]
-        if asked:
-            sim.tokens += 1
-            sim.ask(self.rng.choose(asked), Reconfigure(-sim.tokens, target))
+        candidates = [sim.hosts[id] for id in sorted(self.voters & target - self.lost_hosts)]
+        if not sim.workload.without_log:
+            candidates = [host for host in sim.injector.leaders() if host.id not in self.lost_hosts]
+        candidates = [host for host in candidates if host.node is not None]
+        if candidates:
+            sim.last_token += 1
+            sim.operator_request(self.rng.choose(candidates), Reconfigure(-sim.last_token, target))
 
-    def done(self, request: Request) -> None:
+    def on_operator_answer(self, request: Request) -> None:
         """Handle the completion of an operator's `request`.  If it is the membership change in
         progress, adopt the new set of voters, and stop the lost hosts that it has removed.
         """
-        if isinstance(request, Reconfigure) and request.voters == self.target:
-            self.voters, self.target = self.target, None
-            for id in sorted(self.gone - self.voters):
+        if isinstance(request, Reconfigure) and request.voters == self.target_voters:
+            self.voters, self.target_voters = self.target_voters, None
+            for id in sorted(self.lost_hosts - self.voters):
                 self.sim.injector.stop(self.sim.hosts[id])

@@ -13,17 +13,18 @@ from comitia.history.trace import Header, TraceEvent, plain, short
 from comitia.kernel import Protocol
 from comitia.kernel.protocol import plain_view
 from comitia.sim.cluster import Cluster
-from comitia.sim.determinism import DETERMINISM, LAWS
+from comitia.sim.determinism import CONTRACT_RULES, DETERMINISM
 from comitia.sim.faults.injector import FAULTS_OVER
-from comitia.sim.liveness_check import LIVENESS_BOUND, LIVENESS_INVARIANTS
+from comitia.sim.liveness_check import LIVENESS_BOUND, LIVENESS_INVARIANTS, LeaderView
 from comitia.sim.replay.liveness_replay import HealingReplay
 from comitia.sim.replay.replayer import Replay
 from comitia.sim.replay.shrink import Shrinker, is_first_start
 from comitia.sim.replay.tape import Input, Recording
 from comitia.sim.run import Failure, Settings, build, latest_leader, run_to_end, simulate
+from comitia.sim.simulation import Simulation
 from comitia.sim.tracing import TracedReplay
 
-TAIL = 25
+MAX_PRINTED_STEPS = 25
 """The most steps of a counterexample that are printed; the trace has all of them."""
 
 RECOVERY_TRIALS = tuple(
@@ -52,7 +53,7 @@ class ShrunkFailure:
     """The number of inputs that remain after shrinking, without the nodes' first starts."""
     header: Header
     events: list[TraceEvent]
-    healed: int | None = None
+    healed_index: int | None = None
     """For a liveness failure: the index in `events` at which all faults were healed."""
     defaults: Defaults = field(default_factory=dict)
     has_view: bool = True
@@ -64,105 +65,113 @@ class ShrunkFailure:
     def lines(self) -> Iterator[str]:
         """Yield the counterexample as text: the failure, then a line per step with its changes."""
         failure = self.failure
-        yield f"{failure.promise} is broken by seed {failure.seed}, after {failure.step} steps"
+        yield f"{failure.invariant} is broken by seed {failure.seed}, after {failure.step} steps"
         if not self.events:
             yield f"  {failure.text}"
             yield f"replay:  {self.header.replay}"
             return
-        given = [event for event in self.events if event.kind == "start" and not event.text]
-        if self.healed is not None or self.header.promise not in LIVENESS_INVARIANTS:
+        first_starts = [event for event in self.events if event.kind == "start" and not event.text]
+        if self.healed_index is not None or failure.invariant not in LIVENESS_INVARIANTS:
             yield f"shrunk to {self.steps} steps:"
-        yield f"  started: {' '.join(sorted(f'n{event.node}' for event in given))}"
-        shown = list(self._event_lines(self.events[: self.healed]))
-        hidden = max(0, len(shown) - TAIL) if self.steps > TAIL else 0
-        if hidden:
-            yield f"  ... {hidden} earlier steps are in the trace"
-        yield from shown[hidden:]
-        if self.healed is not None:
-            after = list(self._event_lines(self.events[self.healed : -1]))
+        yield f"  started: {' '.join(sorted(f'n{event.node}' for event in first_starts))}"
+        step_lines = list(self._event_lines(self.events[: self.healed_index]))
+        omitted = (
+            max(0, len(step_lines) - MAX_PRINTED_STEPS) if self.steps > MAX_PRINTED_STEPS else 0
+        )
+        if omitted:
+            yield f"  ... {omitted} earlier steps are in the trace"
+        yield from step_lines[omitted:]
+        if self.healed_index is not None:
+            recovery_lines = list(self._event_lines(self.events[self.healed_index : -1]))
             yield "  then everything heals, and the cluster should recover:"
-            yield from after[: max(0, TAIL - len(shown))]
-            yield f"  ... {len(after)} steps from there are in the trace"
-        if self.header.promise in LIVENESS_INVARIANTS:
+            yield from recovery_lines[: max(0, MAX_PRINTED_STEPS - len(step_lines))]
+            yield f"  ... {len(recovery_lines)} steps from there are in the trace"
+        if failure.invariant in LIVENESS_INVARIANTS:
             yield f"  {failure.text}"
         yield f"replay:  {self.header.replay}"
 
     def _event_lines(self, events: list[TraceEvent]) -> Iterator[str]:
-        """Yield a line of text for each of `events`.  Skip events whose kind is in `HIDDEN`, and
-        the event that starts each node for the first time.
+        """Yield a line of text for each of `events`.  Skip events whose kind is in `HIDDEN_KINDS`,
+        and the event that starts each node for the first time.
         """
         for event in events:
-            if event.kind not in HIDDEN and (event.kind != "start" or event.text):
+            if event.kind not in HIDDEN_KINDS and (event.kind != "start" or event.text):
                 changes = event.view if self.has_view else event.patch
                 if event.kind == "violation":
                     changes = None  # its text says what has changed
-                yield _line(event, changes or {}, self.defaults)
+                yield _format_event(event, changes or {}, self.defaults)
 
 
 def explain(
-    protocol: Protocol, failure: Failure, settings: Settings, elsewhere: int = 0
+    protocol: Protocol, failure: Failure, settings: Settings, extra_seeds: int = 0
 ) -> ShrunkFailure:
     """Rerun the seed of `failure`, record its inputs, and shrink them to a counterexample.
 
-    If the counterexample is still long, up to `elsewhere` further seeds are searched for a shorter
-    run that violates the same invariant, since most bugs can also show in a few steps.
+    If the counterexample is still long, up to `extra_seeds` further seeds are searched for a
+    shorter run that violates the same invariant, since most bugs can also show in a few steps.
     """
-    shown = _shrink_failure(protocol, failure, settings)
-    seeds = iter(range(failure.seed + 1, failure.seed + 1 + elsewhere))
-    while shown.steps > TAIL and shown.failure.promise not in LIVENESS_INVARIANTS:
-        found = _shorter(protocol, shown.failure, settings, seeds)
-        if found is None:
+    shortest = _shrink_failure(protocol, failure, settings)
+    seeds = iter(range(failure.seed + 1, failure.seed + 1 + extra_seeds))
+    while (
+        shortest.steps > MAX_PRINTED_STEPS and shortest.failure.invariant not in LIVENESS_INVARIANTS
+    ):
+        other_run = _find_shorter_failure(protocol, shortest.failure, settings, seeds)
+        if other_run is None:
             break
-        again = _shrink_failure(protocol, *found)
-        if again.steps < shown.steps:
-            shown = again
-    return shown
+        candidate = _shrink_failure(protocol, *other_run)
+        if candidate.steps < shortest.steps:
+            shortest = candidate
+    return shortest
 
 
-def _shorter(
+def _find_shorter_failure(
     protocol: Protocol, failure: Failure, settings: Settings, seeds: Iterator[int]
 ) -> tuple[Failure, Settings] | None:
-    fewer = replace(settings, steps=max(1, failure.step // 2))
+    fewer_steps = replace(settings, steps=max(1, failure.step // 2))
     for seed in seeds:
-        found = simulate(protocol, seed, replace(fewer, liveness=False)).failure
-        if found is not None and found.promise == failure.promise:
-            return found, fewer
+        candidate = simulate(protocol, seed, replace(fewer_steps, liveness=False)).failure
+        if candidate is not None and candidate.invariant == failure.invariant:
+            return candidate, fewer_steps
     return None
 
 
 def _shrink_failure(protocol: Protocol, failure: Failure, settings: Settings) -> ShrunkFailure:
-    if failure.promise == DETERMINISM:
+    if failure.invariant == DETERMINISM:
         return _without_trace(protocol, failure, settings)
-    whole = failure.promise in LIVENESS_INVARIANTS
-    if whole:
-        failure, settings = narrow(protocol, failure, settings)
+    is_liveness = failure.invariant in LIVENESS_INVARIANTS
+    if is_liveness:
+        failure, settings = narrow_settings(protocol, failure, settings)
     recording = build(protocol, failure.seed, settings, Recording)
     assert isinstance(recording, Recording)
-    recording.laws = failure.promise in LAWS
-    found = run_to_end(protocol, recording, settings)
-    assert found is not None and found.promise == failure.promise, "the same seed, the same run"
-    tape, after = recording.tape, list[Input]()
-    if whole:
-        tape, after, text = _unrecovered(protocol, recording, failure)
+    recording.checks_contract = failure.invariant in CONTRACT_RULES
+    reproduced = run_to_end(protocol, recording, settings)
+    assert reproduced is not None and reproduced.invariant == failure.invariant, (
+        "the same seed, the same run"
+    )
+    tape, recovery_tape = recording.tape, list[Input]()
+    if is_liveness:
+        tape, recovery_tape, text = _shrink_liveness_failure(protocol, recording, failure)
         failure = replace(failure, text=text)
     else:
-        shrinker = Shrinker(partial(_replay, recording, Replay), failure.promise)
-        if shrinker.fails(tape) is None:  # the cause is not among the recorded inputs
+        shrinker = Shrinker(partial(_new_replay, recording, Replay), failure.invariant)
+        if shrinker.failing_inputs(tape) is None:  # the cause is not among the recorded inputs
             return _without_trace(protocol, failure, settings)
         tape = shrinker.shrink(tape)
-    traced: TracedReplay = _replay(recording, partial(TracedReplay, view=protocol.view))
+    traced: TracedReplay = _new_replay(recording, partial(TracedReplay, view=protocol.view))
     violation = traced.play(tape)
-    healed = len(traced.told) if after else None
+    healed_index = len(traced.trace) if recovery_tape else None
     if violation is not None:
         failure = replace(failure, text=violation.text)
-    elif after:
-        traced.play(after)
-        traced.record("violation", text=f"{failure.promise}: {failure.text}")
+    elif recovery_tape:
+        traced.play(recovery_tape)
+        traced.record("violation", text=f"{failure.invariant}: {failure.text}")
     steps = sum(not is_first_start(input, index, tape) for index, input in enumerate(tape))
     header = _header(protocol, failure, settings, traced)
-    defaults = _defaults(input.arguments for input in (*tape, *after))
+    defaults = _field_defaults(input.arguments for input in (*tape, *recovery_tape))
     has_view = protocol.view is not plain_view
-    return ShrunkFailure(failure, settings, steps, header, traced.told, healed, defaults, has_view)
+    return ShrunkFailure(
+        failure, settings, steps, header, traced.trace, healed_index, defaults, has_view
+    )
 
 
 def _without_trace(protocol: Protocol, failure: Failure, settings: Settings) -> ShrunkFailure:
@@ -176,12 +185,12 @@ def _without_trace(protocol: Protocol, failure: Failure, settings: Settings) -> 
         seed=failure.seed,
         settings=settings.as_dict(),
         replay=settings.command(protocol.name, f"--seed {failure.seed}"),
-        promise=failure.promise,
+        promise=failure.invariant,
     )
     return ShrunkFailure(failure, settings, 0, header, [])
 
 
-def _unrecovered(
+def _shrink_liveness_failure(
     protocol: Protocol, recording: Recording, failure: Failure
 ) -> tuple[list[Input], list[Input], str]:
     """Shrink the recording of a run in which the cluster did not recover after its faults were
@@ -190,20 +199,25 @@ def _unrecovered(
     If no replay reproduces the failure, the first list is the whole recording and the second is
     empty.
     """
-    tape, promise = recording.tape, failure.promise
-    (end,) = (index for index, input in enumerate(tape) if input.arguments == ("heal", FAULTS_OVER))
-    latest = partial(partial, latest_leader, protocol)
+    tape, invariant = recording.tape, failure.invariant
+    (healed_index,) = (
+        index for index, input in enumerate(tape) if input.arguments == ("heal", FAULTS_OVER)
+    )
+
+    def leader_view_of(sim: Simulation) -> LeaderView:
+        return partial(latest_leader, protocol, sim)
+
     for bound, attempts, variation in RECOVERY_TRIALS:
         shrinker = Shrinker(
-            partial(HealingReplay, recording, latest, bound, variation), promise, attempts
+            partial(HealingReplay, recording, leader_view_of, bound, variation), invariant, attempts
         )
-        if shrinker.fails(tape[:end]) is None:
+        if shrinker.failing_inputs(tape[:healed_index]) is None:
             continue
-        shorter = shrinker.shrink(tape[:end])
-        whole = HealingReplay(recording, latest, LIVENESS_BOUND, variation)
-        violation = whole.play(shorter)
-        if violation is not None and violation.promise == promise:
-            return shorter, whole.sim.tape, violation.text
+        shrunk_tape = shrinker.shrink(tape[:healed_index])
+        full_replay = HealingReplay(recording, leader_view_of, LIVENESS_BOUND, variation)
+        violation = full_replay.play(shrunk_tape)
+        if violation is not None and violation.invariant == invariant:
+            return shrunk_tape, full_replay.sim.tape, violation.text
     return tape, [], failure.text
 
 
@@ -214,14 +228,16 @@ def record(protocol: Protocol, seed: int, settings: Settings) -> tuple[Header, l
     recording = build(protocol, seed, settings, Recording)
     assert isinstance(recording, Recording)
     violation = run_to_end(protocol, recording, settings)
-    traced: TracedReplay = _replay(recording, partial(TracedReplay, view=protocol.view))
+    traced: TracedReplay = _new_replay(recording, partial(TracedReplay, view=protocol.view))
     replayed = traced.play(recording.tape)
-    assert violation is None or violation.promise in LIVENESS_INVARIANTS or replayed is not None
-    promise = violation.promise if violation else ""
-    return _header(protocol, Failure(seed, promise, "", 0), settings, traced), traced.told
+    assert violation is None or violation.invariant in LIVENESS_INVARIANTS or replayed is not None
+    invariant = violation.invariant if violation else ""
+    return _header(protocol, Failure(seed, invariant, "", 0), settings, traced), traced.trace
 
 
-def narrow(protocol: Protocol, failure: Failure, settings: Settings) -> tuple[Failure, Settings]:
+def narrow_settings(
+    protocol: Protocol, failure: Failure, settings: Settings
+) -> tuple[Failure, Settings]:
     """Reduce the nodes, faults, clients and steps in `settings` as long as the seed still violates
     the same invariant.  Return (the failure under the reduced settings, those settings).
 
@@ -231,38 +247,40 @@ def narrow(protocol: Protocol, failure: Failure, settings: Settings) -> tuple[Fa
 
     def proposals() -> Iterator[Settings]:
         if not settings.liars:  # with fewer nodes, too many might be Byzantine
-            yield from (replace(settings, nodes=few) for few in range(1, settings.nodes or 6))
+            yield from (replace(settings, nodes=count) for count in range(1, settings.nodes or 6))
         for fault in settings.faults:
             yield replace(settings, faults=tuple(f for f in settings.faults if f != fault))
         if settings.clients != 1:
             yield replace(settings, clients=1)
-        fewer = settings.steps // 2
-        while fewer:
-            yield replace(settings, steps=settings.steps - fewer)
-            fewer //= 2
+        removed_steps = settings.steps // 2
+        while removed_steps:
+            yield replace(settings, steps=settings.steps - removed_steps)
+            removed_steps //= 2
         for name in settings.options:
-            rest = {kept: value for kept, value in settings.options.items() if kept != name}
-            yield replace(settings, options=rest)
+            other_options = {
+                option: value for option, value in settings.options.items() if option != name
+            }
+            yield replace(settings, options=other_options)
 
     progress = True
     while progress:
         progress = False
         for proposal in proposals():  # each attempt starts from the settings of the last success
-            again = simulate(protocol, failure.seed, proposal).failure
-            if again is not None and again.promise == failure.promise:
-                failure, settings, progress = again, proposal, True
+            reproduced = simulate(protocol, failure.seed, proposal).failure
+            if reproduced is not None and reproduced.invariant == failure.invariant:
+                failure, settings, progress = reproduced, proposal, True
     return failure, settings
 
 
-def _replay(recording: Recording, kind: Callable[..., Cluster]) -> Any:
-    replay = kind(
+def _new_replay(recording: Recording, replay_class: Callable[..., Cluster]) -> Any:
+    replay = replay_class(
         list(recording.hosts),
-        recording.make,
-        [type(promise)() for promise in recording.monitor.invariants],
+        recording.make_node,
+        [type(invariant)() for invariant in recording.monitor.invariants],
         recording.workload,
-        recording.liars,
+        recording.byzantine_ids,
     )
-    replay.laws, replay.codec = recording.laws, recording.codec
+    replay.checks_contract, replay.codec = recording.checks_contract, recording.codec
     return replay
 
 
@@ -274,59 +292,61 @@ def _header(protocol: Protocol, failure: Failure, settings: Settings, replay: Re
         seed=failure.seed,
         settings=settings.as_dict(),
         replay=settings.command(protocol.name, f"--seed {failure.seed}"),
-        promise=failure.promise,
+        promise=failure.invariant,
     )
 
 
-HIDDEN = frozenset({"send", "sync", "note", "heal", "partition"})
+HIDDEN_KINDS = frozenset({"send", "sync", "note", "heal", "partition"})
 """The kinds of events that the printed counterexample omits; a message shows where it arrives."""
-OPERATIONS = frozenset({"invoke", "ok", "fail", "info"})
+CLIENT_KINDS = frozenset({"invoke", "ok", "fail", "info"})
 """Events of clients, whose operations may lack a key, a value or a result."""
 
 
-def _line(event: TraceEvent, changes: Mapping[str, Any], defaults: Defaults) -> str:
-    where = f"n{event.node}" if event.node else ""
-    who = f" from n{event.peer}" if event.peer else ""
-    shown = event.what
-    if event.kind in OPERATIONS:
-        shown = {name: value for name, value in shown.items() if value not in (None, "")}
-    what = "" if shown is None else " " + short(_brief(shown, defaults))
-    text = f"{event.t / 1000:10.1f} ms  {where:3} {event.kind}{who}{what} {event.text}".rstrip()
+def _format_event(event: TraceEvent, changes: Mapping[str, Any], defaults: Defaults) -> str:
+    node = f"n{event.node}" if event.node else ""
+    sender = f" from n{event.peer}" if event.peer else ""
+    payload = event.what
+    if event.kind in CLIENT_KINDS:
+        payload = {name: value for name, value in payload.items() if value not in (None, "")}
+    payload_text = "" if payload is None else " " + short(_without_defaults(payload, defaults))
+    time = f"{event.t / 1000:10.1f} ms"
+    text = f"{time}  {node:3} {event.kind}{sender}{payload_text} {event.text}".rstrip()
     changed = " ".join(f"{name}={short(value)}" for name, value in changes.items())
     return text + (f"  => {changed}" if changed else "")
 
 
-def _brief(value: Any, defaults: Defaults) -> Any:
+def _without_defaults(value: Any, defaults: Defaults) -> Any:
     """Return a shortened copy of the JSON-like `value`: at any depth, omit the fields that equal
     their default.  `defaults` gives the default field values for each record type.
     """
     match value:
         case dict():
-            usual = defaults.get(str(value.get("type")), {})
+            field_defaults = defaults.get(str(value.get("type")), {})
             return {
-                name: _brief(item, defaults)
+                name: _without_defaults(item, defaults)
                 for name, item in value.items()
-                if name not in usual or repr(item) != repr(usual[name])  # 0 is not False
+                # 0 is not False.
+                if name not in field_defaults or repr(item) != repr(field_defaults[name])
             }
         case list():
-            return [_brief(item, defaults) for item in value]
+            return [_without_defaults(item, defaults) for item in value]
     return value
 
 
-def _defaults(values: Iterable[Any]) -> Defaults:
+def _field_defaults(values: Iterable[Any]) -> Defaults:
     """Return the default field values of each struct class that occurs in `values`, by class
     name."""
-    found: dict[str, dict[str, Any]] = {}
-    waiting = list(values)
-    while waiting:
-        value = waiting.pop()
+    defaults: dict[str, dict[str, Any]] = {}
+    stack = list(values)
+    while stack:
+        value = stack.pop()
         if isinstance(value, tuple | frozenset):
-            waiting += value
+            stack += value
         elif isinstance(value, msgspec.Struct):
-            waiting += msgspec.structs.astuple(value)
+            stack += msgspec.structs.astuple(value)
             # The defaults belong to the last fields.
             declared = zip(
                 value.__struct_fields__[::-1], value.__struct_defaults__[::-1], strict=False
             )
-            found[type(value).__name__] = {name: plain(default) for name, default in declared}
-    return found
+            defaults[type(value).__name__] = {name: plain(default) for name, default in declared}
+    return defaults

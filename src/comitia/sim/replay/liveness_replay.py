@@ -12,8 +12,8 @@ from dataclasses import replace
 
 from comitia.kernel.error_origin import USER_ERRORS
 from comitia.sim.events import CLIENT
-from comitia.sim.faults.kinds import CHANGES
-from comitia.sim.liveness_check import CALM_SEEDS, LeaderView, recover
+from comitia.sim.faults.kinds import MEMBERSHIP_FAULTS
+from comitia.sim.liveness_check import STABILITY_SEED_PERIOD, LeaderView, check_recovery
 from comitia.sim.log_invariants import Violation
 from comitia.sim.replay.replayer import Replay
 from comitia.sim.replay.tape import Input, Recording
@@ -32,68 +32,79 @@ class HealingReplay(Replay):
     def __init__(
         self,
         recording: Recording,
-        latest: Callable[[Simulation], LeaderView],
+        leader_view_of: Callable[[Simulation], LeaderView],
         bound: int,
         variation: int,
     ) -> None:
         """Prepare to replay inputs of the finished `recording`.
 
         The cluster must then recover within `bound` base timeouts; hosts that were dead at the end
-        of the recording stay dead.  `latest(sim)` returns a function that finds the current leader
-        of `sim`.  Each value of `variation` gives different random choices after the replay.
+        of the recording stay dead.  `leader_view_of(sim)` returns a function that finds the current
+        leader of `sim`.  Each value of `variation` gives different random choices after the replay.
         """
         super().__init__(
             list(recording.hosts),
-            recording.make,
+            recording.make_node,
             [type(invariant)() for invariant in recording.monitor.invariants],
             recording.workload,
-            recording.liars,
+            recording.byzantine_ids,
         )
-        self.recording, self.latest, self.bound = recording, latest, bound
-        self.seed = recording.seed + variation * CALM_SEEDS
+        self.recording, self.leader_view_of, self.bound = recording, leader_view_of, bound
+        self.seed = recording.seed + variation * STABILITY_SEED_PERIOD
 
     def play(self, tape: Sequence[Input]) -> Violation | None:
         violation = super().play(tape)
         if violation is not None:
             return violation
-        self.sim = self.go_on()
+        self.sim = self.continue_as_simulation()
         try:
-            recover(self.sim, self.latest(self.sim), self.bound)
+            check_recovery(self.sim, self.leader_view_of(self.sim), self.bound)
         # As during the replay, any exception from a node is a failure of the run.
         except USER_ERRORS as error:
-            return self.sim.name(error)
+            return self.sim.violation_from(error)
         return None
 
-    def go_on(self) -> Recording:
+    def continue_as_simulation(self) -> Recording:
         """Return a simulation that continues from the replayed cluster's current state, without
         further faults.  Messages that are in flight now are lost.
         """
-        was = self.recording
+        original = self.recording
         plan = replace(
-            was.plan,
-            faults=() if set(CHANGES).isdisjoint(was.plan.faults) else CHANGES[:1],
-            delay=(was.plan.delay[0], 2),
+            original.plan,
+            faults=()
+            if set(MEMBERSHIP_FAULTS).isdisjoint(original.plan.faults)
+            else ("membership",),
+            delay=(original.plan.delay[0], 2),
             sync=(0, 0),
             batch=0,
         )
-        sim = Recording(self.seed, plan, was.make, (), was.workload, was.view, False, was.adversary)
-        sim.keep_pace(was.unit)
+        sim = Recording(
+            self.seed,
+            plan,
+            original.make_node,
+            (),
+            original.workload,
+            original.view,
+            False,
+            original.adversary,
+        )
+        sim.set_time_unit(original.time_unit_us)
         sim.hosts, sim.nodes, sim.monitor = self.hosts, self.nodes, self.monitor
-        sim.log_checker, sim.time, sim.tokens = self.log_checker, self.time, self.tokens
+        sim.log_checker, sim.time, sim.last_token = self.log_checker, self.time, self.last_token
         sim.disk_replaced = self.disk_replaced
-        sim.injector.dead = was.injector.dead | self.disk_replaced
-        for op, _ in list(self.log_checker.open.values()):
-            sim.end(op, "info")
+        sim.injector.dead = original.injector.dead | self.disk_replaced
+        for op, _ in list(self.log_checker.in_flight.values()):
+            sim.end_operation(op, "info")
         for host in self.hosts.values():
-            host.offset = self.shown.get(host.id, 0)
+            host.clock_offset = self.clock_offsets.get(host.id, 0)
             host.cluster = sim
             timers, host.timers = host.timers, {}
             for timer, after in timers.items():
-                sim.arm(host, timer, after)
+                sim.set_timer(host, timer, after)
             if host.node is not None:
-                sim.turn_over(host)
+                sim.turn_expired(host)
         for number, client in enumerate(sim.clients):
-            client.process = FIRST_NEW_CLIENT + number
-            sim.at(1 + number, CLIENT, None, client, 0)
-        sim.by_process = {client.process: client for client in sim.clients}
+            client.id = FIRST_NEW_CLIENT + number
+            sim.schedule(1 + number, CLIENT, None, client, 0)
+        sim.clients_by_id = {client.id: client for client in sim.clients}
         return sim

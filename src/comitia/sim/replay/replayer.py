@@ -15,8 +15,8 @@ from typing import Any
 from comitia.kernel import Invariant, Micros, NodeId, Propose, Request, Slot, Timer
 from comitia.kernel.error_origin import USER_ERRORS
 from comitia.kernel.stable_state import Values
-from comitia.sim.cluster import Cluster, Make
-from comitia.sim.host import Host, Received
+from comitia.sim.cluster import Cluster, NodeFactory
+from comitia.sim.host import Host, SnapshotMessage
 from comitia.sim.log_invariants import Violation
 from comitia.sim.replay.tape import Input
 from comitia.sim.workload import Op, Workload
@@ -28,24 +28,24 @@ class Replay(Cluster):
     def __init__(
         self,
         ids: Sequence[NodeId],
-        make: Make,
+        make_node: NodeFactory,
         invariants: Sequence[Invariant],
         workload: Workload,
-        liars: frozenset[NodeId] = frozenset(),
+        byzantine_ids: frozenset[NodeId] = frozenset(),
     ) -> None:
-        """Create a cluster for replaying recorded inputs.  `liars` are the IDs of the Byzantine
-        nodes: their recorded messages are delivered even if these nodes do not send them during the
-        replay.
+        """Create a cluster for replaying recorded inputs.  `byzantine_ids` are the IDs of the
+        Byzantine nodes: their recorded messages are delivered even if these nodes do not send them
+        during the replay.
         """
-        super().__init__(ids, make, invariants, workload, False, liars)
+        super().__init__(ids, make_node, invariants, workload, byzantine_ids=byzantine_ids)
         self.in_flight: dict[tuple[NodeId, NodeId], list[Any]] = defaultdict(list)
         self.arrived: dict[tuple[NodeId, NodeId], list[Any]] = defaultdict(list)
         self.input = Input("note", 0, ("note", ""), 0, 0)
-        self.drawn = 0
+        self.choices_made = 0
         """The number of random choices that the step of `input` has made."""
-        self.shown: dict[NodeId, Micros] = {}
+        self.clock_offsets: dict[NodeId, Micros] = {}
         """How far the clock of each host was ahead of true time at its latest event."""
-        self.applied: list[Input] = []
+        self.applied_inputs: list[Input] = []
         """The inputs that were possible, up to the violation if there is one."""
         self.admitted: set[tuple[NodeId, NodeId]] = set()
         """The pairs (host with a replaced disk, peer that has admitted it)."""
@@ -53,18 +53,18 @@ class Replay(Cluster):
     def play(self, tape: Sequence[Input]) -> Violation | None:
         """Replay the inputs in `tape`; return the first violation, if any."""
         for self.input in tape:
-            self.time, self.drawn = self.input.time, 0
-            self.shown[self.input.host] = self.input.clock - self.time
+            self.time, self.choices_made = self.input.time, 0
+            self.clock_offsets[self.input.host] = self.input.clock - self.time
             try:
-                sensible = self._apply(self.input)
+                possible = self._apply(self.input)
             # As in `simulate`, any exception from a node is a failure of the run.
             except USER_ERRORS as error:
-                self.applied.append(self.input)
-                return self.name(error)
-            if sensible:
-                self.applied.append(self.input)
+                self.applied_inputs.append(self.input)
+                return self.violation_from(error)
+            if possible:
+                self.applied_inputs.append(self.input)
         try:
-            self.log_checker.judge()
+            self.log_checker.check_history()
         except Violation as violation:
             return violation
         return None
@@ -72,9 +72,9 @@ class Replay(Cluster):
     def _apply(self, input: Input) -> bool:
         name, arguments = input.name, input.arguments
         if input.host == 0 or name == "note":
-            return self._apply_outside(name, input)
+            return self._apply_global_input(name, input)
         host = self.hosts[input.host]
-        if name in ("start", "forget", "upgrade", "replace_disk"):
+        if name in ("start", "format_disk", "upgrade", "replace_disk"):
             if host.node is not None:
                 return False
             getattr(self, name)(host, *arguments)
@@ -83,8 +83,8 @@ class Replay(Cluster):
             return False
         match name:
             case "receive" | "receive_snapshot":
-                src, wanted = arguments
-                message = self._take(src, host.id, wanted)
+                src, recorded = arguments
+                message = self._take_message(src, host.id, recorded)
                 if message is None:
                     return False
                 getattr(self, name)(host, src, message)
@@ -92,16 +92,15 @@ class Replay(Cluster):
                 return False
             case "attempt":
                 op: Op = arguments[0]
-                waiting = self.log_checker.open.get(op.client)
-                if waiting is None or waiting[0] is not op:
+                if not self.log_checker.is_in_flight(op):
                     return False
                 self.attempt(op, host)
-            case "request" if not self._was_asked(arguments[0]):
+            case "request" if not self._was_invoked(arguments[0]):
                 return False
-            case "saved" if host.saving is None:
+            case "snapshot_saved" if host.pending_snapshot is None:
                 return False
             case "sync" | "crash":
-                count = max(0, len(host.pending) - arguments[0])
+                count = max(0, len(host.pending_writes) - arguments[0])
                 if name == "sync" and count == 0:
                     return False
                 getattr(self, name)(host, count)
@@ -109,64 +108,67 @@ class Replay(Cluster):
                 getattr(self, name)(host, *arguments)
         return True
 
-    def _was_asked(self, request: Request) -> bool:
-        return not isinstance(request, Propose) or request.value in self.log_checker.asked
+    def _was_invoked(self, request: Request) -> bool:
+        return not isinstance(request, Propose) or request.value in self.log_checker.ops_by_value
 
-    def _apply_outside(self, name: str, input: Input) -> bool:
+    def _apply_global_input(self, name: str, input: Input) -> bool:
         if name == "note":
-            self.note(input.arguments[0], input.host, input.arguments[1])
+            message_type, text = input.arguments
+            self.note(message_type, input.host, text)
             return True
         op = input.arguments[0]
-        waiting = self.log_checker.open.get(op.client)
-        if name == "end":
-            if waiting is None or waiting[0] is not op:
+        if name == "end_operation":
+            if not self.log_checker.is_in_flight(op):
                 return False
-            self.end(*input.arguments)
+            self.end_operation(*input.arguments)
             return True
-        if waiting is not None:
-            self.end(waiting[0], "info")  # its answer was shrunk away
+        if op.client in self.log_checker.in_flight:
+            previous_op, _ = self.log_checker.in_flight[op.client]
+            self.end_operation(previous_op, "info")  # its answer was shrunk away
         self.invoke(op)
         return True
 
-    def _take(self, src: NodeId, to: NodeId, wanted: Any) -> Any:
-        """Return the message to deliver in place of the recorded message `wanted`.
+    def _take_message(self, src: NodeId, to: NodeId, recorded: Any) -> Any:
+        """Return the message to deliver in place of the recorded message `recorded`.
 
-        That is `wanted` itself if it is in flight, was delivered before or has a Byzantine sender.
-        Otherwise it is the most similar message of its kind in flight, or None if there is none.
+        That is `recorded` itself if it is in flight, was delivered before or has a Byzantine
+        sender.  Otherwise it is the most similar message of its kind in flight, or None if there is
+        none.
         """
-        waiting = self.in_flight[src, to]
-        if wanted in waiting:
-            waiting.remove(wanted)
-            self.arrived[src, to].append(wanted)
-            return wanted
-        if src in self.liars or wanted in self.arrived[src, to]:
-            return wanted
-        kind = _kind(wanted)
-        alike = [message for message in waiting if _kind(message) is kind]
-        if not alike:
+        in_flight = self.in_flight[src, to]
+        if recorded in in_flight:
+            in_flight.remove(recorded)
+            self.arrived[src, to].append(recorded)
+            return recorded
+        if src in self.byzantine_ids or recorded in self.arrived[src, to]:
+            return recorded
+        message_type = _message_type(recorded)
+        same_type = [message for message in in_flight if _message_type(message) is message_type]
+        if not same_type:
             return None
-        message = max(reversed(alike), key=partial(_likeness, wanted))  # ties go to the latest
-        waiting.remove(message)
+        # Ties go to the latest.
+        message = max(reversed(same_type), key=partial(_count_equal_fields, recorded))
+        in_flight.remove(message)
         self.arrived[src, to].append(message)
         return message
 
     # The methods that `Cluster` requires.
 
     def replace_disk(
-        self, host: Host, values: Values | None, snapshots: Mapping[Slot, Any], mark: int
+        self, host: Host, values: Values | None, snapshots: Mapping[Slot, Any], durable_writes: int
     ) -> None:
-        super().replace_disk(host, values, snapshots, mark)
+        super().replace_disk(host, values, snapshots, durable_writes)
         for src in self.hosts:
             self.in_flight[src, host.id].clear()
             self.arrived[src, host.id].clear()
 
-    def let_in(self, host: Host, peer: NodeId) -> None:
+    def link_admitted(self, host: Host, peer: NodeId) -> None:
         self.admitted.add((host.id, peer))
 
-    def post(self, src: NodeId, to: NodeId, message: Any) -> None:
+    def send(self, src: NodeId, to: NodeId, message: Any) -> None:
         if src in self.disk_replaced and src != to and (src, to) not in self.admitted:
             return
-        if src not in self.liars:
+        if src not in self.byzantine_ids:
             self.in_flight[src, to].append(message)
 
     def forward(self, src: NodeId, to: NodeId, op: Op) -> None:
@@ -174,23 +176,23 @@ class Replay(Cluster):
         replayed from the recording instead.
         """
 
-    def arm(self, host: Host, timer: Timer, after: tuple[int, int]) -> None:
+    def set_timer(self, host: Host, timer: Timer, after: tuple[int, int]) -> None:
         host.timers[timer] = after
 
-    def draw(self, host: Host, options: Sequence[Any]) -> int:
+    def choose_index(self, host: Host, options: Sequence[Any]) -> int:
         """Repeat a node's random choice among `options`: return the index that was recorded for it.
         Return 0 if the replay has diverged, so that no index was recorded or it is out of range.
         """
-        chosen = self.input.chosen[self.drawn :]
-        self.drawn += 1
-        return chosen[0] if chosen and chosen[0] < len(options) else 0
+        remaining = self.input.choices[self.choices_made :]
+        self.choices_made += 1
+        return remaining[0] if remaining and remaining[0] < len(options) else 0
 
-    def wrote(self, host: Host) -> None:
-        if self.input.instant:
-            self.sync(host, len(host.pending))
+    def on_write_queued(self, host: Host) -> None:
+        if self.input.synced_at_once:
+            self.sync(host, len(host.pending_writes))
 
-    def finish(self, host: Host) -> None:
-        if self.input.held:
+    def finish_step(self, host: Host) -> None:
+        if self.input.turn_held:
             self.hold_turn(host)
         else:
             self.end_turn(host)
@@ -199,12 +201,13 @@ class Replay(Cluster):
         return self.input.clock if self.input.host == host.id else self.time
 
 
-def _kind(message: Any) -> type:
-    return type(message.message) if isinstance(message, Received) else type(message)
+def _message_type(message: Any) -> type:
+    return type(message.message) if isinstance(message, SnapshotMessage) else type(message)
 
 
-def _likeness(wanted: Any, message: Any) -> int:
+def _count_equal_fields(recorded: Any, message: Any) -> int:
     """Return the number of fields in which two messages of one kind are equal."""
     return sum(
-        getattr(wanted, name) == getattr(message, name) for name in type(wanted).__struct_fields__
+        getattr(recorded, name) == getattr(message, name)
+        for name in type(recorded).__struct_fields__
     )

@@ -15,10 +15,10 @@ from collections.abc import Callable, Iterator
 from comitia.sim.replay.replayer import Replay
 from comitia.sim.replay.tape import Input
 
-ATTEMPTS = 10_000
+MAX_ATTEMPTS = 10_000
 """The most replays per shrink; unlike a time limit, this gives the same result on every machine."""
 
-PAIRS = 60
+ALL_PAIRS_MAX_LENGTH = 60
 """On tapes up to this length all pairs of inputs are tried; on longer ones, only timers."""
 
 GAPS_US = (1_000, 10_000, 100_000, 1_000_000)
@@ -32,56 +32,61 @@ def is_first_start(input: Input, index: int, tape: Tape) -> bool:
     Such inputs do not count towards the length of a counterexample.
     """
     return input.name == "start" and not any(
-        before.name == "start" and before.host == input.host for before in tape[:index]
+        earlier.name == "start" and earlier.host == input.host for earlier in tape[:index]
     )
 
 
 class Shrinker:
     """Shrinks a list of recorded inputs while it still violates one given invariant."""
 
-    def __init__(self, fresh: Callable[[], Replay], promise: str, attempts: int = ATTEMPTS) -> None:
-        """`fresh` returns a new `Replay` for each attempt at a shorter run.  `promise` is the name
-        of the invariant that the run must still violate, and `attempts` limits the number of
-        replays.
+    def __init__(
+        self, new_replay: Callable[[], Replay], invariant: str, attempts: int = MAX_ATTEMPTS
+    ) -> None:
+        """`new_replay` returns a new `Replay` for each attempt at a shorter run.  `invariant` is
+        the name of the invariant that the run must still violate, and `attempts` limits the number
+        of replays.
         """
-        self.fresh, self.promise, self.attempts = fresh, promise, attempts
+        self.new_replay, self.invariant, self.attempts_left = new_replay, invariant, attempts
 
-    def fails(self, tape: Tape) -> Tape | None:
+    def failing_inputs(self, tape: Tape) -> Tape | None:
         """Replay the recorded inputs `tape`.  If the replay violates the invariant under
         investigation, return the inputs that took effect; otherwise return None.
         """
-        self.attempts -= 1
-        replay = self.fresh()
+        self.attempts_left -= 1
+        replay = self.new_replay()
         violation = replay.play(tape)
-        return replay.applied if violation and violation.promise == self.promise else None
+        return (
+            replay.applied_inputs if violation and violation.invariant == self.invariant else None
+        )
 
     def shrink(self, tape: Tape) -> Tape:
         """Shrink `tape`, a list of recorded inputs that violates the invariant, and return the
         shortest list found that still violates it.
         """
-        best = self.fails(tape)
-        assert best is not None, f"the tape does not break {self.promise}"
-        self.take(best, self.groups)
-        before = 0
-        while before != len(best):
-            before = len(best)
-            self.take(best, self.pieces)
-            self.take(best, self.simpler)
-            self.take(best, self.pairs)
+        best = self.failing_inputs(tape)
+        assert best is not None, f"the tape does not break {self.invariant}"
+        self.try_candidates(best, self.without_groups)
+        previous_length = 0
+        while previous_length != len(best):
+            previous_length = len(best)
+            self.try_candidates(best, self.without_ranges)
+            self.try_candidates(best, self.without_delayed_syncs)
+            self.try_candidates(best, self.without_pairs)
         return self.compress_time(best)
 
-    def take(self, best: Tape, cuts: Callable[[Tape], Iterator[Tape]]) -> None:
-        """Replay each candidate list of inputs that `cuts(best)` yields, and overwrite `best`
-        whenever a shorter one still violates the invariant."""
-        for candidate in cuts(best):
-            if self.attempts <= 0:
+    def try_candidates(self, best: Tape, candidates_of: Callable[[Tape], Iterator[Tape]]) -> None:
+        """Replay each candidate list of inputs that `candidates_of(best)` yields, and overwrite
+        `best` whenever a shorter one still violates the invariant.
+        """
+        for candidate in candidates_of(best):
+            if self.attempts_left <= 0:
                 break
-            shorter = self.fails(candidate)
+            shorter = self.failing_inputs(candidate)
             if shorter is not None and len(shorter) < len(best):
                 best[:] = shorter
 
     @staticmethod
-    def groups(best: Tape) -> Iterator[Tape]:
+    def without_groups(best: Tape) -> Iterator[Tape]:
         """Yield copies of `best`, the shortest failing list of inputs so far.  Each copy omits one
         group of inputs: all those of one kind, of one client, of one node or of one link.
         """
@@ -92,7 +97,7 @@ class Shrinker:
             yield [
                 input
                 for input in best
-                if input.name not in ("invoke", "attempt", "end")
+                if input.name not in ("invoke", "attempt", "end_operation")
                 or input.arguments[0].client != client
             ]
         for node in sorted({input.host for input in best}):
@@ -105,7 +110,7 @@ class Shrinker:
             ]
 
     @staticmethod
-    def pieces(best: Tape) -> Iterator[Tape]:
+    def without_ranges(best: Tape) -> Iterator[Tape]:
         """Yield copies of `best`, the shortest failing list of inputs so far.  Each copy omits one
         contiguous range: first a half of the list, then ever smaller ranges down to a single input.
         """
@@ -118,34 +123,38 @@ class Shrinker:
             size = min(size // 2, len(best) // 2)
 
     @staticmethod
-    def simpler(best: Tape) -> Iterator[Tape]:
+    def without_delayed_syncs(best: Tape) -> Iterator[Tape]:
         """Yield simplified copies of `best`, the shortest failing list of inputs so far.
 
         In these copies, nodes write and sync their state immediately after a step.  So the copies
         can omit inputs that only complete a delayed sync or end a batch of steps.
         """
-        late = ("sync", "turn_over")
-        yield [i._replace(instant=True, held=False) for i in best if i.name not in late]
+        delayed = ("sync", "turn_expired")
+        yield [
+            i._replace(synced_at_once=True, turn_held=False) for i in best if i.name not in delayed
+        ]
         for index in reversed(range(len(best))):
-            if index < len(best) and best[index].name in late:
+            if index < len(best) and best[index].name in delayed:
                 host = best[index].host
                 yield [
-                    i._replace(instant=True, held=False) if i.host == host else i
+                    i._replace(synced_at_once=True, turn_held=False) if i.host == host else i
                     for i in best[:index]
                 ] + best[index + 1 :]
 
     @staticmethod
-    def pairs(best: Tape) -> Iterator[Tape]:
+    def without_pairs(best: Tape) -> Iterator[Tape]:
         """Yield copies of `best`, the shortest failing list of inputs so far.  Each copy omits two
         inputs that may depend on each other.
 
         Examples are a crash and its restart, a request and its reply, or the timeouts by which two
         nodes reach the same term.
         """
-        few = len(best) <= PAIRS
+        try_all_pairs = len(best) <= ALL_PAIRS_MAX_LENGTH
         for later in reversed(range(len(best))):
             for earlier in reversed(range(later)):
-                if later < len(best) and (few or best[later].name == best[earlier].name == "fire"):
+                if later < len(best) and (
+                    try_all_pairs or best[later].name == best[earlier].name == "fire"
+                ):
                     yield best[:earlier] + best[earlier + 1 : later] + best[later + 1 :]
 
     def compress_time(self, best: Tape) -> Tape:
@@ -153,20 +162,22 @@ class Shrinker:
         return the resulting inputs.
         """
         for gap in GAPS_US:
-            compressed = self.fails(without_waiting(best, gap))
+            compressed = self.failing_inputs(shorten_pauses(best, gap))
             if compressed is not None and len(compressed) == len(best):
                 return compressed
         return best
 
 
-def without_waiting(tape: Tape, gap_us: int) -> Tape:
+def shorten_pauses(tape: Tape, gap_us: int) -> Tape:
     """Return the recorded inputs `tape` with every pause between two inputs shortened to at most
     `gap_us` microseconds.  The hosts' clock readings are shifted to match.
     """
     compressed: Tape = []
-    saved, last = 0, tape[0].time if tape else 0
+    removed_us, previous_time = 0, tape[0].time if tape else 0
     for input in tape:
-        saved += max(0, input.time - last - gap_us)
-        last = input.time
-        compressed.append(input._replace(time=input.time - saved, clock=input.clock - saved))
+        removed_us += max(0, input.time - previous_time - gap_us)
+        previous_time = input.time
+        compressed.append(
+            input._replace(time=input.time - removed_us, clock=input.clock - removed_us)
+        )
     return compressed

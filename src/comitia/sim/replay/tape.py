@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from comitia.kernel import Message, NodeId, Request, Slot, Timer
 from comitia.kernel.stable_state import Values
-from comitia.sim.host import Host, Received
+from comitia.sim.host import Host, SnapshotMessage
 from comitia.sim.simulation import Simulation
 from comitia.sim.workload import Op
 
@@ -30,11 +30,11 @@ class Input(NamedTuple):
     time: int
     clock: int
     """The time on the host's own clock."""
-    held: bool = False
+    turn_held: bool = False
     """Whether the turn stayed open for more input after this step."""
-    instant: bool = False
+    synced_at_once: bool = False
     """Whether the writes of the step were durable at once."""
-    chosen: tuple[int, ...] = ()
+    choices: tuple[int, ...] = ()
     """The random choices of the step, each as the index of its option."""
 
 
@@ -43,117 +43,117 @@ class Recording(Simulation):
 
     def __init__(self, *arguments: Any) -> None:
         self.tape: list[Input] = []
-        self.depth = 0
-        self._handled = 0  # the index in `tape` of the input being handled
+        self.nesting_depth = 0
+        self._current_index = 0  # the index in `tape` of the input being handled
         super().__init__(*arguments)
 
-    def _note(self, name: str, host: Host, *arguments: Any) -> None:
+    def _begin_input(self, name: str, host: Host, *arguments: Any) -> None:
         """Append an input of `host` to the recording.  An input that arises while another is being
         handled is not recorded, because replaying the outer one causes it again.
         """
-        if self.depth == 0:
-            self._handled = len(self.tape)
+        if self.nesting_depth == 0:
+            self._current_index = len(self.tape)
             self.tape.append(Input(name, host.id, arguments, self.time, host.now))
-        self.depth += 1
+        self.nesting_depth += 1
 
-    def _over(self) -> None:
-        self.depth -= 1
+    def _end_input(self) -> None:
+        self.nesting_depth -= 1
 
     def receive(self, host: Host, src: NodeId, message: Message) -> None:
-        self._note("receive", host, src, message)
+        self._begin_input("receive", host, src, message)
         super().receive(host, src, message)
-        self._over()
+        self._end_input()
 
-    def receive_snapshot(self, host: Host, src: NodeId, received: Received) -> None:
-        self._note("receive_snapshot", host, src, received)
-        super().receive_snapshot(host, src, received)
-        self._over()
+    def receive_snapshot(self, host: Host, src: NodeId, snapshot: SnapshotMessage) -> None:
+        self._begin_input("receive_snapshot", host, src, snapshot)
+        super().receive_snapshot(host, src, snapshot)
+        self._end_input()
 
     def fire(self, host: Host, timer: Timer) -> None:
-        self._note("fire", host, timer)
+        self._begin_input("fire", host, timer)
         super().fire(host, timer)
-        self._over()
+        self._end_input()
 
     def request(self, host: Host, request: Request) -> None:
-        self._note("request", host, request)
+        self._begin_input("request", host, request)
         super().request(host, request)
-        self._over()
+        self._end_input()
 
     def attempt(self, op: Op, host: Host) -> None:
-        self._note("attempt", host, op)
+        self._begin_input("attempt", host, op)
         super().attempt(op, host)
-        self._over()
+        self._end_input()
 
-    def save(self, host: Host) -> None:
-        self._note("save", host)
-        super().save(host)
-        self._over()
+    def save_snapshot(self, host: Host) -> None:
+        self._begin_input("save_snapshot", host)
+        super().save_snapshot(host)
+        self._end_input()
 
-    def saved(self, host: Host) -> None:
-        self._note("saved", host)
-        super().saved(host)
-        self._over()
+    def snapshot_saved(self, host: Host) -> None:
+        self._begin_input("snapshot_saved", host)
+        super().snapshot_saved(host)
+        self._end_input()
 
-    def crash(self, host: Host, survive: int) -> None:
-        self._note("crash", host, len(host.pending) - survive)
-        super().crash(host, survive)
-        self._over()
+    def crash(self, host: Host, surviving_writes: int) -> None:
+        self._begin_input("crash", host, len(host.pending_writes) - surviving_writes)
+        super().crash(host, surviving_writes)
+        self._end_input()
 
     def start(self, host: Host) -> None:
-        self._note("start", host)
+        self._begin_input("start", host)
         super().start(host)
-        self._over()
+        self._end_input()
 
     def upgrade(self, host: Host, options: Mapping[str, Any]) -> None:
-        self._note("upgrade", host, options)
+        self._begin_input("upgrade", host, options)
         super().upgrade(host, options)
-        self._over()
+        self._end_input()
 
-    def forget(self, host: Host) -> None:
-        self._note("forget", host)
-        super().forget(host)
-        self._over()
+    def format_disk(self, host: Host) -> None:
+        self._begin_input("format_disk", host)
+        super().format_disk(host)
+        self._end_input()
 
     def replace_disk(
-        self, host: Host, values: Values | None, snapshots: Mapping[Slot, Any], mark: int
+        self, host: Host, values: Values | None, snapshots: Mapping[Slot, Any], durable_writes: int
     ) -> None:
-        self._note("replace_disk", host, values, snapshots, mark)
-        super().replace_disk(host, values, snapshots, mark)
-        self._over()
+        self._begin_input("replace_disk", host, values, snapshots, durable_writes)
+        super().replace_disk(host, values, snapshots, durable_writes)
+        self._end_input()
 
-    def let_in(self, host: Host, peer: NodeId) -> None:
-        self._note("let_in", host, peer)
-        super().let_in(host, peer)
-        self._over()
+    def link_admitted(self, host: Host, peer: NodeId) -> None:
+        self._begin_input("link_admitted", host, peer)
+        super().link_admitted(host, peer)
+        self._end_input()
 
     def sync(self, host: Host, count: int) -> None:
-        if self.depth:
-            self.tape[-1] = self.tape[-1]._replace(instant=True)
-        self._note("sync", host, len(host.pending) - count)
+        if self.nesting_depth:
+            self.tape[-1] = self.tape[-1]._replace(synced_at_once=True)
+        self._begin_input("sync", host, len(host.pending_writes) - count)
         super().sync(host, count)
-        self._over()
+        self._end_input()
 
-    def turn_over(self, host: Host) -> None:
-        self._note("turn_over", host)
-        super().turn_over(host)
-        self._over()
+    def turn_expired(self, host: Host) -> None:
+        self._begin_input("turn_expired", host)
+        super().turn_expired(host)
+        self._end_input()
 
     def hold_turn(self, host: Host) -> None:
-        self.tape[-1] = self.tape[-1]._replace(held=True)
+        self.tape[-1] = self.tape[-1]._replace(turn_held=True)
         super().hold_turn(host)
 
-    def draw(self, host: Host, options: Sequence[Any]) -> int:
-        index, input = super().draw(host, options), self.tape[self._handled]
-        self.tape[self._handled] = input._replace(chosen=(*input.chosen, index))
+    def choose_index(self, host: Host, options: Sequence[Any]) -> int:
+        index, input = super().choose_index(host, options), self.tape[self._current_index]
+        self.tape[self._current_index] = input._replace(choices=(*input.choices, index))
         return index
 
     def invoke(self, op: Op) -> None:
         self.tape.append(Input("invoke", 0, (op,), self.time, 0))
         super().invoke(op)
 
-    def end(self, op: Op, happened: str) -> None:
-        self.tape.append(Input("end", 0, (op, happened), self.time, 0))
-        super().end(op, happened)
+    def end_operation(self, op: Op, outcome: str) -> None:
+        self.tape.append(Input("end_operation", 0, (op, outcome), self.time, 0))
+        super().end_operation(op, outcome)
 
     def note(self, kind: str, host: NodeId, text: str) -> None:
         self.tape.append(Input("note", host, (kind, text), self.time, 0))

@@ -251,7 +251,7 @@ def _check(protocol: Protocol, settings: Settings) -> None:
     would do nothing in a simulation.
     """
     from comitia.kernel import Node
-    from comitia.sim.run import build, run_to_end, serves
+    from comitia.sim.run import build, run_to_end, serves_clients
 
     voters = tuple(range(1, (settings.nodes or min(protocol.sizes)) + 1))
     lies = protocol.byzantine
@@ -268,7 +268,7 @@ def _check(protocol: Protocol, settings: Settings) -> None:
         node = protocol.make(1, voters, **settings.options)
     except (TypeError, ValueError) as error:
         raise click.UsageError(f"{protocol.name} does not take these options: {error}") from error
-    if not serves(protocol, settings):
+    if not serves_clients(protocol, settings):
         if settings.clients:
             raise click.UsageError(f"{protocol.name} serves nobody: --clients can only be 0")
         start = replace(settings, faults=(), steps=0, liveness=False)
