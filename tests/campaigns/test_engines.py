@@ -127,7 +127,7 @@ def test_workers_with_another_version_are_refused(on, tokens, monkeypatch):
 
 
 def test_the_command_ships_a_file_to_dask_and_shrinks_its_failure(dask, tokens, tmp_path):
-    line = "sim tokens.py:FAILS --seeds 40 --faults delay --trace traces --out out"
+    line = "sim tokens.py:FAILS --seeds 40 --faults delay --trace traces --folder out"
     code, said = run(tmp_path, f"{line} --on {dask.scheduler_address}")
     assert (code, "NoError is broken by seed 16," in said) == (1, True), said
     assert seeds_in(tmp_path / "out") == list(range(40))
@@ -136,7 +136,7 @@ def test_the_command_ships_a_file_to_dask_and_shrinks_its_failure(dask, tokens, 
 @pytest.mark.parametrize("engine", ["dask", pytest.param("spark", marks=pytest.mark.peer("java"))])
 def test_seeds_of_whole_servers_run_on_each_engine(engine, request, tmp_path):
     on = request.getfixturevalue("dask").scheduler_address if engine == "dask" else "local[2]"
-    line = f"sim raft --cluster --seconds 3 --seeds 6 --out out --on {on}"
+    line = f"sim raft --cluster --seconds 3 --seeds 6 --folder out --on {on}"
     code, said = run(tmp_path, line)
     assert (code, "✔ 6 of 6 seeds clean" in said) == (0, True), said
     assert seeds_in(tmp_path / "out") == list(range(6))
@@ -153,7 +153,7 @@ def test_thousands_of_seeds_of_raft_pass_through_dask_while_workers_are_killed(d
     """The seeds are short, because this tests the campaign and not Raft."""
     out, count = tmp_path / "out", len(campaign_seeds(5_000))
     killed = set()
-    line = f"sim raft --seeds {count} --steps 100 --nodes 3 --clients 1 --out out"
+    line = f"sim raft --seeds {count} --steps 100 --nodes 3 --clients 1 --folder out"
     with start(tmp_path, f"{line} --on {dask.scheduler_address}") as it:
         for share in range(1, 10):
             while len(seeds_in(out)) < count * share // 10 and it.poll() is None:

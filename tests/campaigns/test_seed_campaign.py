@@ -129,7 +129,7 @@ def test_a_folder_has_one_driver_and_holds_nothing_else(tmp_path):
 @pytest.mark.slow
 def test_a_seed_that_kills_its_process_is_named_and_the_others_are_run(tokens, tmp_path):
     guilty = with_three(tokens, range(12, 18))
-    line = "tokens:DIES --first 12 --seeds 6 --faults delay --jobs 1 --out out"
+    line = "tokens:DIES --first 12 --seeds 6 --faults delay --jobs 1 --folder out"
     for _ in range(2):  # the second time, only the lost seeds run
         result = CliRunner().invoke(command, line.split())
         assert result.exit_code == 1
@@ -343,7 +343,10 @@ def test_a_missing_extra_is_named(monkeypatch):
 @slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_a_campaign_goes_on_after_a_signal(tokens, tmp_path, number):
-    gate, line = tmp_path / "gate", "sim tokens:WAITS --seeds 60 --faults delay --jobs 1 --out out"
+    gate, line = (
+        tmp_path / "gate",
+        "sim tokens:WAITS --seeds 60 --faults delay --jobs 1 --folder out",
+    )
     with start(tmp_path, line) as driver:
         until(lambda: at_the_gate(tmp_path), driver)
         until(lambda: seeds_in(tmp_path / "out"), driver)

@@ -15,7 +15,6 @@ from click.testing import CliRunner
 
 from comitia.cli import main
 from comitia.cluster_sim import run_directory
-from comitia.cluster_sim.faults import FAULTS
 from comitia.node.storage import wal
 
 FINGERPRINTS = """
@@ -59,7 +58,7 @@ def test_a_campaign_resumes_where_it_has_ended(tmp_path) -> None:
 def test_a_failing_seed_is_shrunk_and_explained(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wal, "_sync", lambda fd: None)
     monkeypatch.setattr("comitia.cluster_sim.disk.Disk.unsynced", lambda *_, **__: None)  # no hint
-    words = "--door redis --faults blackout --nodes 3 --seconds 6"
+    words = "--service redis --faults blackout --nodes 3 --seconds 6"
     seed, result = next(
         (seed, result)
         for seed in range(20)
@@ -76,10 +75,10 @@ def test_a_failing_seed_is_shrunk_and_explained(monkeypatch: pytest.MonkeyPatch)
     [
         ("abd --cluster", "abd is not one"),
         ("pbft --cluster", "pbft is not one"),
-        ("raft --cluster --faults loss", "no fault 'loss'; there are: all, none, crash"),
+        ("raft --cluster --faults loss", "cannot inject 'loss'; use `comitia sim`, or"),
         ("raft --cluster --steps 5", "--steps does not apply to --cluster"),
         ("raft --cluster --set colour=blue", "raft does not take these options"),
-        ("raft --door etcd", "need --cluster"),
+        ("raft --service etcd", "need --cluster"),
     ],
 )
 def test_an_impossible_simulation_is_refused(words: str, said: str) -> None:
@@ -157,13 +156,12 @@ def test_a_run_removes_only_the_directories_that_killed_runs_have_left(
 
 def test_a_setting_that_members_do_not_have_is_named(simulated) -> None:
     with pytest.raises(pytest.fail.Exception, match="unknown field `colour`"):
-        simulated(door="locks", colour="blue")
+        simulated(service="locks", colour="blue")
 
 
 @pytest.mark.slow
-def test_the_manual_names_every_fault_and_its_example_passes(simulated) -> None:
+def test_the_example_of_the_manual_passes(simulated) -> None:
     page = (Path(__file__).parents[2] / "docs/cluster-simulation.md").read_text()
-    assert [name for name in FAULTS if f"`{name}`" not in page] == []
     example: dict = {}
     exec(page.split("```python\n")[1].split("```")[0], example)
     example["test_a_lease_outlives_a_long_outage"](simulated)

@@ -70,7 +70,7 @@ def test_each_member_has_its_own_thresholds_and_settings_and_no_real_address():
 
     default = replicated.MAX_BATCH
     plan = draw_plan(0, ClusterSettings(faults=(), nodes=3))._replace(
-        door=None,
+        service=None,
         thresholds=(Threshold("service.batching.pending:MAX_BATCH", (64, None, 99)),),
         drawn_settings=(Threshold("options.max_inflight", (1, 2)),),
     )

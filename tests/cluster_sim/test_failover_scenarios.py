@@ -26,13 +26,13 @@ def test_leaders_that_are_killed_again_and_again_lose_no_acknowledged_write(
             await retried(partial(redis_at(cluster, *others).write, b"served", b"1"))
             cluster.start(leader)
 
-    simulated(scenario, protocol=protocol, door="redis", seeds=1)
+    simulated(scenario, protocol=protocol, service="redis", seeds=1)
 
 
 @every_log
 @pytest.mark.parametrize("faults", ["blackout", "pause"])
 def test_blackouts_and_pauses_lose_no_acknowledged_write(simulated, protocol, faults) -> None:
-    simulated(protocol=protocol, door="redis", faults=faults, seeds=1)
+    simulated(protocol=protocol, service="redis", faults=faults, seeds=1)
 
 
 @every_log
@@ -61,7 +61,7 @@ def test_two_members_in_touch_serve_linearizably_whatever_links_are_cut(
                 await asyncio.sleep(2)
                 await retried(partial(redis_at(cluster, b).write, b"served", b"1"))
 
-    simulated(scenario, protocol=protocol, door="redis", seeds=1)
+    simulated(scenario, protocol=protocol, service="redis", seeds=1)
 
 
 def test_blocked_workers_get_each_job_once_although_leaders_are_killed(simulated) -> None:

@@ -62,7 +62,7 @@ def test_while_no_disk_has_room_every_member_renews_leases_and_serves_new_sessio
 
     # The default hardware, because smaller segments have no reserve for renewals.
     plan = draw_plan(0, ClusterSettings(faults=(), nodes=3))
-    plan = plan._replace(door=None, hardware=type(plan.hardware)(log_bytes=64 << 20))
+    plan = plan._replace(service=None, hardware=type(plan.hardware)(log_bytes=64 << 20))
     plan = plan._replace(thresholds=(), drawn_settings=())
     assert run(load(protocol), plan, scenario).violation is None
 

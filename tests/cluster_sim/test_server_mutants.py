@@ -68,7 +68,7 @@ class Case(NamedTuple):
     attributes: dict[str, Any]
     invariants: tuple[str, ...]
     """The invariants of which one must notice the bug; if empty, any may."""
-    door: str
+    service: str
     faults: str
     """The workload and the faults that show the bug soonest."""
 
@@ -279,7 +279,7 @@ def first_seed_that_kills(case: Case, settings: ClusterSettings) -> int:
 def test_a_mutant_is_killed_by_the_faults_that_concern_it(case: Case, monkeypatch) -> None:
     if {"replies", "linearizability", "lease-kept"} & {*case.invariants}:
         monkeypatch.setattr("comitia.cluster_sim.cluster.CHECKS", ())  # the clients need no help
-    settings = ClusterSettings(parse_faults(case.faults), nodes=3, door=case.door)
+    settings = ClusterSettings(parse_faults(case.faults), nodes=3, service=case.service)
     print(first_seed_that_kills(case, replace(settings, seconds=6)))
 
 
@@ -292,4 +292,4 @@ def test_a_released_fault_is_found_with_the_default_settings(case: Case) -> None
 @pytest.mark.campaign
 @pytest.mark.parametrize("case", RECOVERY_CASES, ids=str)
 def test_a_bug_on_a_rare_path_is_found_by_the_default_seeds_of_its_service(case: Case) -> None:
-    print(first_seed_that_kills(case, ClusterSettings(door=case.door)))
+    print(first_seed_that_kills(case, ClusterSettings(service=case.service)))

@@ -43,16 +43,16 @@ MUTANTS = {
 }  # fmt: skip
 
 
-def simulate(seed, door, faults, seconds, **changes):
-    settings = ClusterSettings(parse_faults(faults), nodes=3, door=door, seconds=seconds)
+def simulate(seed, service, faults, seconds, **changes):
+    settings = ClusterSettings(parse_faults(faults), nodes=3, service=service, seconds=seconds)
     return run(protocols.load("raft"), draw_plan(seed, settings)._replace(**changes))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mix", [MODELS, RANDOM])
-@pytest.mark.parametrize("door", WORKLOADS)
-def test_correct_servers_satisfy_all_clients(door, mix):
-    result = simulate(1, door, "none", 1, mix=mix, clients=tuple(range(50)))
+@pytest.mark.parametrize("service", WORKLOADS)
+def test_correct_servers_satisfy_all_clients(service, mix):
+    result = simulate(1, service, "none", 1, mix=mix, clients=tuple(range(50)))
     assert result.violation is None and result.answered
 
 
@@ -65,10 +65,10 @@ def test_an_embedded_object_matches_its_model_under_faults():
 @pytest.mark.campaign
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_clients_of_a_model_find_a_mutant(name):
-    door, faults, owner, method, old, new = MUTANTS[name]
+    service, faults, owner, method, old, new = MUTANTS[name]
     with Mutant(name, edited(name, getattr(owner, method), old, new).attributes, owner).patched():
         for seed in range(SEEDS):
-            if violation := simulate(seed, door, faults, 8, mix=MODELS).violation:
+            if violation := simulate(seed, service, faults, 8, mix=MODELS).violation:
                 print(f"{name}: seed {seed}: {violation.text[:300]}")
                 assert violation.invariant in ("model", "watches", "atomicity"), violation
                 return

@@ -18,11 +18,11 @@ from comitia.system.ports import free_block
 from comitia.torture.faults import FAULTS, FaultInjector, faketime
 from comitia.torture.partition_proxy import PartitionProxy
 
-DOORS = ("zookeeper", "etcd")
+SERVICES = ("zookeeper", "etcd")
 
 
-def come_through(door: str, fault: str, data: Path) -> None:
-    words = f"torture --door {door} --faults {fault} --minutes 0.1 --seed 7 --slack 3 -o json"
+def come_through(service: str, fault: str, data: Path) -> None:
+    words = f"torture --service {service} --faults {fault} --minutes 0.1 --seed 7 --slack 3 -o json"
     result = CliRunner().invoke(main, [*words.split(), "--data", str(data)])
     assert result.exit_code == 0, result.output
     (report,) = json.loads(result.stdout.splitlines()[-1])
@@ -30,16 +30,16 @@ def come_through(door: str, fault: str, data: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("door", DOORS)
-def test_a_door_comes_through_a_few_faults(door: str, tmp_path: Path) -> None:
-    come_through(door, "kill,pause,cut", tmp_path)
+@pytest.mark.parametrize("service", SERVICES)
+def test_a_service_comes_through_a_few_faults(service: str, tmp_path: Path) -> None:
+    come_through(service, "crash,pause,partition", tmp_path)
 
 
 @pytest.mark.slow
-def test_a_member_with_further_doors_can_be_replaced(tmp_path: Path) -> None:
+def test_a_member_with_further_services_can_be_replaced(tmp_path: Path) -> None:
     """The new member restarts within its process, and must bind all its listeners again."""
     cluster = LocalCluster(tmp_path, Ports.free(3))
-    cluster.doors = {door: free_block(range(3)) for door in DOORS}
+    cluster.doors = {service: free_block(range(3)) for service in SERVICES}
     try:
         cluster.start_all()
         list(cluster.wait_until_served())
@@ -55,18 +55,18 @@ def test_a_member_with_further_doors_can_be_replaced(tmp_path: Path) -> None:
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("fault", FAULTS)
-@pytest.mark.parametrize("door", DOORS)
-def test_a_door_comes_through_each_fault(door: str, fault: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("service", SERVICES)
+def test_a_service_comes_through_each_fault(service: str, fault: str, tmp_path: Path) -> None:
     if fault == "wrong-clock" and faketime() is None:
         pytest.skip("needs libfaketime, which is not installed")
-    come_through(door, fault, tmp_path)
+    come_through(service, fault, tmp_path)
 
 
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        ("--door etcd --protocol abd", "abd has no front end for etcd"),
-        ("--faults restore", "restore needs --door"),
+        ("--service etcd --protocol abd", "abd does not serve etcd"),
+        ("--faults restore", "restore needs --service"),
     ],
 )
 def test_an_impossible_run_is_refused(words: str, said: str) -> None:

@@ -45,7 +45,7 @@ ACKNOWLEDGES_ITS_OWN_COPY = {
     "viewstamped": ViewstampedReplica.prepare,
     "zab": ZabServer.replicate,
 }
-CRASHES = Settings(faults=("crash", "blackout", "sync", "slow_disk"), nodes=3, steps=600)
+CRASHES = Settings(faults=("crash", "blackout", "sync", "slow-disk"), nodes=3, steps=600)
 TWO_VALUES = (((1, Propose(b"x")),), ((1, Propose(b"y")),))
 
 

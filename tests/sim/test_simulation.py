@@ -23,10 +23,10 @@ from comitia.sim.run import Settings, build, run_to_end, simulate
 CALM = parse_faults("all,-minority,-rot,-misdirected,-membership")
 
 DIGESTS = {
-    0: "833fb3068d05a8b7",
-    1: "2fb8a77cf50cc1c5",
-    2: "a52924bc6e3855ff",
-    3: "5403810b60e57a12",
+    0: "1827b0f971c2d7fe",
+    1: "73e652cae6227e0b",
+    2: "02629830d7d2f279",
+    3: "5c639f1b5bf6cb7a",
 }
 """The same from CPython 3.11, 3.12 and 3.13."""
 
@@ -101,7 +101,7 @@ def test_a_promise_made_before_the_disk_is_broken_by_a_crash() -> None:
                     out.send_early(peer, Append(len(self.log) - 1, (value,)))
 
     early = replace(DURABLE, make=TellsTooEarly)
-    settings = Settings(faults=("crash", "sync", "slow_disk"))
+    settings = Settings(faults=("crash", "sync", "slow-disk"))
     assert any(simulate(early, seed, settings).failure for seed in range(100))
     assert not any(simulate(DURABLE, seed, settings).failure for seed in range(100))
 
@@ -237,10 +237,10 @@ def test_allowing_one_fault_more_shifts_no_other_draw() -> None:
 
 def test_faults_are_named_by_groups_and_taken_away_by_a_minus() -> None:
     assert parse_faults("all") == ALL
-    assert parse_faults("disk,-rot,-misdirected") == ("sync", "slow_disk", "torn", "full")
+    assert parse_faults("disk,-rot,-misdirected") == ("sync", "slow-disk", "torn", "full-disk")
     assert parse_faults("none") == ()
     assert parse_faults("crash,amnesia") == ("crash", "amnesia")
-    assert not {"minority", "lost_disk", "replace"} & {*parse_faults("all,-minority")}
+    assert not {"minority", "lost-disk", "replace"} & {*parse_faults("all,-minority")}
     with pytest.raises(ValueError, match="no fault 'tornado'"):
         parse_faults("tornado")
 

@@ -151,7 +151,7 @@ def test_a_stale_read_is_in_the_history() -> None:
 def test_a_fault_that_nobody_knows_is_refused() -> None:
     result = CliRunner().invoke(main, ["torture", "--faults", "kill,flood"])
     assert result.exit_code == 2
-    assert "'flood' is not a fault; choose from: kill," in result.output
+    assert "cannot inject 'flood'; use `comitia sim --cluster`, or choose from" in result.output
 
 
 @pytest.mark.slow

@@ -181,7 +181,7 @@ def test_a_client_sees_nothing_that_happens_behind_the_curtain() -> None:
 def test_the_judges_accept_the_original_server(kind: type[Etcd], tmp_path: Path) -> None:
     server = kind(tmp_path, 1)
     plan = TorturePlan(
-        protocol="", door=kind.scheme, nodes=1, seconds=0, seed=1, faults=(), data=tmp_path
+        protocol="", service=kind.scheme, nodes=1, seconds=0, seed=1, faults=(), data=tmp_path
     )
     workload = TortureWorkload(plan, lambda: [Address("127.0.0.1", server.ports[0])])
 

@@ -2073,6 +2073,7 @@ METHODS: dict[str, str] = {
     "commit_to": "make_commit",
     "confirm": "resolve_tentative",
     "counted": "with_vote",
+    "door": "service",
     "execute_again": "replay_archive",
     "first": "primary",
     "folders": "directories",

@@ -33,7 +33,7 @@ class Counterexample:
         )
         if result.clients:
             clients = ", ".join(f"{kind} {number}" for number, kind in result.clients)
-            yield f"clients: {clients}, of the workload {plan.door} ({plan.mix})"
+            yield f"clients: {clients}, of the workload {plan.service} ({plan.mix})"
         faults = ", ".join(f"{fault.kind} for {fault.lasts_s:.1f} s" for fault in plan.faults)
         yield f"faults:  {faults or 'none'}"
         if changed := plan.drawn_settings + plan.thresholds:

@@ -14,47 +14,46 @@ from comitia.cluster_sim.injection import Fault
 
 
 class FaultKind(NamedTuple):
-    """The description of a kind of fault.  `ForcedInjection` has a method with its name."""
+    """How seeds draw a kind of fault.  `ForcedInjection` has a method with its name."""
 
-    description: str
     lasts_s: tuple[float, float]
     weight: int = 1
     """More for a fault that alone reaches some code, so that seeds draw it more often."""
 
 
 FAULTS = {
-    "crash": FaultKind("a process is killed, and starts again", (0, 2), 3),
-    "power-loss": FaultKind("a machine loses power and unsynced writes", (0, 2), 4),
-    "blackout": FaultKind("all machines lose power", (0, 1), 2),
-    "outage": FaultKind("a majority is down for longer than a lease lasts", (5, 15)),
-    "restart": FaultKind("a member stops cleanly, and starts again", (0, 2)),
-    "pause": FaultKind("one process, or all, stop for a while and then go on", (0.1, 7)),
-    "partition": FaultKind("a member is cut off from some others, one way or both", (0.3, 7)),
-    "isolation": FaultKind("a member keeps its clients, but falls far behind", (0.5, 4), 5),
-    "lag": FaultKind("a member of a healthy cluster comes to need a snapshot", (0.1, 1)),
-    "failovers": FaultKind("one leader after another is cut off under load", (0.02, 0.5), 3),
-    "refusals": FaultKind("proposals and reads are refused, lost or late", (0.6, 1.5), 3),
-    "timeouts": FaultKind("commands time out, and may still take effect", (0.6, 1.5), 5),
-    "stale-expiry": FaultKind("each renewal of a lease overtakes its expiry", (2, 4), 3),
-    "rush": FaultKind("all clients send at once, without pauses", (0, 0), 2),
-    "delay": FaultKind("the links of a member are up to 300 times slower", (1, 5)),
-    "reset": FaultKind("the connections of a member break again and again", (0.1, 3)),
-    "lost-replies": FaultKind("connections to clients break instead of delivering", (1, 6), 2),
-    "slow-disk": FaultKind("each sync of a disk takes up to three seconds", (1, 6)),
-    "full-disk": FaultKind("one disk, or all, have no space", (1, 8)),
-    "io-error": FaultKind("a few writes or syncs fail with EIO", (0.2, 1), 4),
-    "damaged-sector": FaultKind("a synced file is damaged", (0.3, 1), 2),
-    "changed-data": FaultKind("one member gets a key that the log does not have", (0, 0.5), 2),
-    "stall": FaultKind("one service fails at some members, or at all", (0.2, 4), 4),
-    "lost-disk": FaultKind("a member starts with an empty disk, and is replaced", (0.3, 2)),
-    "wrong-clock": FaultKind("a wall clock jumps by up to a day, and later back", (1, 8)),
-    "slow-reader": FaultKind("a client asks for much, and reads it only later", (1, 5)),
-    "flood": FaultKind("Redis clients send pipelines as fast as a member takes them", (4, 6)),
-    "transfer": FaultKind("an operator hands the leadership over", (0, 0)),
-    "membership": FaultKind("an operator replaces a member with a new one", (0, 0)),
-    "inspection": FaultKind("an operator reads the status and the metrics", (0, 0)),
-    "backup": FaultKind("an operator takes a backup, and verifies it", (0, 0)),
-    "restore": FaultKind("an operator restores the whole cluster from a backup", (1, 2), 2),
+    "crash": FaultKind((0, 2), 3),
+    "power-loss": FaultKind((0, 2), 4),
+    "blackout": FaultKind((0, 1), 2),
+    "outage": FaultKind((5, 15)),
+    "restart": FaultKind((0, 2)),
+    "pause": FaultKind((0.1, 7)),
+    "partition": FaultKind((0.3, 7)),
+    "isolation": FaultKind((0.5, 4), 5),
+    "lag": FaultKind((0.1, 1)),
+    "failovers": FaultKind((0.02, 0.5), 3),
+    "refusals": FaultKind((0.6, 1.5), 3),
+    "timeouts": FaultKind((0.6, 1.5), 5),
+    "stale-expiry": FaultKind((2, 4), 3),
+    "rush": FaultKind((0, 0), 2),
+    "delay": FaultKind((1, 5)),
+    "reset": FaultKind((0.1, 3)),
+    "lost-replies": FaultKind((1, 6), 2),
+    "slow-disk": FaultKind((1, 6)),
+    "full-disk": FaultKind((1, 8)),
+    "io-error": FaultKind((0.2, 1), 4),
+    "damaged-sector": FaultKind((0.3, 1), 2),
+    "changed-data": FaultKind((0, 0.5), 2),
+    "stall": FaultKind((0.2, 4), 4),
+    "lost-disk": FaultKind((0.3, 2)),
+    "wrong-clock": FaultKind((1, 8)),
+    "slow-reader": FaultKind((1, 5)),
+    "flood": FaultKind((4, 6)),
+    "transfer": FaultKind((0, 0)),
+    "membership": FaultKind((0, 0)),
+    "inspection": FaultKind((0, 0)),
+    "backup": FaultKind((0, 0)),
+    "restore": FaultKind((1, 2), 2),
 }
 ONE_AT_A_TIME = (
     {"membership", "lost-disk", "damaged-sector"},

@@ -7,11 +7,13 @@ from dataclasses import dataclass
 from typing import Any, NoReturn
 
 from comitia import protocols
+from comitia._deprecated.members import old_keywords
 from comitia.cluster_sim.application_faults import APPLICATION_FAULTS, draw_application_faults
 from comitia.cluster_sim.counterexample import shrink
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan, parse_faults
 from comitia.cluster_sim.run import Scenario, run_checked
 from comitia.kernel import Protocol
+from comitia.sim.faults.catalogue import Tool
 from comitia.torture.workloads import HISTORIES, WORKLOADS
 
 
@@ -25,6 +27,7 @@ class SimulateCluster:
     """The seeds that pytest's command line asks for, in place of the test's own."""
     twice: bool = False
 
+    @old_keywords("door")
     def __call__(
         self,
         scenario: Scenario | None = None,
@@ -35,29 +38,29 @@ class SimulateCluster:
         faults: str = "none",
         app_faults: str = "none",
         seconds: int = 12,
-        door: str | None = None,
+        service: str | None = None,
         **settings: Any,
     ) -> None:
         """Await `scenario(cluster)` on a healthy `SimulatedCluster`, once for each seed.
 
-        Meanwhile the random `faults` begin during `seconds`, and the workload `door` of `comitia
+        Meanwhile the random `faults` begin during `seconds`, and the workload `service` of `comitia
         torture` runs, if one is named.  `settings` are those of `comitia serve`.  The test fails
         with a shrunk counterexample if the scenario raises or an invariant is broken.
 
         `app_faults` strike the programs that the scenario starts with `cluster.start_application`.
         """
-        if seeds < 1 or (scenario is None and door is None):
-            raise ValueError("nothing to simulate: give a scenario or a door, and some seeds")
-        if door is not None and door not in WORKLOADS:
-            raise ValueError(f"no door {door!r}; there are: {', '.join(WORKLOADS)}")
+        if seeds < 1 or (scenario is None and service is None):
+            raise ValueError("nothing to simulate: give a scenario or a service, and some seeds")
+        if service is not None and service not in WORKLOADS:
+            raise ValueError(f"no service {service!r}; there are: {', '.join(WORKLOADS)}")
         found = protocols.load(protocol) if isinstance(protocol, str) else protocol
-        common = ClusterSettings(parse_faults(faults), nodes, door=door, seconds=seconds)
-        app_kinds = parse_faults(app_faults, APPLICATION_FAULTS)
+        common = ClusterSettings(parse_faults(faults), nodes, service=service, seconds=seconds)
+        app_kinds = parse_faults(app_faults, APPLICATION_FAULTS, Tool.APPLICATIONS)
         if app_kinds and scenario is None:
             raise ValueError("app_faults need a scenario that starts an application")
         for seed in self.seeds or range(seeds):
             plan = draw_plan(seed, common)
-            plan = plan._replace(door=door, mix=HISTORIES, settings=settings)
+            plan = plan._replace(service=service, mix=HISTORIES, settings=settings)
             plan = plan._replace(thresholds=(), drawn_settings=())
             more = draw_application_faults(seed, app_kinds, seconds)
             plan = plan._replace(faults=tuple(sorted((*plan.faults, *more))))

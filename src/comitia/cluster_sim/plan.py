@@ -16,6 +16,7 @@ from comitia.cluster_sim.faults import FAULTS
 from comitia.cluster_sim.injection import Fault
 from comitia.cluster_sim.member_settings import draw_settings
 from comitia.cluster_sim.thresholds import Threshold, draw_thresholds
+from comitia.sim.faults.catalogue import Tool, select_faults
 from comitia.sim.run import Settings
 from comitia.torture.workloads import EMBEDDED, HISTORIES, RANDOM, SIMULATED_WORKLOADS, WORKLOADS
 
@@ -33,7 +34,7 @@ class ClusterSettings(Settings):
     """The settings of `comitia sim --cluster`, which are the same for every seed."""
 
     faults: tuple[str, ...] = tuple(FAULTS)
-    door: str | None = None
+    service: str | None = None
     """The workload; None lets the seeds take turns through all of them."""
     seconds: int = DEFAULT_SECONDS
     """Faults begin during this much virtual time."""
@@ -44,12 +45,17 @@ class ClusterSettings(Settings):
         return 30.0 * max(self.seconds, DEFAULT_SECONDS)
 
     def as_dict(self) -> dict[str, Any]:
-        return super().as_dict() | {"cluster": True, "door": self.door, "seconds": self.seconds}
+        return super().as_dict() | {
+            "faults": list(self.faults),
+            "cluster": True,
+            "door": self.service,  # the key in stored campaigns
+            "seconds": self.seconds,
+        }
 
     def command(self, protocol: str, which: str) -> str:
         words = [f"comitia sim {self.target or protocol} --cluster {which}"]
-        if self.door is not None:
-            words.append(f"--door {self.door}")
+        if self.service is not None:
+            words.append(f"--service {self.service}")
         if self.faults != tuple(FAULTS):
             words.append(f"--faults {','.join(self.faults) or 'none'}")
         if self.nodes is not None:
@@ -67,7 +73,7 @@ class Plan(NamedTuple):
     """Everything that decides a run."""
 
     seed: int
-    door: str | None
+    service: str | None
     """The workload; None if only a test's scenario runs."""
     nodes: int
     seconds: float
@@ -86,18 +92,14 @@ class Plan(NamedTuple):
     """These apply where `settings` says nothing."""
 
 
-def parse_faults(text: str, known: Collection[str] = FAULTS) -> tuple[str, ...]:
+def parse_faults(
+    text: str, known: Collection[str] = FAULTS, tool: Tool = Tool.CLUSTER
+) -> tuple[str, ...]:
     """Parse a comma-separated list of faults, `all` or `none`, in which `-name` removes one.
 
     Raises ValueError for an unknown name.
     """
-    groups, chosen = {"all": {*known}, "none": set()}, set[str]()
-    for word in filter(None, (part.strip() for part in text.split(","))):
-        name = word.removeprefix("-")
-        if name not in groups and name not in known:
-            raise ValueError(f"no fault {name!r}; there are: {', '.join((*groups, *known))}")
-        names = groups.get(name, {name})
-        chosen = chosen | names if word == name else chosen - names
+    chosen = select_faults(text, tool, {"all": known, "none": ()})
     return tuple(name for name in known if name in chosen)
 
 
@@ -132,15 +134,15 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
         log_memory_bytes=256 << 10 if rng.random() < share / 3 else 1 << 30,
     )
     nodes = settings.nodes or rng.choice((3, 3, 3, 3, 5))
-    door = settings.door or [*WORKLOADS][seed % len(WORKLOADS)]
-    mix = SIMULATED_WORKLOADS[door].draw_mix(seed)
-    if door in ("redis", "locks") and mix != HISTORIES:  # these clients would see the change
+    service = settings.service or [*WORKLOADS][seed % len(WORKLOADS)]
+    mix = SIMULATED_WORKLOADS[service].draw_mix(seed)
+    if service in ("redis", "locks") and mix != HISTORIES:  # these clients would see the change
         faults = [fault for fault in faults if fault.kind != "changed-data"]
-    if door == EMBEDDED:
+    if service == EMBEDDED:
         faults = [fault for fault in faults if fault.kind not in SERVER_FAULTS]
     return Plan(
         seed=seed,
-        door=door,
+        service=service,
         mix=mix,
         nodes=nodes,
         seconds=settings.seconds,

@@ -91,9 +91,9 @@ class RunResult:
     """How often each coverage mark was reached."""
 
 
-def check_supported(protocol: Protocol, door: str | None = None) -> None:
+def check_supported(protocol: Protocol, service: str | None = None) -> None:
     """Raise ValueError unless the cluster simulator can run `protocol`."""
-    if door == EMBEDDED and protocol.name != "raft":
+    if service == EMBEDDED and protocol.name != "raft":
         raise ValueError(f"embedded objects use raft, and not {protocol.name}")
     if not keeps_log(protocol) or protocol.keys is not None:
         raise ValueError(
@@ -129,8 +129,10 @@ def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> Run
     The run gets a forked process.  There the coroutines and files of killed members can stay as
     they are, without any finalizer running, and no run sees what an earlier one has left behind.
     """
-    check_supported(protocol, plan.door)
-    _import_everything(protocol, plan.door and SIMULATED_WORKLOADS[plan.door].module_of(plan.mix))
+    check_supported(protocol, plan.service)
+    _import_everything(
+        protocol, plan.service and SIMULATED_WORKLOADS[plan.service].module_of(plan.mix)
+    )
     with run_directory() as directory, tempfile.TemporaryFile(dir=directory) as answer:
         for stream in (sys.stdout, sys.stderr):
             stream.flush()  # otherwise both processes would write what is buffered
@@ -221,9 +223,9 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
         plan.thresholds,
         plan.drawn_settings,
     )
-    if plan.door == EMBEDDED:
+    if plan.service == EMBEDDED:
         cluster.embed()
-    workload = None if plan.door is None else _workload(protocol, plan, cluster)
+    workload = None if plan.service is None else _workload(protocol, plan, cluster)
     clients = world.running
     if scenario is not None:
         guard_scenario(world)
@@ -245,7 +247,7 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
 
 def _workload(protocol: Protocol, plan: Plan, cluster: SimulatedCluster) -> TortureWorkload:
     """Return the workload of `comitia torture`, with only the clients that `plan` wants."""
-    assert plan.door is not None
+    assert plan.service is not None
     settings = TorturePlan(
         protocol=protocol.name,
         nodes=plan.nodes,
@@ -253,12 +255,12 @@ def _workload(protocol: Protocol, plan: Plan, cluster: SimulatedCluster) -> Tort
         seed=plan.seed,
         faults=(),
         data=Path(),
-        door=plan.door,
+        service=plan.service,
         mix=plan.mix,
         pause_ms=plan.pause_ms,
         large_bytes=LARGE_BYTES,
     )
-    frontend = SIMULATED_WORKLOADS[plan.door].frontend
+    frontend = SIMULATED_WORKLOADS[plan.service].frontend
     workload = TortureWorkload(
         settings,
         cluster.targets(frontend),
@@ -293,7 +295,11 @@ async def _main(
         cluster.start(id)
     await cluster.wait_until_healthy()
     injector = FaultInjector(cluster)
-    gated = plan.door and SIMULATED_WORKLOADS[plan.door].survives_restore and plan.mix == HISTORIES
+    gated = (
+        plan.service
+        and SIMULATED_WORKLOADS[plan.service].survives_restore
+        and plan.mix == HISTORIES
+    )
     gate = workload.gate if workload and gated and scenario is None else None
 
     async def run_scenario(scenario: Scenario) -> None:

@@ -15,6 +15,7 @@ from comitia.kernel.error_origin import USER_ERRORS
 from comitia.kernel.node_contract import check_attribute_types
 from comitia.kernel.uniformity import Free
 from comitia.sim.faults.byzantine import Adversary, draw_byzantine_nodes
+from comitia.sim.faults.catalogue import Tool, current_name, released_name
 from comitia.sim.faults.kinds import ALL, MEMBERSHIP_FAULTS, OPERATOR, Plan, draw_plan
 from comitia.sim.liveness_check import check_recovery
 from comitia.sim.log_invariants import Violation
@@ -54,10 +55,14 @@ class Settings:
     refines: str | None = None
     """The TLA+ file that each step must refine; empty for the protocol's own, None for no check."""
 
+    def __post_init__(self) -> None:
+        faults = tuple(current_name(name, Tool.SIMULATOR) for name in self.faults)
+        object.__setattr__(self, "faults", faults)
+
     def as_dict(self) -> dict[str, Any]:
         """Return the settings as they are written into a trace."""
         return {
-            "faults": list(self.faults),
+            "faults": [released_name(name, Tool.SIMULATOR) for name in self.faults],
             "nodes": self.nodes,
             "clients": self.clients,
             "steps": self.steps,
@@ -202,7 +207,8 @@ def _applicable_faults(
     protocol: Protocol, settings: Settings, without_clients: bool
 ) -> tuple[str, ...]:
     """Return the faults of `settings` that apply to `protocol`."""
-    faults = tuple(fault for fault in settings.faults if fault not in protocol.excluded_faults)
+    excluded = {current_name(name, Tool.SIMULATOR) for name in protocol.excluded_faults}
+    faults = tuple(fault for fault in settings.faults if fault not in excluded)
     if protocol.make_request is not None or without_clients:  # no log to compact, no leader to move
         impossible = {*OPERATOR, *MEMBERSHIP_FAULTS}
         if not without_clients and hasattr(protocol.make(1, (1, 2, 3)), "members"):

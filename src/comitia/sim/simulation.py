@@ -120,7 +120,7 @@ class Simulation(Cluster):
         If it is not 0, a member that has lost its disk may rejoin.
         """
         self.rejoins = bool(getattr(make_node(1, {}), "rejoins", False))
-        if not self.rejoins and not IDENTITY.keys().isdisjoint(plan.faults):
+        if not self.rejoins and not set(IDENTITY).isdisjoint(plan.faults):
             self.disk_losses = DiskLossInjector(self, SimulatedAdmission(self, ids[: plan.voters]))
 
     # The loop.

@@ -28,8 +28,8 @@ OLD_COPY_TIMEOUT_S = 15.0
 """A node on an outdated copy of its disk must notice that and exit within this time."""
 CLOCK_OFFSET_S = "3600"
 FAULTS = (
-    "kill", "kill-all", "pause", "stop", "cut", "full-disk", "new-ports", "lost-disk", "old-copy",
-    "wrong-clock", "restore",
+    "crash", "blackout", "pause", "restart", "partition", "full-disk", "new-ports", "lost-disk",
+    "old-disk", "wrong-clock", "restore",
 )  # fmt: skip
 """The names of the faults.  Each is a method of `FaultInjector`, with _ in place of -."""
 
@@ -85,9 +85,9 @@ class FaultInjector:
         """The names of the faults that this protocol and operating system allow."""
         left_out = set()
         if self.cluster.settings["protocol"] in ("abd", "pbft"):  # their members can never change
-            left_out |= {"lost-disk", "old-copy"}
+            left_out |= {"lost-disk", "old-disk"}
         if not self.cluster.relayed:
-            left_out |= {"cut", "new-ports"}
+            left_out |= {"partition", "new-ports"}
         if faketime() is None:
             left_out.add("wrong-clock")
         if sys.platform != "linux":
@@ -180,14 +180,14 @@ class FaultInjector:
             process.kill()
             return await asyncio.to_thread(process.wait)
 
-    async def kill(self) -> None:
+    async def crash(self) -> None:
         """Kill a node with SIGKILL, and restart it within three seconds."""
         id = self.victim()
         await self.stop_node(id)
         await asyncio.sleep(self.rng.uniform(0, 3))
         await self.start_node(id)
 
-    async def kill_all(self) -> None:
+    async def blackout(self) -> None:
         """Kill all nodes, as in a power failure, and restart them one by one."""
         for id in self.cluster.ids:
             await self.stop_node(id)
@@ -202,14 +202,14 @@ class FaultInjector:
         await asyncio.sleep(self.rng.uniform(0.2, 7))
         process.send_signal(signal.SIGCONT)
 
-    async def stop(self) -> None:
+    async def restart(self) -> None:
         """Stop a node cleanly, and start it again."""
         id = self.victim()
         if (code := await self.stop_node(id, signal.SIGTERM)) != 0:
             self.violations.append(f"n{id} ended with code {code} after SIGTERM")
         await self.start_node(id)
 
-    async def cut(self) -> None:
+    async def partition(self) -> None:
         """Partition a node from some of its peers for a while, in one direction or both."""
         id = self.victim()
         others = [other for other in self.cluster.ids if other != id]
@@ -281,7 +281,7 @@ class FaultInjector:
         await self.start_node(id)
         await self.replace(id)
 
-    async def old_copy(self) -> None:
+    async def old_disk(self) -> None:
         """Restart a node from a stale copy of its data directory, and check that it refuses to run.
 
         Afterwards, wipe its data and replace the member, so that the cluster recovers.

@@ -47,7 +47,7 @@ class TorturePlan(msgspec.Struct, kw_only=True, frozen=True):
     faults: tuple[str, ...]
     """The names of the faults to inject; if empty, all that are possible."""
     data: Path
-    door: str = "redis"
+    service: str = "redis"
     """The name of the workload: see `WORKLOADS`."""
     mix: str = HISTORIES
     """Which of the workload's clients run: see `MIXES`."""
@@ -71,7 +71,7 @@ class TortureReport(msgspec.Struct, kw_only=True):
     """The result of one fault-injection test of a real cluster (`comitia torture`)."""
 
     protocol: str
-    door: str
+    service: str
     seed: int
     seconds: float
     faults: dict[str, int]
@@ -102,7 +102,7 @@ class TortureWorkload:
             plan.seed, plan.pause_ms / 1000, self.results, plan.protocol, plan.large_bytes
         )
         pool.nodes, pool.members = plan.nodes, members or (lambda frontend: targets())
-        module = import_module(SIMULATED_WORKLOADS[plan.door].module_of(plan.mix))
+        module = import_module(SIMULATED_WORKLOADS[plan.service].module_of(plan.mix))
         module.add_clients(pool, targets, self.gate)
         self._checks, self._preparations = pool.checks, pool.preparations
         self.clients = pool.clients
@@ -152,7 +152,7 @@ async def torture(plan: TorturePlan, on_progress: Callable[[str], None]) -> Tort
     await proxy.start()
     if cluster.gateway is None:  # otherwise nodes speak TLS, and the proxy cannot see who connects
         cluster.relayed = dict(proxy.ports)
-    spec = WORKLOADS[plan.door]
+    spec = WORKLOADS[plan.service]
     if spec.frontend != "redis":
         cluster.settings["redis"] = OFF
         cluster.doors[spec.frontend] = free_block(range(len(cluster.ids)))
@@ -206,7 +206,7 @@ async def torture(plan: TorturePlan, on_progress: Callable[[str], None]) -> Tort
     (plan.data / "faults").write_text("\n".join(faults.log) + "\n")
     return TortureReport(
         protocol=plan.protocol,
-        door=plan.door,
+        service=plan.service,
         seed=plan.seed,
         seconds=round(time.monotonic() - began_s, 1),
         faults=faults.counts,

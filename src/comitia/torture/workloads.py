@@ -63,7 +63,7 @@ WORKLOADS: dict[str, WorkloadSpec] = {
         "comitia.torture.coordination_clients", "redis", package="comitia.torture.locks"
     ),
 }
-"""The workloads of the servers, by the name that `--door` takes."""
+"""The workloads of the servers, by the name that `--service` takes."""
 
 EMBEDDED = "embedded"
 SIMULATED_WORKLOADS = WORKLOADS | {

@@ -30,7 +30,7 @@ def without(*names: str) -> tuple[str, ...]:
 
 ANY = Settings()
 CHURN = Settings(
-    faults=parse_faults("network,crash,pause,sync,slow_disk,batch,blackout"),
+    faults=parse_faults("network,crash,pause,sync,slow-disk,batch,blackout"),
     options={"lease_ms": 61, "heartbeat_ms": 60, "clock_drift_ms": 0, "reads": "index"},
     steps=1500,
 )

@@ -79,7 +79,7 @@ def test_many_seeds_of_every_size(nodes: int, liars: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_members_come_and_go_among_as_many_liars_as_are_borne(authenticator: str) -> None:
-    faults = parse_faults("membership,crash,loss,partition,delay,compact,lost_disk")
+    faults = parse_faults("membership,crash,loss,partition,delay,compact,lost-disk")
     epochs = 0
     for seed in range(60):
         nodes = SIZES[seed % len(SIZES)]

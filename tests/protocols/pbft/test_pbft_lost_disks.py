@@ -17,7 +17,7 @@ from comitia.sim.run import Settings, build, run_to_end
 from comitia.sim.simulation import Simulation
 
 LOST = Settings(
-    parse_faults("crash,sync,partition,delay,loss,compact,lost_disk"), steps=3000, liars=0
+    parse_faults("crash,sync,partition,delay,loss,compact,lost-disk"), steps=3000, liars=0
 )
 
 

@@ -192,7 +192,7 @@ CASES: list[tuple[Mutant, Settings]] = [
     ),
     (
         replaced("who has lost its disk goes on in any view", may_enter=lambda self, view: True),
-        replace(HONEST, faults=parse_faults("crash,lost_disk")),
+        replace(HONEST, faults=parse_faults("crash,lost-disk")),
     ),
     (
         edited(

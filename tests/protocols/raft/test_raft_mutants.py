@@ -180,7 +180,7 @@ SAFETY = Settings(options=NO_LEASES, liveness=False)
 other mistakes are looked for faster."""
 
 DISKS = replace(
-    SAFETY, faults=("crash", "blackout", "sync", "slow_disk", "loss", "partition"), steps=400
+    SAFETY, faults=("crash", "blackout", "sync", "slow-disk", "loss", "partition"), steps=400
 )
 ELECTIONS = replace(
     SAFETY,
@@ -200,7 +200,9 @@ LED_AGAIN = replace(
 LEFT_BEHIND = Settings(
     faults=("membership", "partition", "oneway", "crash"), options={"pre_vote": False}
 )
-ALONE = Settings(faults=("membership", "crash", "sync", "slow_disk", "full"), nodes=1, clients=6)
+ALONE = Settings(
+    faults=("membership", "crash", "sync", "slow-disk", "full-disk"), nodes=1, clients=6
+)
 LEASES = Settings(
     faults=("bridge", "oneway", "clog", "slow", "delay"),
     nodes=3,

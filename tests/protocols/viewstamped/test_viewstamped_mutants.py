@@ -160,7 +160,7 @@ TIME_MUTANTS = [
 OFTEN = Settings(options={"commit_ms": 60})
 """A primary that says more often how far it is: some mistakes need that."""
 DISK = replace(
-    OFTEN, faults=parse_faults("network,crash,sync,slow_disk,batch,blackout"), steps=1500
+    OFTEN, faults=parse_faults("network,crash,sync,slow-disk,batch,blackout"), steps=1500
 )
 TIME = replace(OFTEN, faults=parse_faults("network,pause,clock,crash,jump,transfer"), steps=1500)
 GROUPS = Settings(faults=parse_faults("compact,partition,crash,membership"))

@@ -204,11 +204,11 @@ def test_with_zookeepers_mistake_the_play_breaks_a_promise(
     print(f"{bug.__name__}: {caught.value}")
 
 
-ON_SLOW_DISKS = "crash,blackout,sync,slow_disk,clog"
+ON_SLOW_DISKS = "crash,blackout,sync,slow-disk,clog"
 
 FOUND_BY_SIMULATION = [
     (bugs.Zookeeper2845, ON_SLOW_DISKS, "has more of this epoch than its leader"),
-    (bugs.Zookeeper3911, "crash,sync,slow_disk,network,blackout,pause", "PrimaryIntegrity"),
+    (bugs.Zookeeper3911, "crash,sync,slow-disk,network,blackout,pause", "PrimaryIntegrity"),
     (bugs.Zookeeper4394, "crash,sync", "null: COMMIT"),
     (bugs.Zookeeper4643, ON_SLOW_DISKS, "PrimaryIntegrity"),
     (bugs.Zookeeper4646, ON_SLOW_DISKS, "TotalOrder"),
@@ -217,8 +217,8 @@ FOUND_BY_SIMULATION = [
         "crash,blackout,sync,delay,clog,pause",
         "has more of this epoch than its leader",
     ),
-    (bugs.Zookeeper4785, "crash,blackout,sync,slow_disk,loss,clog", "PrimaryIntegrity"),
-    (bugs.Zookeeper4925, "crash,sync,slow_disk,loss,partition,flap", "TotalOrder"),
+    (bugs.Zookeeper4785, "crash,blackout,sync,slow-disk,loss,clog", "PrimaryIntegrity"),
+    (bugs.Zookeeper4925, "crash,sync,slow-disk,loss,partition,flap", "TotalOrder"),
 ]
 """Each with the faults that it needs, and the violated invariant or the error's text."""
 

@@ -23,7 +23,7 @@ def settings_for(
     name: str,
     faults: str,
     nodes: int | None,
-    door: str | None,
+    service: str | None,
     seconds: int | None,
     twice: bool,
     options: dict[str, Any],
@@ -34,7 +34,7 @@ def settings_for(
         if context.get_parameter_source(option) is not ParameterSource.DEFAULT:
             raise click.UsageError(f"--{option} does not apply to --cluster")
     try:
-        check_supported(protocol, door)
+        check_supported(protocol, service)
         chosen = parse_faults(faults)
     except ValueError as error:
         raise click.UsageError(str(error)) from error
@@ -48,7 +48,7 @@ def settings_for(
         options=options,
         twice=twice,
         target=name if ":" in name else "",
-        door=door,
+        service=service,
         seconds=seconds or DEFAULT_SECONDS,
     )
 

@@ -14,6 +14,8 @@ import click
 import msgspec
 
 from comitia.cli.support.mysql_options import require_driver
+from comitia.cli.support.torture_faults import parse_faults, with_json_keys
+from comitia.sim.faults.catalogue import Tool
 from comitia.system.signals import stopping_like_ctrl_c
 
 
@@ -21,7 +23,7 @@ def torture_servers(
     kind: str,
     seconds: float,
     seed: int | None,
-    faults: tuple[str, ...],
+    faults: str,
     at_primary: bool,
     slack: float,
     data: Path | None,
@@ -34,8 +36,9 @@ def torture_servers(
     from comitia.torture.mysql.runner import ServerTorturePlan, torture
 
     possible = tuple(each for each in FAULTS if each != "full-disk" or sys.platform == "linux")
-    if unknown := [name for name in faults if name not in possible]:
-        raise click.UsageError(f"{unknown[0]!r} is not a fault; choose from: {', '.join(possible)}")
+    names = parse_faults(faults, Tool.SERVERS, possible)
+    if impossible := [name for name in names if name not in possible]:
+        raise click.UsageError(f"{impossible[0]} needs Linux")
     find_program(kind)
     if data is not None:
         data.mkdir(parents=True, exist_ok=True)
@@ -43,7 +46,7 @@ def torture_servers(
         kind=kind,
         seconds=seconds,
         seed=SystemRandom().randrange(1 << 31) if seed is None else seed,
-        faults=faults or possible,
+        faults=names,
         data=Path(tempfile.mkdtemp(prefix=f"comitia-torture-{kind}-", dir=data)),
         at_primary=at_primary,
         slack=slack,
@@ -51,6 +54,7 @@ def torture_servers(
     with stopping_like_ctrl_c():
         report = torture(plan, lambda text: click.echo(f"  {text}", err=True))
     if output == "json":
+        report.outages_s = with_json_keys(report.outages_s, faults, Tool.SERVERS)
         click.echo(msgspec.json.encode([report]))
     else:
         count = sum(map(len, report.outages_s.values()))

@@ -14,7 +14,7 @@ from comitia.protocols.byzantine.general import General
 from comitia.protocols.byzantine.oral import OralGeneral
 from comitia.protocols.byzantine.signed import SignedGeneral
 
-CRASHES = frozenset({"crash", "blackout", "upgrade", "rot", "misdirected", "lost_disk", "old_disk"})
+CRASHES = frozenset({"crash", "blackout", "upgrade", "rot", "misdirected", "lost-disk", "old-disk"})
 """Faults left out of the comparison: a restarted general has forgotten what he heard, so the paper
 counts him as a traitor.
 """

@@ -108,7 +108,7 @@ PROTOCOL = Protocol(
     sizes=(4, 4, 4, 5, 6, 7),
     # A permanently dead member counts as one of the Byzantine nodes: a silent one.
     excluded_faults=frozenset(
-        {"transfer", "minority", "rot", "misdirected"} | {"old_disk", "replace"}
+        {"transfer", "minority", "rot", "misdirected"} | {"old-disk", "replace"}
     ),
     byzantine=ByzantineFaults(
         max_faulty=lambda n: (n - 1) // 3,

@@ -30,8 +30,8 @@ RECURRING = (
     "pause",
     "jump",
     "backwards",
-    "slow_disk",
-    "full",
+    "slow-disk",
+    "full-disk",
     "compact",
     "membership",
     "transfer",
@@ -97,7 +97,7 @@ class FaultInjector:
                 self.schedule_next(name)
         if sim.disk_losses is not None:
             sim.disk_losses.begin()
-        elif "lost_disk" in self.enabled:
+        elif "lost-disk" in self.enabled:
             sim.call_later(300, self.do_lost_disk, None, rng)
 
     def set_clock_rate(self, host: Host, rate: int) -> None:
@@ -137,7 +137,7 @@ class FaultInjector:
         elif self.sim.faults_on and name == "await_leader":
             self.await_leader(target)
         elif self.sim.faults_on:
-            getattr(self, f"do_{name}")()
+            getattr(self, f"do_{name.replace('-', '_')}")()
             self.schedule_next(name)
 
     def draw_duration(self) -> int:
@@ -354,7 +354,7 @@ class FaultInjector:
         host = self.sim.hosts[self.rng.between(1, len(self.sim.hosts))]
         self.sim.disk_slowdown[host.id] = self.rng.choose((1, 10, 100))
 
-    def do_full(self) -> None:
+    def do_full_disk(self) -> None:
         """Fill the disk of a host: pending writes wait until there is space again."""
         if running := self.running_hosts():
             host = self.rng.choose(running)

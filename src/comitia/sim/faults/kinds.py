@@ -1,4 +1,4 @@
-"""The catalogue of faults, and the random plan that each seed draws from it (swarm testing).
+"""The simulator's faults, and the random plan that each seed draws from them (swarm testing).
 
 Each seed switches every allowed fault on or off, and draws its rates, the size of the cluster and
 the load of the clients, so that a campaign reaches corner cases that no single setting would.
@@ -11,55 +11,29 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from comitia.sim.faults.catalogue import Tool, select_faults
 from comitia.sim.rng import ALWAYS, Rng, threshold
 
-NETWORK: Final = {
-    "loss": "messages vanish",
-    "duplicate": "messages arrive twice",
-    "reorder": "messages overtake each other",
-    "delay": "messages are late, some of them very",
-    "slow": "some links are much slower than others",
-    "clog": "a link holds everything back for a while, then lets it all go",
-    "partition": "the cluster falls into two parts",
-    "oneway": "messages between two parts pass in one direction only",
-    "bridge": "two members cannot talk to each other, the others can talk to both",
-    "flap": "partitions come and go quickly",
-}
-PROCESS: Final = {
-    "crash": "a process dies and starts again; writes in flight are lost",
-    "blackout": "all processes die at once",
-    "minority": "after everything else healed, fewer than half of the members stay dead",
-    "pause": "a process stops for a while and then goes on as if nothing had been",
-    "clock": "clocks show different times, and run fast, slow, or both by turns, within 4 %",
-    "jump": "a clock jumps forward",
-    "batch": "a host gathers input for a while before it ends the turn",
-    "upgrade": "all members restart, one after the other, with other options and another version",
-}
-DISK: Final = {
-    "sync": "writing to disk takes time",
-    "slow_disk": "some writes take very long",
-    "torn": "what is read back after a crash are the bytes, with a torn last record",
-    "rot": "a bit of a record flips: the host must notice, and never starts again",
-    "misdirected": "a record lands on another's place: noticed as well, as the end of that host",
-    "full": "a disk takes no writes for a while",
-}
-OPERATOR: Final = {
-    "compact": "hosts take snapshots and the log is cut",
-    "membership": "members are added and removed",
-    "transfer": "leadership is handed over",
-}
-IDENTITY: Final = {
-    "lost_disk": "a host comes back with an empty disk, under its old number",
-    "old_disk": "a host comes back with an older copy of its disk, also one made while it ran",
-    "replace": "who lost its disk is taken out, and another comes in under a new number",
-}
+NETWORK: Final = (
+    "loss",
+    "duplicate",
+    "reorder",
+    "delay",
+    "slow",
+    "clog",
+    "partition",
+    "oneway",
+    "bridge",
+    "flap",
+)
+PROCESS: Final = ("crash", "blackout", "minority", "pause", "clock", "jump", "batch", "upgrade")
+DISK: Final = ("sync", "slow-disk", "torn", "rot", "misdirected", "full-disk")
+OPERATOR: Final = ("compact", "membership", "transfer")
+IDENTITY: Final = ("lost-disk", "old-disk", "replace")
 """Disk losses, which the hosts' handshake must detect below the protocol (`lost_disks.py`)."""
 MEMBERSHIP_FAULTS: Final = ("membership", "replace")
 """The faults that change the membership."""
-EXTREME: Final = {
-    "amnesia": "a process starts again with an empty disk, and nobody notices",
-    "backwards": "a clock jumps back",
-}
+EXTREME: Final = ("amnesia", "backwards")
 """Faults that crash-tolerant protocols need not survive; `all` does not include them."""
 
 INDEPENDENT_FAULTS: Final = (*NETWORK, *PROCESS, *DISK, *OPERATOR)
@@ -67,11 +41,11 @@ ALL: Final = (*INDEPENDENT_FAULTS, *IDENTITY)
 GROUPS: Final[dict[str, tuple[str, ...]]] = {
     "all": ALL,
     "none": (),
-    "network": tuple(NETWORK),
-    "process": tuple(PROCESS),
-    "disk": tuple(DISK),
-    "operator": tuple(OPERATOR),
-    "identity": tuple(IDENTITY),
+    "network": NETWORK,
+    "process": PROCESS,
+    "disk": DISK,
+    "operator": OPERATOR,
+    "identity": IDENTITY,
 }
 
 
@@ -80,16 +54,9 @@ def parse_faults(text: str) -> tuple[str, ...]:
 
     Raises ValueError for an unknown name.
     """
-    chosen: set[str] = set()
-    for word in filter(None, (part.strip() for part in text.split(","))):
-        name = word.removeprefix("-")
-        if name not in GROUPS and name not in ALL and name not in EXTREME:
-            known = ", ".join((*GROUPS, *ALL, *EXTREME))
-            raise ValueError(f"no fault {name!r}; there are: {known}")
-        names = GROUPS.get(name, (name,))
-        if word == "-minority":
-            names = (name, *IDENTITY)  # a host that loses its disk never comes back either
-        chosen = chosen.difference(names) if word != name else chosen.union(names)
+    # A host that loses its disk never comes back either.
+    groups = GROUPS | {"-minority": ("minority", *IDENTITY)}
+    chosen = select_faults(text, Tool.SIMULATOR, groups)
     return tuple(name for name in (*ALL, *EXTREME) if name in chosen)
 
 

@@ -83,9 +83,9 @@ class DiskLossInjector:
         self.admissions.run_round()
         enabled, interval = self.sim.plan.faults, self.sim.plan.fault_interval
         for name, mean_interval, inject_fault in (
-            ("lost_disk", interval, self.do_lost_disk),
-            ("old_disk", interval // 4, self.begin_copy),
-            ("old_disk", interval, self.do_old_disk),
+            ("lost-disk", interval, self.do_lost_disk),
+            ("old-disk", interval // 4, self.begin_copy),
+            ("old-disk", interval, self.do_old_disk),
             ("replace", 300, self.do_replace),
         ):
             if name in enabled:

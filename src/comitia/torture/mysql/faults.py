@@ -18,10 +18,10 @@ from comitia.torture.mysql.administrator import Administrator
 from comitia.torture.mysql.clients import TABLE, Writers
 from comitia.torture.mysql.relay import CONTROLLERS, Relays
 
-PARTITIONS = ("isolate", "lose-acks", "half-cut", "cut-controllers")
+PARTITIONS = ("isolation", "lost-acks", "partition", "bridge")
 FAULTS = (
-    *("kill", "restart", "pause", *PARTITIONS, "lag", "full-disk"),
-    *("kill-replicas", "kill-controller", "backup", "switch"),
+    *("crash", "restart", "pause", *PARTITIONS, "crash-with-lag", "full-disk"),
+    *("replica-crash", "controller-crash", "crash-in-backup", "transfer"),
 )
 HOLD_S = 2.0
 """How long a fault lasts from which no failover may follow; silence is noticed sooner."""
@@ -47,7 +47,7 @@ class Faults:
     def inflict(self, fault: str, victim: str, topology: Topology) -> None:
         """Inflict `fault` on healthy servers that have `topology`."""
         self._before = topology
-        self._victim = topology.primary if fault == "lag" else victim
+        self._victim = topology.primary if fault == "crash-with-lag" else victim
         getattr(self, f"_{fault.replace('-', '_')}")(self._victim)
 
     def wait(self, condition: Callable[[], object], what: str) -> None:
@@ -70,7 +70,7 @@ class Faults:
     def _others(self, *names: str) -> list[str]:
         return [name for name in self._servers.addresses if name not in names]
 
-    def _kill(self, victim: str) -> None:
+    def _crash(self, victim: str) -> None:
         self._servers.kill(victim)
         self._await_exclusion(victim)
 
@@ -81,14 +81,14 @@ class Faults:
         self.wait(lambda: process.poll() is not None, f"{victim} to shut down")
         self._servers.start(victim)
 
-    def _kill_replicas(self, victim: str) -> None:
+    def _replica_crash(self, victim: str) -> None:
         """The replicas return to a primary on which waiting commits hold every connection."""
         for name in self._others(self._before.primary):
             self._servers.kill(name)
         self._victim = ""
         time.sleep(HOLD_S)
 
-    def _backup(self, victim: str) -> None:
+    def _crash_in_backup(self, victim: str) -> None:
         """A backup locks a replica, and meanwhile the victim dies."""
         mariadb = self._servers.kind == "mariadb"
         with self._servers.connect(self._others(victim, self._before.primary)[0]) as backup:
@@ -115,29 +115,29 @@ class Faults:
         finally:
             self._relays.heal()
 
-    def _isolate(self, victim: str) -> None:
+    def _isolation(self, victim: str) -> None:
         with self._cut([victim], [CONTROLLERS, *self._others(victim)]):
             self._await_exclusion(victim)
 
-    def _lose_acks(self, victim: str) -> None:
+    def _lost_acks(self, victim: str) -> None:
         """The victim hears nobody, and soon nobody hears it: its last commits still arrive."""
         assert self._relays is not None
         self._relays.mute([CONTROLLERS, *self._others(victim)], [victim])
         time.sleep(0.5)
-        self._isolate(victim)
+        self._isolation(victim)
 
-    def _half_cut(self, victim: str) -> None:
+    def _partition(self, victim: str) -> None:
         """The primary keeps one replica, and both keep acknowledging the direct clients' writes."""
         primary = self._before.primary
         side = [primary, victim if victim != primary else self._others(primary)[0]]
         with self._cut(side, [CONTROLLERS, *self._others(*side)]):
             time.sleep(HOLD_S)
 
-    def _cut_controllers(self, victim: str) -> None:
+    def _bridge(self, victim: str) -> None:
         with self._cut([victim], [CONTROLLERS]):
             time.sleep(HOLD_S)
 
-    def _lag(self, victim: str) -> None:
+    def _crash_with_lag(self, victim: str) -> None:
         """The replicas have received writes that they cannot apply yet, and the primary dies."""
         replicas, tables = self._others(victim), f"SHOW TABLES FROM {DATABASE}"
         self.wait(lambda: all(self._servers.sql(name, tables) for name in replicas), "the table")
@@ -161,7 +161,7 @@ class Faults:
         finally:
             self._servers.kill(victim)
 
-    def _kill_controller(self, victim: str) -> None:
+    def _controller_crash(self, victim: str) -> None:
         """The leading controller dies while it deals with a killed server."""
         controllers = self._controllers
         leader = 1
@@ -178,13 +178,13 @@ class Faults:
         node = controllers.nodes[leader - 1]
         self.wait(lambda: status_of(node).services, f"the controller n{leader}")
 
-    def _switch(self, victim: str) -> None:
+    def _transfer(self, victim: str) -> None:
         primary = self._before.primary
         target = victim if victim != primary else self._others(primary)[0]
 
         def begins() -> bool:
             try:
-                return bool(self._controllers.client.request("switch", server=target))
+                return bool(self._controllers.client.request("transfer", server=target))
             except OperationError:  # it still lags, or the controllers are electing a leader
                 return self._controllers.client.report().topology.epoch > self._before.epoch
 

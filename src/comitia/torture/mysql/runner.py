@@ -102,7 +102,7 @@ def _run(
         fault, topology = coming.pop(), administrator.await_health()
         cooldowns = administrator.cooldowns
         replica = rng.choice([name for name in NAMES if name != topology.primary])
-        at_primary = rng.random() < 0.7 or plan.at_primary or fault == "lag"
+        at_primary = rng.random() < 0.7 or plan.at_primary or fault == "crash-with-lag"
         victim, started_s = topology.primary if at_primary else replica, time.monotonic()
         faults.inflict(fault, victim, topology)
         faults.await_writes()

@@ -19,6 +19,7 @@ from comitia.campaigns.executor_defaults import PROCESSES, bundle_of, slots
 from comitia.cli.support.engine_options import on_option
 from comitia.cli.support.object_loader import protocol_named, with_refinement
 from comitia.cli.support.progress import ProgressBar, progress_bar
+from comitia.cli.support.renamed_option import RenamedOption
 from comitia.cli.support.trace_directory import default_trace_directory
 from comitia.system.signals import stopping_like_ctrl_c
 from comitia.torture.workloads import SIMULATED_WORKLOADS
@@ -60,7 +61,9 @@ def _option(text: str) -> tuple[str, Any]:
     help="Simulate whole servers, with their storage, front ends and clients.",
 )
 @click.option(
-    "--door",
+    "--service",
+    cls=RenamedOption,
+    formerly="--door",
     type=click.Choice(list(SIMULATED_WORKLOADS)),
     help="With --cluster: the service that the clients use.  [default: each in turn]",
 )
@@ -88,7 +91,7 @@ def _option(text: str) -> tuple[str, Any]:
     "--faults",
     default="all",
     show_default=True,
-    help="The faults to inject, by name or group; -name excludes one.",
+    help="The faults to inject, by name or group: crash,slow-disk.  -NAME excludes one.",
 )
 @click.option(
     "--nodes",
@@ -104,7 +107,9 @@ def _option(text: str) -> tuple[str, Any]:
 @click.option("--jobs", type=click.IntRange(1), help="Worker processes.  [default: one per core]")
 @on_option
 @click.option(
-    "--out",
+    "--folder",
+    cls=RenamedOption,
+    formerly="--out",
     type=click.Path(file_okay=False),
     metavar="DIRECTORY",
     help="Append the results to a file in this directory; the same command then runs only the "
@@ -155,7 +160,7 @@ def _option(text: str) -> tuple[str, Any]:
 def command(
     protocol: str,
     cluster: bool,
-    door: str | None,
+    service: str | None,
     seconds: int | None,
     require_marks: str | None,
     seeds: int,
@@ -167,7 +172,7 @@ def command(
     steps: int | None,
     jobs: int | None,
     on: str,
-    out: str | None,
+    folder: str | None,
     timeout: float | None,
     trace: Path | None,
     form: str,
@@ -187,8 +192,8 @@ def command(
     from comitia.sim.faults.kinds import parse_faults
     from comitia.sim.run import DEFAULT_STEPS, Settings
 
-    if seed is not None and (on != PROCESSES or out is not None):
-        raise click.UsageError("--seed runs in this process: --on and --out belong to --seeds")
+    if seed is not None and (on != PROCESSES or folder is not None):
+        raise click.UsageError("--seed runs in this process: --on and --folder belong to --seeds")
     if require_marks and (seed is not None or not cluster):
         raise click.UsageError("--require-marks belongs to --cluster with --seeds")
     span = range(first, first + seeds) if seed is None else range(seed, seed + 1)
@@ -198,18 +203,18 @@ def command(
         from comitia.cluster_sim.run import simulate
 
         whole = cluster_simulation.settings_for(
-            found, protocol, faults, nodes, door, seconds, twice, dict(map(_option, options))
+            found, protocol, faults, nodes, service, seconds, twice, dict(map(_option, options))
         )
         if seed is not None:
             sys.exit(cluster_simulation.run_one(found, seed, whole))
         campaign = _CampaignRunner(protocol, whole, span, simulate)
-        code = campaign.run_on_workers(on, jobs, out, timeout or whole.timeout_s)
+        code = campaign.run_on_workers(on, jobs, folder, timeout or whole.timeout_s)
         if not cluster_simulation.print_marks(campaign.results.tally, require_marks):
             code = code or 1
         cluster_simulation.print_counterexamples(found, whole, campaign.results.tally)
         sys.exit(1 if campaign.results.tally.failed or campaign.results.lost else code)
-    if door is not None or seconds is not None:
-        raise click.UsageError("--door and --seconds need --cluster")
+    if service is not None or seconds is not None:
+        raise click.UsageError("--service and --seconds need --cluster")
     try:
         chosen = parse_faults(faults)
     except ValueError as error:
@@ -230,7 +235,7 @@ def command(
     _check(found, settings)
     campaign = _CampaignRunner(protocol, settings, span, simulate_checked)
     code = (
-        campaign.run_on_workers(on, jobs, out, timeout)
+        campaign.run_on_workers(on, jobs, folder, timeout)
         if seed is None
         else campaign.run_in_process(found)
     )
@@ -296,7 +301,7 @@ class _CampaignRunner:
         self._simulate = simulate
         self.results = Results()
         self._new = Tally()
-        """The totals of this run, without the seeds that earlier runs have left in `--out`."""
+        """The totals of this run, without the seeds that earlier runs have left in `--folder`."""
         self._began = time.monotonic()
 
     def run_in_process(self, protocol: Protocol) -> int:
@@ -312,7 +317,7 @@ class _CampaignRunner:
         return self._run_and_report(run, "", None)
 
     def run_on_workers(
-        self, on: str, jobs: int | None, out: str | None, timeout: float | None
+        self, on: str, jobs: int | None, folder: str | None, timeout: float | None
     ) -> int:
         """Simulate the seeds in parallel on the executor that `on` names, and print a summary.
 
@@ -329,18 +334,23 @@ class _CampaignRunner:
                     self._settings,
                     on=on,
                     jobs=slots(on, jobs),
-                    out=out,
+                    out=folder,
                     timeout_s=timeout,
                     bundle=bundle_of(self._name, [self._settings.refines]),
                     on_progress=partial(self._on_progress, bar),
                     simulate=self._simulate,
                 )
 
-        given = {"--on": on != PROCESSES and on, "--jobs": jobs, "--timeout": timeout, "--out": out}
+        given = {
+            "--on": on != PROCESSES and on,
+            "--jobs": jobs,
+            "--timeout": timeout,
+            "--folder": folder,
+        }
         options = "".join(f" {flag} {shlex.quote(str(it))}" for flag, it in given.items() if it)
-        return self._run_and_report(run, options, out)
+        return self._run_and_report(run, options, folder)
 
-    def _run_and_report(self, run: Callable[[], None], options: str, out: str | None) -> int:
+    def _run_and_report(self, run: Callable[[], None], options: str, folder: str | None) -> int:
         """Call `run` to simulate the seeds, and print a summary.
 
         If some seeds remain unsimulated, also print the command line that resumes the run.
@@ -370,7 +380,7 @@ class _CampaignRunner:
             code = 2
             click.echo(f"✘ {error}")
         if gaps := self.results.done.gaps(span):
-            rest = span if out is not None else range(gaps[0].start, span.stop)
+            rest = span if folder is not None else range(gaps[0].start, span.stop)
             which = f"--first {rest.start} --seeds {len(rest)}{options}"
             click.echo(f"go on:   {self._settings.command(self._name, which)}")
         if self.results.tally.seeds or self.results.lost:

@@ -12,7 +12,10 @@ from random import SystemRandom
 import click
 
 from comitia.cli.support.node_options import output_option
+from comitia.cli.support.renamed_option import RenamedOption
 from comitia.cli.support.store_options import store_options, store_settings
+from comitia.cli.support.torture_faults import parse_faults, with_json_keys
+from comitia.sim.faults.catalogue import Tool, select_faults
 from comitia.torture.workloads import WORKLOADS
 
 
@@ -24,7 +27,9 @@ from comitia.torture.workloads import WORKLOADS
     help="One protocol, several with commas between them, or all.",
 )
 @click.option(
-    "--door",
+    "--service",
+    cls=RenamedOption,
+    formerly="--door",
     default="redis",
     show_default=True,
     type=click.Choice(list(WORKLOADS)),
@@ -52,7 +57,7 @@ from comitia.torture.workloads import WORKLOADS
     "--faults",
     default="all",
     show_default=True,
-    help="Which faults may happen, with commas between them: kill,pause.",
+    help="The faults to inject: crash,pause.  -NAME excludes one.",
 )
 @click.option("--at-leader", is_flag=True, help="Aim every fault at the leader, not only half.")
 @click.option(
@@ -77,7 +82,7 @@ from comitia.torture.workloads import WORKLOADS
 @click.argument("program", nargs=-1, metavar="[-- PROGRAM ...]")
 def command(
     protocol: str,
-    door: str,
+    service: str,
     servers: str | None,
     minutes: float,
     nodes: int,
@@ -97,7 +102,7 @@ def command(
 
     The command kills, pauses, stops and disconnects nodes, fills and loses their disks, brings
     older copies back, moves their ports and sets their clocks wrong. Meanwhile clients read, write,
-    count and take locks.  With the ZooKeeper or etcd front end they also elect leaders and watch,
+    count and take locks.  With the ZooKeeper or etcd service they also elect leaders and watch,
     and the cluster is restored from backups.
 
     A PROGRAM replaces these clients. It runs again and again until the time is over, and must end
@@ -115,17 +120,19 @@ def command(
     from comitia.ops.temporary_cluster import select_protocols
     from comitia.system.event_loop import run
     from comitia.system.signals import stopping_like_ctrl_c
+    from comitia.torture.faults import FAULTS
     from comitia.torture.runner import TorturePlan, TortureReport, torture
 
-    names = () if faults == "all" else tuple(faults.split(","))
     if servers is not None:
         from comitia.cli.support.mysql_torture import torture_servers
 
         if program:
             raise click.UsageError("--servers has its own clients, and takes no program")
-        torture_servers(servers, 60 * minutes, seed, names, at_leader, slack, data, output)
-    check_faults(names, door)
-    if program and "restore" in names:
+        torture_servers(servers, 60 * minutes, seed, faults, at_leader, slack, data, output)
+    names = parse_faults(faults, Tool.TORTURE, FAULTS)
+    required = select_faults(faults, Tool.TORTURE, {"all": ()})  # `all` skips impossible ones
+    check_faults(required, service)
+    if program and "restore" in required:
         raise click.UsageError("restore would lose what the program writes after the backup")
     try:
         protocols = select_protocols(protocol, options)
@@ -133,12 +140,12 @@ def command(
         raise click.UsageError(str(error)) from error
     seed = SystemRandom().randrange(1 << 31) if seed is None else seed
     reports: list[TortureReport] = []
-    for name in with_frontend(protocols, door, protocol == "all"):
+    for name in with_frontend(protocols, service, protocol == "all"):
         settings = store_settings(store, cache_mb, protocol_named(name))
         where = Path(tempfile.mkdtemp(prefix=f"comitia-torture-{name}-", dir=_create(data)))
         plan = TorturePlan(
             protocol=name,
-            door=door,
+            service=service,
             nodes=nodes,
             options=options,
             settings=settings,
@@ -162,37 +169,40 @@ def command(
         if output == "table":
             print_report(report)
     if output == "json":
-        click.echo(msgspec.json.encode(reports))
+        documents = msgspec.to_builtins(reports)
+        for document in documents:
+            document["door"] = document["service"]  # the released key
+            document["faults"] = with_json_keys(document["faults"], faults, Tool.TORTURE)
+        click.echo(msgspec.json.encode(documents))
     sys.exit(1 if any(report.wrong for report in reports) else 0)
 
 
-def check_faults(names: tuple[str, ...], door: str) -> None:
-    """Raise UsageError for a fault that is unknown, or impossible in this setup."""
-    from comitia.torture.faults import FAULTS, faketime
+def check_faults(names: Sequence[str], service: str) -> None:
+    """Raise UsageError for a fault that is impossible in this setup."""
+    from comitia.torture.faults import faketime
 
-    for name in names:
-        if name not in FAULTS:
-            raise click.UsageError(f"{name!r} is not a fault; choose from: {', '.join(FAULTS)}")
     if "wrong-clock" in names and faketime() is None:
         raise click.UsageError("wrong-clock needs libfaketime: apt install faketime")
     if "full-disk" in names and sys.platform != "linux":
         raise click.UsageError("full-disk needs Linux, which can limit another process's files")
-    if "restore" in names and not WORKLOADS[door].survives_restore:
-        able = [f"--door {name}" for name, spec in WORKLOADS.items() if spec.survives_restore]
+    if "restore" in names and not WORKLOADS[service].survives_restore:
+        able = [f"--service {name}" for name, spec in WORKLOADS.items() if spec.survives_restore]
         raise click.UsageError(f"restore needs {' or '.join(able)}")
 
 
-def with_frontend(names: Sequence[str], door: str, lenient: bool) -> list[str]:
-    """Return those of the protocols `names` that support the front end `door`.
+def with_frontend(names: Sequence[str], service: str, lenient: bool) -> list[str]:
+    """Return those of the protocols `names` that support `service`.
 
     Unless `lenient` is set, raise UsageError if any of them does not.
     """
     from comitia import protocols
     from comitia.frontends.registry import secondary_frontends
 
-    able = [name for name in names if door == "redis" or secondary_frontends(protocols.load(name))]
+    able = [
+        name for name in names if service == "redis" or secondary_frontends(protocols.load(name))
+    ]
     if not lenient and (unable := [name for name in names if name not in able]):
-        raise click.UsageError(f"{unable[0]} has no front end for {door}; raft has one")
+        raise click.UsageError(f"{unable[0]} does not serve {service}; raft does")
     return able
 
 
@@ -209,7 +219,7 @@ def print_report(report: object) -> None:
     assert isinstance(report, TortureReport)
     broken = ", ".join(f"{count} {name}" for name, count in sorted(report.faults.items()))
     mark = "✘" if report.wrong else "✔"
-    name = report.protocol + ("" if report.door == "redis" else f" for {report.door}")
+    name = report.protocol + ("" if report.service == "redis" else f" for {report.service}")
     held = f"; {report.holders} holders of locks and leaders" if report.holders else ""
     click.echo(f"{mark} {name}, {report.seconds:.0f} s, seed {report.seed}: {broken}")
     if codes := report.exit_codes:

@@ -1,0 +1,162 @@
+"""The names of all faults, and the tools that inject each.  docs/faults.md describes them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from enum import StrEnum
+from typing import Final
+
+
+class Tool(StrEnum):
+    """A tool that injects faults, as users invoke it."""
+
+    SIMULATOR = "comitia sim"
+    CLUSTER = "comitia sim --cluster"
+    TORTURE = "comitia torture"
+    SERVERS = "comitia torture --servers"
+    APPLICATIONS = "simulated(app_faults=...)"
+
+
+CATALOGUE: Final = {
+    # Processes.
+    "crash": {Tool.SIMULATOR, Tool.CLUSTER, Tool.TORTURE, Tool.SERVERS, Tool.APPLICATIONS},
+    "restart": {Tool.CLUSTER, Tool.TORTURE, Tool.SERVERS},
+    "power-loss": {Tool.CLUSTER, Tool.APPLICATIONS},
+    "blackout": {Tool.SIMULATOR, Tool.CLUSTER, Tool.TORTURE},
+    "outage": {Tool.CLUSTER},
+    "minority": {Tool.SIMULATOR},
+    "pause": {Tool.SIMULATOR, Tool.CLUSTER, Tool.TORTURE, Tool.SERVERS, Tool.APPLICATIONS},
+    "batch": {Tool.SIMULATOR},
+    "stall": {Tool.CLUSTER},
+    "replica-crash": {Tool.SERVERS},
+    "controller-crash": {Tool.SERVERS},
+    "crash-with-lag": {Tool.SERVERS},
+    "crash-in-backup": {Tool.SERVERS},
+    # Network.
+    "loss": {Tool.SIMULATOR},
+    "duplicate": {Tool.SIMULATOR},
+    "reorder": {Tool.SIMULATOR},
+    "delay": {Tool.SIMULATOR, Tool.CLUSTER},
+    "slow": {Tool.SIMULATOR},
+    "clog": {Tool.SIMULATOR},
+    "partition": {Tool.SIMULATOR, Tool.CLUSTER, Tool.TORTURE, Tool.SERVERS},
+    "oneway": {Tool.SIMULATOR},
+    "bridge": {Tool.SIMULATOR, Tool.SERVERS},
+    "flap": {Tool.SIMULATOR},
+    "isolation": {Tool.CLUSTER, Tool.SERVERS, Tool.APPLICATIONS},
+    "lag": {Tool.CLUSTER},
+    "failovers": {Tool.CLUSTER},
+    "reset": {Tool.CLUSTER, Tool.APPLICATIONS},
+    "lost-replies": {Tool.CLUSTER},
+    "lost-acks": {Tool.SERVERS},
+    "new-ports": {Tool.TORTURE},
+    # Disks.
+    "sync": {Tool.SIMULATOR},
+    "slow-disk": {Tool.SIMULATOR, Tool.CLUSTER},
+    "full-disk": {Tool.SIMULATOR, Tool.CLUSTER, Tool.TORTURE, Tool.SERVERS},
+    "io-error": {Tool.CLUSTER},
+    "torn": {Tool.SIMULATOR},
+    "rot": {Tool.SIMULATOR},
+    "misdirected": {Tool.SIMULATOR},
+    "damaged-sector": {Tool.CLUSTER},
+    "changed-data": {Tool.CLUSTER},
+    "lost-disk": {Tool.SIMULATOR, Tool.CLUSTER, Tool.TORTURE},
+    "old-disk": {Tool.SIMULATOR, Tool.TORTURE},
+    "amnesia": {Tool.SIMULATOR},
+    # Clocks.
+    "clock": {Tool.SIMULATOR},
+    "jump": {Tool.SIMULATOR},
+    "backwards": {Tool.SIMULATOR},
+    "wrong-clock": {Tool.CLUSTER, Tool.TORTURE},
+    # Requests.
+    "refusals": {Tool.CLUSTER},
+    "timeouts": {Tool.CLUSTER},
+    "stale-expiry": {Tool.CLUSTER},
+    "rush": {Tool.CLUSTER},
+    "slow-reader": {Tool.CLUSTER},
+    "flood": {Tool.CLUSTER},
+    # Operators.
+    "transfer": {Tool.SIMULATOR, Tool.CLUSTER, Tool.SERVERS},
+    "membership": {Tool.SIMULATOR, Tool.CLUSTER},
+    "replace": {Tool.SIMULATOR},
+    "upgrade": {Tool.SIMULATOR},
+    "compact": {Tool.SIMULATOR},
+    "inspection": {Tool.CLUSTER},
+    "backup": {Tool.CLUSTER},
+    "restore": {Tool.CLUSTER, Tool.TORTURE},
+}
+
+RELEASED_SPELLINGS: Final = {
+    Tool.SIMULATOR: {
+        "slow_disk": "slow-disk",
+        "full": "full-disk",
+        "lost_disk": "lost-disk",
+        "old_disk": "old-disk",
+    },
+    Tool.TORTURE: {
+        "kill": "crash",
+        "kill-all": "blackout",
+        "stop": "restart",
+        "cut": "partition",
+        "old-copy": "old-disk",
+    },
+    Tool.SERVERS: {
+        "kill": "crash",
+        "isolate": "isolation",
+        "lose-acks": "lost-acks",
+        "half-cut": "partition",
+        "cut-controllers": "bridge",
+        "lag": "crash-with-lag",
+        "kill-replicas": "replica-crash",
+        "kill-controller": "controller-crash",
+        "backup": "crash-in-backup",
+        "switch": "transfer",
+    },
+}
+"""By tool: the spellings of earlier releases, each with its name in the catalogue."""
+
+
+def current_name(spelling: str, tool: Tool) -> str:
+    """Return the catalogue's name for the fault that `spelling` means to `tool`."""
+    return RELEASED_SPELLINGS.get(tool, {}).get(spelling, spelling)
+
+
+def released_name(name: str, tool: Tool) -> str:
+    """Return the spelling of the fault `name` in the files and the JSON that `tool` writes."""
+    spellings = RELEASED_SPELLINGS.get(tool, {})
+    return next((old for old, current in spellings.items() if current == name), name)
+
+
+def faults_of(tool: Tool) -> list[str]:
+    """Return the names of the faults that `tool` injects."""
+    return [name for name, tools in CATALOGUE.items() if tool in tools]
+
+
+def select_faults(text: str, tool: Tool, groups: Mapping[str, Collection[str]]) -> list[str]:
+    """Parse a comma-separated list of faults and `groups`, in which `-name` removes one.
+
+    The result keeps the list's order.  A group called `-name` says what that word removes.  Raises
+    ValueError for a fault that `tool` does not inject.
+    """
+    selected: list[str] = []
+    for word in filter(None, (part.strip() for part in text.split(","))):
+        name = current_name(word.removeprefix("-"), tool)
+        if name not in groups and name not in faults_of(tool):
+            raise ValueError(_refusal(name, tool, groups))
+        faults = groups.get(name, (name,))
+        if word.startswith("-"):
+            removed = groups.get(word, faults)
+            selected = [fault for fault in selected if fault not in removed]
+        else:
+            selected += faults
+    return selected
+
+
+def _refusal(name: str, tool: Tool, groups: Collection[str]) -> str:
+    """Explain that `tool` lacks the fault `name`, which tools have it, and what `tool` offers."""
+    group_names = [group for group in groups if not group.startswith("-")]
+    choices = ", ".join([*group_names, *faults_of(tool)])
+    if name not in CATALOGUE:
+        return f"no fault {name!r}; choose from: {choices}"
+    other_tools = " or ".join(f"`{other}`" for other in sorted(CATALOGUE[name]))
+    return f"`{tool}` cannot inject {name!r}; use {other_tools}, or choose from: {choices}"
