@@ -236,7 +236,7 @@ def test_health_metrics_and_refusals_over_http(tmp_path: Path, protocol: str) ->
         ):
             assert name in metrics
         assert get(f"{base}/leader", data=b'{"to": 2}')[0] == 415  # what a form would send
-        assert get(f"{base}/status", host="evil.example")[0] == 400
+        assert get(f"{base}/status", host="evil.example")[0] == 403
         for id in (2, 3):
             cluster.signal(id, signal.SIGSTOP)
         wait(lambda: get(f"{base}/readyz")[0] == 503, "the node to miss its leader")

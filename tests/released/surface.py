@@ -91,9 +91,9 @@ def of_aliases(lines: Iterable[str]) -> Iterator[str]:
 
 
 def of_http() -> Iterator[str]:
-    app = AdminApi.__new__(AdminApi).app(["*"])
+    app = AdminApi.__new__(AdminApi).app(False)
     for route in app.routes:
-        yield f"{' '.join(sorted(route.methods - {'HEAD'}))} {route.path}"
+        yield f"{' '.join(sorted(route.methods - {'HEAD', 'OPTIONS'}))} {route.path}"
 
 
 def of_metrics(text: str) -> Iterator[str]:

@@ -13,7 +13,6 @@ import msgspec
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
 from starlette.middleware import Middleware
-from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response, StreamingResponse
 from starlette.routing import Route
@@ -28,8 +27,10 @@ from comitia.explorer.cluster_monitor import (
 )
 from comitia.explorer.dashboard_key_sample import contents, excerpts
 from comitia.explorer.page import describe_protocol, page
-from comitia.explorer.server import LOOPBACK, body, server
+from comitia.explorer.server import body, server
+from comitia.node.admin.asgi_rules import BrowserGuard
 from comitia.node.admin.json_http import error_response, json_response
+from comitia.system import http_rules
 
 FaultInjector = Callable[[int], None]
 """Injects a fault into the node with this id, or undoes one; raises LookupError if it is down."""
@@ -77,7 +78,7 @@ class Dashboard:
                 Route(self.path + "act", self.act, methods=["POST"]),
             ],
             middleware=[
-                Middleware(TrustedHostMiddleware, allowed_hosts=[LOOPBACK, "localhost"]),
+                Middleware(BrowserGuard, http_rules.EXPLORER),
             ],
         )
 

@@ -12,7 +12,6 @@ import uvicorn
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
 from starlette.middleware import Middleware
-from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response
 from starlette.routing import Route
@@ -22,7 +21,9 @@ from comitia.explorer.page import page
 from comitia.explorer.runtime import Runtime, RuntimeUnavailable
 from comitia.explorer.site import runtime_files
 from comitia.kernel import Protocol
+from comitia.node.admin.asgi_rules import BrowserGuard, LimitedProtocol
 from comitia.node.admin.json_http import error_response, json_response, read_body, reject_cross_site
+from comitia.system import http_rules
 
 BODY_BYTES: Final = 1 << 20
 LOOPBACK: Final = "127.0.0.1"
@@ -60,7 +61,7 @@ class Explorer:
                 *(Route(f"/{path}", self.ask, methods=["POST"]) for path in self._api.routes),
             ],
             middleware=[
-                Middleware(TrustedHostMiddleware, allowed_hosts=[LOOPBACK, "localhost"]),
+                Middleware(BrowserGuard, http_rules.EXPLORER),
             ],
         )
 
@@ -160,5 +161,12 @@ def listen_with_default(port: int | None, usual: int) -> socket.socket:
 def server(app: Starlette) -> uvicorn.Server:
     """Return a quiet uvicorn server for `app`; start it with `run(sockets=[listener])`."""
     return uvicorn.Server(
-        uvicorn.Config(app, log_level="warning", access_log=False, lifespan="off", ws="none")
+        uvicorn.Config(
+            app,
+            http=LimitedProtocol,
+            log_level="warning",
+            access_log=False,
+            lifespan="off",
+            ws="none",
+        )
     )

@@ -12,14 +12,15 @@ import msgspec
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
 from starlette.middleware import Middleware
-from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response
 from starlette.routing import Route
 
 from comitia import __version__
 from comitia.explorer.page import page
-from comitia.explorer.server import LOOPBACK, handle_json
+from comitia.explorer.server import handle_json
+from comitia.node.admin.asgi_rules import BrowserGuard
+from comitia.system import http_rules
 from comitia.tla import Function, Spec, SpecError, step_navigation
 from comitia.tla.compiler.analysis import IMPURE
 from comitia.tla.stdlib.files import drawing, svg_text
@@ -66,7 +67,7 @@ class SpecificationPage:
         """Return the ASGI application, which accepts only requests addressed to localhost."""
         return Starlette(
             routes=[Route("/", self.page), Route("/walk", self.walk, methods=["POST"])],
-            middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=[LOOPBACK, "localhost"])],
+            middleware=[Middleware(BrowserGuard, http_rules.EXPLORER)],
         )
 
     async def page(self, request: Request) -> Response:

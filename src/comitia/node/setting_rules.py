@@ -109,8 +109,8 @@ LOCAL_LIBRARIES: Final[Mapping[str, Uniformity]] = {
     "sortedcontainers": Free("Comitia defines the order of the elements."),
     **dict.fromkeys(
         (
-            "anyio", "click", "h11", "hiredis", "prometheus-client", "pymysql", "rich",
-            "starlette", "structlog", "uvicorn", "uvloop",
+            "anyio", "click", "h11", "hiredis", "httptools", "prometheus-client", "pymysql",
+            "rich", "starlette", "structlog", "uvicorn", "uvloop",
         ),
         Free("It handles only this member's input and output."),
     ),

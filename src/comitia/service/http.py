@@ -12,19 +12,17 @@ import contextlib
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from http import HTTPStatus
 from typing import Final, TypeAlias
 from urllib.parse import parse_qs, unquote
 
-import h11
-
 from comitia.service.connection import BUDGETED_BYTES, ClientConnection
+from comitia.system import http_rules
+from comitia.system.addresses import Address
+from comitia.system.http1 import CONTINUE, Http1Codec, InvalidRequest, Phase, RequestHead
 from comitia.system.logging import Logger
 
 JSON: Final = "application/json"
 TEXT: Final = "text/plain; charset=utf-8"
-HEAD_BYTES: Final = 64 << 10
-"""The most bytes of a request's line and headers."""
 GATHERED_BYTES: Final = 64 << 10
 
 Chunks: TypeAlias = AsyncGenerator[bytes, None]
@@ -39,11 +37,14 @@ class BodyIncomplete(Exception):
 class HttpRequest:
     """A request with its whole body, or with a stream of it if the responder `streams`."""
 
-    def __init__(self, head: h11.Request, body: bytes, stream: Chunks | None = None) -> None:
+    def __init__(self, head: RequestHead, body: bytes, stream: Chunks | None = None) -> None:
+        self.head = head
         self.method = head.method.decode()
         self.path, _, self._query = head.target.decode("latin-1").partition("?")
         """The path as it was sent; see `segments`."""
-        self.headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
+        self.headers = {
+            name.decode(): value.decode("latin-1") for name, value in head.headers.items()
+        }
         """The headers, by their names in lower case."""
         self.body, self._stream = body, stream
         self.kept_bytes = 0
@@ -72,23 +73,6 @@ class HttpRequest:
     def query(self) -> dict[str, list[str]]:
         """The values of each parameter in the URL."""
         return parse_qs(self._query, keep_blank_values=True)
-
-    @property
-    def from_web_page(self) -> bool:
-        """Whether a browser has sent this for a page, which may be that of any site."""
-        return "origin" in self.headers or self.headers.get("sec-fetch-site", "none") != "none"
-
-    @property
-    def names_loopback(self) -> bool:
-        """Whether the Host header names this machine.
-
-        On a loopback port, another name may be that of a site whose DNS now answers 127.0.0.1.  A
-        browser lets its pages read the responses, and does not mark their GET requests.
-        """
-        host = self.headers.get("host", "localhost").lower()
-        name = host[: host.find("]") + 1] or host.partition(":")[0]
-        numeric = name.startswith("127.") and name.replace(".", "").isdigit()
-        return numeric or name in ("localhost", "[::1]")
 
 
 @dataclass(slots=True)
@@ -146,33 +130,45 @@ class HttpResponder:
         """A body of more than `max_body` bytes is refused; if the responder `streams`, the handler
         starts at that size instead, and reads `HttpRequest.chunks`.
         """
-        self._connection, self._handle, self._refuse = connection, handle, refuse
+        self._connection, self._handle, self._make_refusal = connection, handle, refuse
         self._max_body, self._streams = max_body, streams
         self.is_refusal: Callable[[Exception], bool] = lambda error: False
         """Tells the errors that would have been an ordinary status, had the body not begun."""
-        self._http = h11.Connection(h11.SERVER, HEAD_BYTES)
-        self._head: h11.Request | None = None
+        self._http = Http1Codec()
+        self._head_timer: asyncio.TimerHandle | None = None
         self._body = bytearray()
         self._request: HttpRequest | None = None  # the one that is being answered
         self._task: asyncio.Task[None] | None = None  # the loop keeps only a weak reference
-        self._postponed = False  # h11 may hold a further request
+        self._input_postponed = False  # the codec may hold a further request
         self._writable, self._readable = asyncio.Event(), asyncio.Event()
 
     @property
     def unfinished(self) -> int:
         """The bytes of the request that is being received."""
         kept = 0 if self._request is None else self._request.kept_bytes
-        return kept + len(self._body) + len(self._http.trailing_data[0])
+        return kept + len(self._body) + self._http.buffered_bytes
+
+    @cached_property
+    def _on_loopback(self) -> bool:
+        address = self._connection.local_address
+        return ":" in address and Address.parse(address).here_only
+
+    def browser_refusal(
+        self, rules: http_rules.BrowserRules, request: HttpRequest, has_password: bool
+    ) -> str | None:
+        """Return why `rules` forbid `request`, or None."""
+        head, unprotected = request.head, self._on_loopback and not has_password
+        return rules.refusal(head.target, head.headers, trusts_loopback=unprotected)
 
     def take(self, data: bytes) -> None:
         """Handle bytes from the client."""
-        if data:  # h11 takes no bytes for the end of the connection
-            self._http.receive_data(data)
+        self._stop_head_timer()
+        self._http.receive(data)
         self._read()
 
     def resume(self) -> bool:
         """Handle a request that came with the previous one; return whether there may be one."""
-        postponed, self._postponed = self._postponed, False
+        postponed, self._input_postponed = self._input_postponed, False
         if postponed:
             self._read()
         return postponed
@@ -183,6 +179,7 @@ class HttpResponder:
 
     def left(self) -> None:
         """Tell the running handler that the client has gone, or that the member stops."""
+        self._stop_head_timer()
         self._writable.set()
         self._readable.set()
         if (request := self._request) is not None:
@@ -195,48 +192,68 @@ class HttpResponder:
         while not (connection.busy or connection.closing):
             try:
                 event = self._http.next_event()
-            except h11.RemoteProtocolError as error:
-                self._reject(error.error_status_hint, f"no request of HTTP/1.1: {error}")
+            except InvalidRequest as error:
+                self._reject(error.status, str(error))
                 return
-            if isinstance(event, h11.Request):
-                self._begin(event)
-            elif isinstance(event, h11.Data):
+            if event is None:
+                self._wait_for_input()
+                return
+            if isinstance(event, RequestHead):
+                self._on_head(event)
+            elif event.last:
+                self._run_handler()
+            else:
                 self._body += event.data
                 if len(self._body) > BUDGETED_BYTES:
                     connection.port.budget.unfinished.note(connection)
                 if len(self._body) > self._max_body:
-                    (self._hand_over if self._streams else self._reject_body)()
-            elif isinstance(event, h11.EndOfMessage):
-                self._hand_over()
-            else:
-                return
+                    (self._run_handler if self._streams else self._reject_body)()
 
-    def _hand_over(self) -> None:
+    def _wait_for_input(self) -> None:
+        """Subject the input that cannot be parsed yet to the budget and to the timeout."""
+        buffered = self._http.buffered_bytes
+        if buffered > BUDGETED_BYTES:
+            self._connection.port.budget.unfinished.note(self._connection)
+        if buffered and self._http.head is None and self._head_timer is None:
+            loop = asyncio.get_running_loop()
+            self._head_timer = loop.call_later(http_rules.REQUEST_TIMEOUT_S, self._on_head_timeout)
+
+    def _on_head_timeout(self) -> None:
+        member_is_behind = self._connection.unfinished > self.unfinished  # `take` will follow
+        if not member_is_behind:
+            self._connection.finish()
+
+    def _stop_head_timer(self) -> None:
+        if self._head_timer is not None:
+            self._head_timer.cancel()
+            self._head_timer = None
+
+    def _run_handler(self) -> None:
         """Start the handler, or continue one that waits for its body; read no more meanwhile."""
-        assert self._head is not None
+        assert self._http.head is not None
         self._connection.busy = True
         if self._request is not None:
             self._readable.set()
             return
-        if self._receiving:
-            self._request = HttpRequest(self._head, b"", self._streamed_body())
+        if self._receiving_body:
+            self._request = HttpRequest(self._http.head, b"", self._streamed_body())
         else:
-            self._request = HttpRequest(self._head, bytes(self._body))
+            self._request = HttpRequest(self._http.head, bytes(self._body))
             self._body.clear()
         self._task = asyncio.create_task(self._answer(self._request))
 
     @property
-    def _receiving(self) -> bool:
-        return self._http.their_state is h11.SEND_BODY
+    def _receiving_body(self) -> bool:
+        return self._http.request_phase is Phase.BODY
 
     async def _streamed_body(self) -> Chunks:
         connection = self._connection
         while True:
             chunk, self._body = bytes(self._body), bytearray()
             yield chunk
-            if not self._receiving:
+            if not self._receiving_body:
                 return
-            connection.busy, self._postponed = False, True
+            connection.busy, self._input_postponed = False, True
             connection.proceed()
             while not (connection.busy or connection.closing):
                 self._readable.clear()
@@ -244,23 +261,20 @@ class HttpResponder:
             if not connection.busy:
                 raise BodyIncomplete
 
-    def _begin(self, head: h11.Request) -> None:
-        self._head = head
-        announced = int(dict(head.headers).get(b"content-length", 0))
-        if announced > self._max_body and not self._streams:
+    def _on_head(self, head: RequestHead) -> None:
+        if not self._streams and head.content_length > self._max_body:
             self._reject_body()
-        elif self._http.they_are_waiting_for_100_continue:
-            self._send(h11.InformationalResponse(status_code=100, headers=[]))
+        elif head.expects_continue:
+            self._connection.write(CONTINUE)
 
     def _reject_body(self) -> None:
-        self._reject(413, f"the body of a request may have {self._max_body:,} bytes")
+        self._reject(413, http_rules.body_too_large(self._max_body))
 
     def _reject(self, status: int, message: str) -> None:
         """Refuse a request that cannot be read to its end, and close the connection."""
         self._body.clear()
-        response = self._refuse(status, message)
-        response.headers = [*response.headers, ("Connection", "close")]
-        self._send_whole(response)
+        if self._http.response_phase is Phase.HEAD:
+            self._send_whole(self._make_refusal(status, message))
         self._connection.finish_after_input()
 
     async def _answer(self, request: HttpRequest) -> None:
@@ -281,11 +295,11 @@ class HttpResponder:
             connection.abort()
         self._request, connection.busy = None, False
         self._body.clear()
-        if self._http.our_state is self._http.their_state is h11.DONE:
-            self._http.start_next_cycle()
-            self._head, self._postponed = None, True
+        if self._http.reusable:
+            self._http.start_next_request()
+            self._input_postponed = True
             connection.proceed()
-        elif self._receiving:
+        elif self._receiving_body:
             connection.finish_after_input()
         else:
             connection.finish()
@@ -293,39 +307,31 @@ class HttpResponder:
     def _send_whole(self, response: HttpResponse) -> None:
         body = response.body
         assert isinstance(body, bytes)
-        head = self._response_head(response, [("Content-Length", str(len(body)))])
-        self._send(head, h11.Data(b"" if self._bodiless else body), h11.EndOfMessage())
+        head = self._response_head(response, len(body))
+        self._connection.write(head + self._http.encode_body(body, last=True))
 
     async def _stream(self, response: HttpResponse, chunks: Chunks) -> None:
         connection = self._connection
         async with contextlib.aclosing(chunks):
-            self._send(self._response_head(response, []))
-            while not self._bodiless and (chunk := await anext(chunks, None)) is not None:
+            connection.write(self._response_head(response, None))
+            while not self._http.omits_body and (chunk := await anext(chunks, None)) is not None:
                 if chunk:
-                    self._send(h11.Data(chunk))
+                    connection.write(self._http.encode_body(chunk))
                 await asyncio.sleep(0)  # a client that reads quickly must not starve the others
                 while not (connection.writable or connection.lost):
                     self._writable.clear()
                     await self._writable.wait()
                 if connection.lost:
                     return
-        self._send(h11.EndOfMessage())
+        connection.write(self._http.encode_body(b"", last=True))
 
-    @property
-    def _bodiless(self) -> bool:
-        return self._head is not None and self._head.method == b"HEAD"
-
-    def _response_head(self, response: HttpResponse, more: list[tuple[str, str]]) -> h11.Response:
-        headers = [("Content-Type", response.content_type), *response.headers, *more]
-        if self._connection.closing or self._receiving:  # or the client would lose a request
-            headers.append(("Connection", "close"))
-        elif self._connection.port.unavailable and ("Connection", "close") not in headers:
-            headers.append(("Connection", "close"))  # a load balancer can then pick another member
-        reason = HTTPStatus(response.status).phrase
-        return h11.Response(status_code=response.status, headers=headers, reason=reason)
-
-    def _send(self, *events: h11.Event) -> None:
-        self._connection.write(b"".join(self._http.send(event) or b"" for event in events))
+    def _response_head(self, response: HttpResponse, size: int | None) -> bytes:
+        if self._connection.closing or self._receiving_body:  # or the client would lose a request
+            self._http.keep_alive = False
+        if self._connection.port.unavailable:  # a load balancer can then pick another member
+            self._http.keep_alive = False
+        headers = [("Content-Type", response.content_type), *response.headers]
+        return self._http.encode_head(response.status, headers, size)
 
 
 class HttpConnection(ClientConnection):

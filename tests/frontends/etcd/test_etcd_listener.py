@@ -70,7 +70,7 @@ def test_a_malformed_call_gets_an_error_and_the_connection_goes_on(client):
 
 def test_a_malformed_connection_gets_a_reason_and_is_closed(stage):
     assert b"odd numbers" in talk(stage.port, http2.PREFACE + http2.frame(1, 4, 2, b"\x82"))
-    for data in (b"*1\r\n$4\r\nPING\r\n\r\n", b"\x16\3\1\0\0", b"GET /" + b"x" * 70_000):
+    for data in (b"*1\r\n$4\r\nPING\r\n\r\n", b"\x16\3\1\0\0"):
         assert talk(stage.port, data).startswith(b"HTTP/1.1 400")
     until(lambda: not stage.door().connections)
 

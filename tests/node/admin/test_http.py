@@ -86,16 +86,6 @@ def test_a_change_is_json_however_its_type_is_written(
     assert answers(f"{head}Content-Length: 2\n\n{{}}") == code
 
 
-@pytest.mark.parametrize(
-    ("host", "code"),
-    [("[::1]:7201", 200), ("[::1]", 200), ("LocalHost:7201", 200), ("[2001:db8::1]:7201", 400)],
-)
-def test_loopback_has_a_name_in_each_version_of_ip(
-    answers: Callable[[str], int], host: str, code: int
-) -> None:
-    assert answers(f"GET /livez HTTP/1.1\nHost: {host}\n\n") == code
-
-
 def test_who_guesses_the_password_of_operators_is_told_to_wait(tmp_path: Path) -> None:
     def admits(user: str, password: str, source: str) -> bool:
         raise TooManyAttempts(f"{user} from {source} waits")

@@ -10,7 +10,7 @@ from comitia.frontends.couchdb import routes
 from comitia.frontends.couchdb.call import Call, Service, reply
 from comitia.frontends.couchdb.server_api import VERSION
 from comitia.service.http import HttpConnection, HttpRequest, HttpResponder, HttpResponse
-from comitia.system.addresses import Address
+from comitia.system import http_rules
 from comitia.wire.couchdb.errors import CouchError, bad_request, forbidden, unavailable
 
 if TYPE_CHECKING:
@@ -50,7 +50,9 @@ class CouchConnection(HttpConnection):
 
     async def _answer(self, request: HttpRequest) -> HttpResponse:
         service, listener = self._service, self._listener
-        self._check_host(request)
+        has_password = listener.backend.guard.protected
+        if reason := self.responder.browser_refusal(http_rules.COUCHDB, request, has_password):
+            raise forbidden(reason)
         origin = request.headers.get("origin")
         preflight = request.method == "OPTIONS" and origin is not None
         if not (preflight and service.hub.last_settings.allows_origin(origin or "")):
@@ -87,14 +89,6 @@ class CouchConnection(HttpConnection):
     @property
     def _encrypted(self) -> bool:
         return self._transport is not None and bool(self._transport.get_extra_info("ssl_object"))
-
-    def _check_host(self, request: HttpRequest) -> None:
-        """Refuse a page whose site has pointed its name at this machine."""
-        local = self.local_address
-        if self._listener.backend.guard.protected or request.names_loopback or ":" not in local:
-            return
-        if Address.parse(local).here_only:
-            raise forbidden("without a password, the header Host must name this machine")
 
     def _cors_headers(self, request: HttpRequest) -> list[tuple[str, str]]:
         """Return the headers without which a browser hides a response, even an error."""

@@ -37,7 +37,7 @@ ALWAYS, ANYONE, ADMIN, MEMBER, DOCUMENT, DATABASE_ADMIN = Access
 
 _TABLE: Final[list[tuple[str, str, Access, Handler]]] = [
     ("GET", "/", ANYONE, server_api.welcome),
-    ("GET", "/_up", ALWAYS, server_api.up),
+    ("GET OPTIONS", "/_up", ALWAYS, server_api.up),
     ("GET", "/_uuids", ANYONE, server_api.uuids),
     ("GET", "/_all_dbs", ADMIN, server_api.all_dbs),
     ("GET", "/_session", ANYONE, server_api.get_session),

@@ -16,6 +16,7 @@ from comitia.machines.etcd.record_encoding import Record, repeated_field
 from comitia.machines.varints import varint
 from comitia.service.outcome import FailedOutcomes
 from comitia.system import random
+from comitia.system.http_rules import REQUEST_TIMEOUT_S
 from comitia.wire.etcd.messages import RpcMethod
 from comitia.wire.etcd.protobuf import Values
 
@@ -30,7 +31,7 @@ SLICE_BYTES = 32 << 10
 """A long response yields to the event loop after each slice of this many bytes."""
 RENEWAL_BATCH = 2
 """The batch for lease renewals, which are sent separately so that they can overtake writes."""
-REQUEST_TIMEOUT_S, MIN_BYTES_PER_S = 30.0, 16 << 10
+MIN_BYTES_PER_S = 16 << 10
 """A request must arrive within `REQUEST_TIMEOUT_S`, plus a second per `MIN_BYTES_PER_S` bytes."""
 
 DEADLINE_EXCEEDED = GrpcStatus(GrpcCode.DEADLINE_EXCEEDED, "context deadline exceeded")

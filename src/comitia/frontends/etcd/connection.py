@@ -17,7 +17,7 @@ from functools import partial
 from math import inf
 from typing import Any, Protocol
 
-from comitia.frontends.etcd.call import REQUEST_TIMEOUT_S, RpcCall
+from comitia.frontends.etcd.call import RpcCall
 from comitia.frontends.etcd.call_stats import CallStats
 from comitia.frontends.etcd.command_submission import NOT_SENT, status_of
 from comitia.frontends.etcd.credentials import CredentialChecker
@@ -30,6 +30,7 @@ from comitia.service.batching.pending import MAX_BATCH
 from comitia.service.connection import ClientConnection, ListenerAPI
 from comitia.service.machine_backend import MachineBackend
 from comitia.system import time
+from comitia.system.http_rules import REQUEST_TIMEOUT_S
 from comitia.system.logging import Logger
 from comitia.wire.etcd.protobuf import Values
 from comitia.wire.http2.connection import PREFACE

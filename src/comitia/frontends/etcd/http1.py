@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from http import HTTPStatus
 from math import inf
-
-import h11
 
 from comitia.frontends.etcd.call import CONGESTION_BYTES
 from comitia.frontends.etcd.connection import EtcdConnection
 from comitia.frontends.etcd.json_gateway import HttpExchange
 from comitia.machines.etcd.errors import GrpcCode, GrpcStatus
 from comitia.service.connection import BUDGETED_BYTES
+from comitia.system.http1 import CONTINUE, Http1Codec, InvalidRequest, Phase, RequestHead
 
 
 class Http1Transport(HttpExchange):
@@ -23,81 +21,72 @@ class Http1Transport(HttpExchange):
 
     def __init__(self, client: EtcdConnection) -> None:
         self.client = client
-        self.http = h11.Connection(h11.SERVER)
+        self.http = Http1Codec()
         self.unread = 0
         self._out: list[bytes] = []
-        self._ahead = 0  # bytes received since the current request was complete
-        self._unnoted = 0  # bytes received since the last report to the budget
+        self._pipelined_bytes = 0  # bytes received since the current request was complete
+        self._unreported_bytes = 0  # bytes received since the last report to the budget
         self._stalled = False  # the next request waits until the client has read
 
     @property
     def unfinished(self) -> int:
-        return len(self.http.trailing_data[0])
+        return self.http.buffered_bytes
 
     def feed(self, data: bytes) -> bool:
         client = self.client
-        if self.http.their_state not in (h11.IDLE, h11.SEND_BODY):
-            self._ahead += len(data)
-        if self._ahead > (most := client.limits.json_bytes):
-            client.disconnect(f"it has sent more than {most:,} bytes ahead of its responses")
+        if self.http.request_phase is Phase.DONE:
+            self._pipelined_bytes += len(data)
+        if self._pipelined_bytes > (limit := client.limits.json_bytes):
+            client.disconnect(f"it has sent more than {limit:,} bytes ahead of its responses")
             return False
-        self.http.receive_data(data)
+        self.http.receive(data)
         self._proceed()
-        self._unnoted += len(data)
-        if self._unnoted > BUDGETED_BYTES:
-            self._unnoted = 0
+        self._unreported_bytes += len(data)
+        if self._unreported_bytes > BUDGETED_BYTES:
+            self._unreported_bytes = 0
             client.port.budget.unfinished.note(client)
         return bool(self._out)
 
     def _proceed(self) -> None:
         http = self.http
         while not self.client.closing:
-            if http.our_state is http.their_state is h11.DONE:
+            if http.reusable:
                 if self.congested:  # a pipelining client must read its responses
                     self._stalled = True
                     return
-                http.start_next_cycle()
-                self._ahead = 0
+                http.start_next_request()
+                self._pipelined_bytes, self._bodiless = 0, False
             try:
                 event = http.next_event()
-            except h11.RemoteProtocolError as error:
+            except InvalidRequest as error:
                 self.close()
-                if http.our_state in (h11.IDLE, h11.SEND_RESPONSE):
-                    self.refuse(
-                        GrpcStatus(GrpcCode.INVALID_ARGUMENT, f"no request of HTTP/1.1: {error}")
-                    )
-                self.client.finish()
+                if http.response_phase is Phase.HEAD:
+                    self.refuse(GrpcStatus(GrpcCode.INVALID_ARGUMENT, str(error)), error.status)
+                self.client.finish_after_input()
                 return
-            if isinstance(event, h11.Request):
-                if http.they_are_waiting_for_100_continue:
-                    self._write(h11.InformationalResponse(status_code=100, headers=[]))
-                self.route(event.method, event.target, dict(event.headers))
-            elif isinstance(event, h11.Data | h11.EndOfMessage):
-                if self.call is not None:
-                    last = isinstance(event, h11.EndOfMessage)
-                    self.call.received(b"" if last else getattr(event, "data", b""), last)
-            else:
+            if event is None:
                 return
+            if isinstance(event, RequestHead):
+                if event.expects_continue:
+                    self._write(CONTINUE)
+                self.route(event.method, event.target, event.headers)
+            elif self.call is not None:
+                self.call.received(event.data, event.last)
 
-    def _write(self, event: h11.Event) -> None:
-        if data := self.http.send(event):
+    def _write(self, data: bytes) -> None:
+        if data:
             self._out.append(data)
             self.unread += len(data)
             self.client.writer.flush_soon(self.client)
 
     def head(self, code: int, kind: str, size: int | None = None) -> None:
-        if self.http.our_state in (h11.IDLE, h11.SEND_RESPONSE):
-            headers = [("Content-Type", kind)]
-            if size is not None:
-                headers.append(("Content-Length", str(size)))
-            reason = HTTPStatus(code).phrase
-            self._write(h11.Response(status_code=code, headers=headers, reason=reason))
+        if self.http.response_phase is Phase.HEAD:
+            self._write(self.http.encode_head(code, [("Content-Type", kind)], size))
 
     def body(self, data: bytes, last: bool = False) -> None:
-        if self.http.our_state is h11.SEND_BODY:
-            self._write(h11.Data(data))
+        if self.http.response_phase is Phase.BODY:
+            self._write(self.http.encode_body(data, last))
             if last:
-                self._write(h11.EndOfMessage())
                 asyncio.get_running_loop().call_soon(self._next)
 
     def cut_off(self) -> None:
@@ -108,7 +97,7 @@ class Http1Transport(HttpExchange):
         return self.client.write_paused or self.unread > CONGESTION_BYTES
 
     def _next(self) -> None:
-        if self.http.our_state is h11.MUST_CLOSE:
+        if self.http.response_phase is Phase.DONE and not self.http.keep_alive:
             self.client.finish()
         else:
             self._proceed()

@@ -14,6 +14,7 @@ from comitia.frontends.etcd import call_stats
 from comitia.frontends.etcd.call import BAD_TIMEOUT, SLICE_BYTES, RpcCall, timeout_s
 from comitia.frontends.etcd.connection import EtcdConnection
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
+from comitia.system import http_rules
 from comitia.wire.etcd.messages import HEALTH, METHODS, RpcMethod
 from comitia.wire.etcd.protobuf import DecodeError
 
@@ -40,7 +41,6 @@ _HTTP_STATUS = {
     GrpcCode.UNAVAILABLE: 503,
     GrpcCode.DEADLINE_EXCEEDED: 504,
 }
-_CROSS_ORIGIN = GrpcStatus(GrpcCode.PERMISSION_DENIED, "comitia: web pages may not call this port")
 _NO_GRPC = GrpcStatus(
     GrpcCode.INVALID_ARGUMENT,
     "comitia: gRPC needs HTTP/2, POST and the content type application/grpc",
@@ -82,8 +82,8 @@ class HttpExchange:
         """Route a request to a JSON call or a health page, or refuse it."""
         path, _, query = target.decode("latin-1").partition("?")
         self._bodiless = verb == b"HEAD"
-        if b"origin" in headers:  # a browser sent it, possibly for a hostile web page
-            self.refuse(_CROSS_ORIGIN)
+        if reason := http_rules.ETCD.refusal(target, headers, trusts_loopback=False):
+            self.refuse(GrpcStatus(GrpcCode.PERMISSION_DENIED, f"comitia: {reason}"))
         elif target in _GRPC_PATHS:
             self.refuse(_NO_GRPC, 415 if verb == b"POST" else 405)
         elif path not in _BY_PATH:

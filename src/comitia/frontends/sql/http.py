@@ -11,7 +11,7 @@ from comitia.frontends.sql import rqlite_api
 from comitia.frontends.sql.hrana_api import HranaApi
 from comitia.frontends.sql.http_errors import error_response, refusal
 from comitia.service.http import HttpRequest, HttpResponder, HttpResponse
-from comitia.system.addresses import Address
+from comitia.system import http_rules
 from comitia.system.http_authorization import parse_authorization
 from comitia.wire.hrana import UNAVAILABLE, Error, HranaError
 
@@ -50,14 +50,15 @@ class HttpSession(HttpResponder):
         self._hrana: HranaApi = self._listener.http_state
 
     async def _route(self, request: HttpRequest) -> HttpResponse:
-        if (refused := self._refuse_browser(request)) is not None:
-            return refused
+        has_password = self._listener.backend.guard.protected
+        if reason := self.browser_refusal(http_rules.SQL, request, has_password):
+            return refusal(403, reason)
         *prefix, api, endpoint = ["", "", *request.segments]
         if "upgrade" in request.headers and "sec-websocket-key" in request.headers:
             return refusal(400, "there are no WebSockets here: use a URL that begins with http")
         if request.method == "GET" and endpoint in _VERSIONS:  # clients probe for versions
             return HttpResponse(200, b"{}")
-        if request.method in ("GET", "HEAD") and not api and endpoint in _HEALTH:
+        if request.method in http_rules.HEALTH_CHECK_METHODS and not api and endpoint in _HEALTH:
             return self._health()
         if (methods := _ROUTES.get((api, endpoint))) is None or len(prefix) > 3:
             return refusal(404, _NOT_FOUND)
@@ -79,18 +80,6 @@ class HttpSession(HttpResponder):
         if reason is None and self._listener.cluster.view.leader is None:
             reason = "no leader is known"
         return error_response(Error(reason, UNAVAILABLE)) if reason else HttpResponse(200, b"{}")
-
-    def _refuse_browser(self, request: HttpRequest) -> HttpResponse | None:
-        """Refuse what a page of any site can make its visitor's browser send to this port."""
-        if request.from_web_page:
-            return refusal(403, "web pages may not call this port")
-        local = self._client.local_address
-        # With a password, any name is safe, because a page does not know the password.
-        anonymous = not self._listener.backend.guard.protected
-        loopback = ":" in local and Address.parse(local).here_only
-        if anonymous and loopback and not request.names_loopback:
-            return refusal(403, "without a password, the header Host must name this machine")
-        return None
 
     def _authenticate(self, request: HttpRequest) -> str:
         """Return the user of `request`.  Raises HranaError."""

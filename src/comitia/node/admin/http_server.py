@@ -16,7 +16,6 @@ import msgspec
 import uvicorn
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
-from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
@@ -25,6 +24,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from comitia.kernel import Replica, replace
 from comitia.node.admin.admin_requests import OperationRefused
+from comitia.node.admin.asgi_rules import BrowserGuard, LimitedProtocol
 from comitia.node.admin.event_log import EventLog, NodeEvent
 from comitia.node.admin.fault_tolerance import health
 from comitia.node.admin.integrity import repair_events
@@ -41,7 +41,7 @@ from comitia.node.storage import backup_file
 from comitia.node.storage.compaction import SnapshotBusy
 from comitia.node.storage.node_id_change import assign_node_id
 from comitia.node.tls.listener import TlsListener
-from comitia.system import time
+from comitia.system import http_rules, time
 from comitia.system.addresses import Address
 from comitia.system.fork import compute_in_fork
 from comitia.system.http_authorization import parse_authorization
@@ -132,16 +132,16 @@ class AdminApi:
         self.events: EventLog | None = None
         """The recorded events of the node, if there are any."""
 
-    def app(self, trusted: list[str]) -> Starlette:
+    def app(self, on_loopback: bool) -> Starlette:
         """Return the ASGI application of the admin API.
 
-        It rejects requests whose Host header is not in `trusted`.
+        If it listens `on_loopback`, it rejects requests whose Host header names another machine.
         """
         return Starlette(
             routes=[
-                Route("/livez", self.livez),
-                Route("/readyz", self.readyz),
-                Route("/readyz/{service}", self.readyz),
+                Route("/livez", self.livez, methods=http_rules.HEALTH_CHECK_METHODS),
+                Route("/readyz", self.readyz, methods=http_rules.HEALTH_CHECK_METHODS),
+                Route("/readyz/{service}", self.readyz, methods=http_rules.HEALTH_CHECK_METHODS),
                 Route("/metrics", self.metrics),
                 Route("/status", self.status),
                 Route("/events", self.happened),
@@ -157,7 +157,7 @@ class AdminApi:
                 Route("/backup", self.backup, methods=["POST"]),
                 Route("/{service}/{path:path}", self.service, methods=["GET", "POST"]),
             ],
-            middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=trusted)],
+            middleware=[Middleware(BrowserGuard, http_rules.ADMIN, on_loopback)],
         )
 
     def give_up(self) -> None:
@@ -436,7 +436,7 @@ async def _joined(head: bytes, pieces: AsyncGenerator[bytes]) -> AsyncIterator[b
             yield piece
 
 
-class _HttpConnection(H11Protocol):
+class _HttpConnection(LimitedProtocol):
     """An HTTP connection to the admin server.
 
     If the connection limit is reached when it opens, it closes another, idle connection.  So idle
@@ -514,10 +514,8 @@ class HttpServer:
         With `tls`, the server speaks HTTPS.  If `optional` is also set, it accepts plain HTTP too.
         """
         host = listen.getsockname()[0]
-        loopback = host in ("127.0.0.1", "::1")
-        trusted = ["127.0.0.1", "localhost", "[::1]"] if loopback else ["*"]
         config = uvicorn.Config(
-            api.app(trusted),
+            api.app(on_loopback=host in ("127.0.0.1", "::1")),
             http="h11",
             log_config=None,
             access_log=False,

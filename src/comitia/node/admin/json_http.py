@@ -6,6 +6,8 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
+from comitia.system.http_rules import body_too_large
+
 
 def json_response(value: object, code: int = 200) -> Response:
     """Return a response with `value` as its JSON body."""
@@ -28,11 +30,11 @@ def reject_cross_site(request: Request) -> Response | None:
     return None
 
 
-async def read_body(request: Request, most: int) -> bytes | Response:
-    """Return the body, or an error response if it has more than `most` bytes."""
+async def read_body(request: Request, max_bytes: int) -> bytes | Response:
+    """Return the body, or an error response if it has more than `max_bytes` bytes."""
     body = b""
     async for piece in request.stream():
         body += piece
-        if len(body) > most:
-            return error_response(413, "the request is too large")
+        if len(body) > max_bytes:
+            return error_response(413, body_too_large(max_bytes))
     return body
