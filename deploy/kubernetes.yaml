@@ -12,7 +12,7 @@
 # Clients connect to comitia-clients, which leads to pods that are ready.  Operators and Prometheus ask each pod:
 # comitia-0.comitia:7201, and so on.  Certificates that are replaced are taken over without a restart.
 #
-# To leave a service out, remove it from COMITIA_DOORS, or set COMITIA_REDIS to "off".  A pod stays ready while any of its
+# To leave a service out, set its variable, such as COMITIA_SQL, to "off".  A pod stays ready while any of its
 # services works.  If one service matters most, make the readiness probe ask for it alone, as with /readyz/etcd.
 
 apiVersion: v1
@@ -90,13 +90,15 @@ spec:
           command:
             - sh
             - -c
-            - n=$((${HOSTNAME##*-} + 1)); exec comitia serve --node $n --tls /certs/n$n
+            - n=$((${HOSTNAME##*-} + 1)); exec comitia serve --id $n --tls /certs/n$n
           env:
             - name: COMITIA_MEMBERS
               value: 1=comitia-0.comitia:7101,2=comitia-1.comitia:7101,3=comitia-2.comitia:7101
             - {name: COMITIA_REDIS, value: "0.0.0.0:7001"}
-            - name: COMITIA_DOORS
-              value: zookeeper=0.0.0.0:7301,etcd=0.0.0.0:7401,sql=0.0.0.0:7501,couchdb=0.0.0.0:7601
+            - {name: COMITIA_ZOOKEEPER, value: "0.0.0.0:7301"}
+            - {name: COMITIA_ETCD, value: "0.0.0.0:7401"}
+            - {name: COMITIA_SQL, value: "0.0.0.0:7501"}
+            - {name: COMITIA_COUCHDB, value: "0.0.0.0:7601"}
             - {name: COMITIA_PEER, value: "0.0.0.0:7101"}
             - {name: COMITIA_HTTP, value: "0.0.0.0:7201"}
             - {name: COMITIA_DATA, value: /data/node}

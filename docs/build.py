@@ -8,9 +8,7 @@ in `comitia explore`, the site contains the explorer, and each protocol runs on 
 
 from __future__ import annotations
 
-import ast
 import html
-import inspect
 import posixpath
 import re
 import shutil
@@ -27,7 +25,6 @@ import click
 from comitia import protocols
 from comitia.cli import TASKS, main
 from comitia.explorer.page import PAGES
-from comitia.node import config as settings
 
 DOCS = Path(__file__).parent
 ROOT = DOCS.parent
@@ -54,7 +51,6 @@ def build(runtime: str | None) -> None:
         page.write_text(linked(page.read_text(), where.as_posix(), project.get("repo_url", "")))
     for name, title, lines in (
         ("commands", "Commands", commands()),
-        ("settings", "Settings of a node", fields()),
         ("metrics", "Metrics", metrics()),
     ):
         write(pages / "reference" / f"{name}.md", title, lines)
@@ -132,26 +128,6 @@ def _command(command: click.Command, context: click.Context, level: int) -> Iter
             below = command.get_command(context, name)
             assert below is not None
             yield from _command(below, click.Context(below, context, info_name=name), level + 1)
-
-
-def fields() -> Iterator[str]:
-    """Describe every setting of a node, as its declaration does."""
-    yield "A file in TOML has these settings at its top level. A variable such as"
-    yield "`COMITIA_TIMEOUT_MS` overrides the file;"
-    yield "a flag such as `--timeout-ms` overrides both.\n"
-    yield "| setting | default | meaning |\n|---|---|---|"
-    (body,) = (
-        node.body
-        for node in ast.parse(inspect.getsource(settings)).body
-        if isinstance(node, ast.ClassDef) and node.name == "Config"
-    )
-    defaults = settings.Config()
-    for field, after in zip(body, [*body[1:], None], strict=True):
-        if isinstance(field, ast.AnnAssign) and isinstance(field.target, ast.Name):
-            said = isinstance(after, ast.Expr) and isinstance(after.value, ast.Constant)
-            text = " ".join(str(after.value.value).split()) if said else ""
-            name = field.target.id
-            yield f"| `{name}` | `{getattr(defaults, name)!r}` | {text} |"
 
 
 def metrics() -> Iterator[str]:

@@ -47,7 +47,7 @@ from comitia.errors import Error
 from comitia.kernel import Request
 from comitia.node.application_interface import Application
 from comitia.node.config import Config, ConfigError
-from comitia.node.listen_addresses import listening
+from comitia.node.listen_addresses import listening_socket
 from comitia.protocols.commit import CONSUS, TRANSACTIONS
 from comitia.protocols.commit.consus.messages import Look, Transact
 from comitia.protocols.commit.consus.state import CONFLICT
@@ -149,7 +149,9 @@ class TransactionProcess(Application):
         )
         Logger.to_logging = True
         with contextlib.ExitStack() as opened:
-            self._listen: socket.socket = opened.enter_context(listening("members", members[node]))
+            self._listen: socket.socket = opened.enter_context(
+                listening_socket("members", members[node])
+            )
             try:
                 self._member = ClusterMember(
                     config, protocol, self, operated=False, fixed_members=True

@@ -20,7 +20,7 @@ from comitia.history.trace import read_trace, write_trace
 from comitia.kernel import Fate, Message, Model, Node, NodeId, Out
 from comitia.node.application_interface import Application
 from comitia.node.assembly import assemble
-from comitia.node.listen_addresses import listening
+from comitia.node.listen_addresses import listening_socket
 from comitia.node.transport.address_book import AddressEntry
 from comitia.sim.determinism import simulate_checked
 from comitia.sim.replay.failure_report import explain, record
@@ -240,7 +240,7 @@ def test_real_hosts_run_ben_or(tmp_path: Path) -> None:
             for place in places:
                 node, folder = Stubborn(place.id, (1, 2, 3)), tmp_path / f"n{place.id}"
                 hosts.append(assemble(node, protocol(), "test", folder, places, Listener()))
-                await hosts[-1].start(listening("peer", str(place.peer)))
+                await hosts[-1].start(listening_socket("peer", str(place.peer)))
             return {await asyncio.wait_for(decided.get(), 60) for _ in places}
         finally:
             for host in hosts:

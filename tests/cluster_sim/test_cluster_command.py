@@ -155,7 +155,7 @@ def test_a_run_removes_only_the_directories_that_killed_runs_have_left(
 
 
 def test_a_setting_that_members_do_not_have_is_named(simulated) -> None:
-    with pytest.raises(pytest.fail.Exception, match="unknown field `colour`"):
+    with pytest.raises(pytest.fail.Exception, match="colour: there is no such setting"):
         simulated(service="locks", colour="blue")
 
 

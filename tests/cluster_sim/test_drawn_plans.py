@@ -14,16 +14,17 @@ from comitia.cluster_sim.plan import ClusterSettings, draw_plan
 from comitia.cluster_sim.run import run
 from comitia.cluster_sim.thresholds import Threshold, production_bindings
 from comitia.kernel.uniformity import Free
-from comitia.node.setting_rules import COMPARED
+from comitia.node.config import Config
 from comitia.service import replicated
 from comitia.sim.run import Outcome
 from comitia.sim.seed_summary import Tally
+from comitia.system.settings import settings_of
 
 DRAWN = {*member_settings.PER_MEMBER, *member_settings.VISIBLE, *member_settings.KEPT_LOG}
 
 
 def test_every_setting_in_which_members_may_differ_is_drawn():
-    free = {name for name, rule in COMPARED.items() if isinstance(rule, Free)}
+    free = {n for n, s in settings_of(Config).items() if isinstance(s.rule, Free) and not s.local}
     assert free - DRAWN - {*member_settings.UNIFORM} == {"tls_optional"}  # it needs real sockets
 
 

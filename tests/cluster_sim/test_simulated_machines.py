@@ -12,7 +12,7 @@ import pytest
 
 from comitia.cluster_sim.disk import SECTOR_BYTES, Disk, Fullness
 from comitia.cluster_sim.world import Machine, World
-from comitia.node.listen_addresses import listening
+from comitia.node.listen_addresses import listening_socket
 from comitia.system import fsync, seams, time
 from comitia.system.io_thread import IOThread
 
@@ -137,7 +137,9 @@ class Greeter(asyncio.Protocol):
 def serve(world: World, calls: list[str]) -> Machine:
     async def listen() -> None:
         loop = asyncio.get_running_loop()
-        await loop.create_server(lambda: Greeter(calls), sock=listening("port", "233.252.0.1:1"))
+        await loop.create_server(
+            lambda: Greeter(calls), sock=listening_socket("port", "233.252.0.1:1")
+        )
 
     server = Machine(world, "server", "233.252.0.1")
     server.spawn().create_task(listen())

@@ -23,13 +23,13 @@ def test_flags_outweigh_variables_which_outweigh_the_file(tmp_path: Path) -> Non
     config = load(path, environment, {"node": 1, "redis": None})
     assert (config.cluster, config.node, config.reads) == ("demo", 1, "stale")
     assert (config.redis, config.http) == ("10.0.0.2:7001", "127.0.0.1:9000")
-    assert config.founders() == {1: Address("10.0.0.1", 7101), 2: Address("10.0.0.2", 7101)}
+    assert config.initial_members() == {1: Address("10.0.0.1", 7101), 2: Address("10.0.0.2", 7101)}
     assert config.options == {"election_timeout_ms": 900}
 
 
 def test_members_and_options_are_lists_of_pairs_in_variables() -> None:
     config = load(None, {"COMITIA_MEMBERS": "1=a:1, n2=b:2", "COMITIA_OPTIONS": "x=1,y=true"}, {})
-    assert config.founders() == {1: Address("a", 1), 2: Address("b", 2)}
+    assert config.initial_members() == {1: Address("a", 1), 2: Address("b", 2)}
     assert config.options == {"x": "1", "y": "true"}
 
 
@@ -51,7 +51,7 @@ def test_a_url_is_no_address() -> None:
 
 
 def test_without_members_a_node_is_a_cluster_of_one() -> None:
-    assert Config().founders() == {1: Address("127.0.0.1", 7101)}
+    assert Config().initial_members() == {1: Address("127.0.0.1", 7101)}
 
 
 @pytest.mark.parametrize(
@@ -108,8 +108,8 @@ def test_others_are_told_an_address_that_they_can_use(
     settings: dict[str, object], reached: str, asked: str | None
 ) -> None:
     config = load(None, {}, settings)
-    assert str(config.reached_at()) == reached
-    assert asked == (None if config.asked_at() is None else str(config.asked_at()))
+    assert str(config.advertised_peer()) == reached
+    assert asked == (None if config.advertised_http() is None else str(config.advertised_http()))
 
 
 @pytest.mark.parametrize(
@@ -125,7 +125,7 @@ def test_others_are_told_an_address_that_they_can_use(
 def test_clients_are_told_an_address_that_they_can_use(
     settings: dict[str, object], served: str | None
 ) -> None:
-    at = load(None, {}, settings).served_at()
+    at = load(None, {}, settings).advertised_service()
     assert served == (None if at is None else str(at))
 
 

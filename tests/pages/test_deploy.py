@@ -19,6 +19,7 @@ from comitia.cli import main
 from comitia.frontends.registry import FRONTENDS
 from comitia.node.config import Config, load
 from comitia.node.listener_security_check import check_protected
+from comitia.system.settings import settings_of
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 
@@ -36,9 +37,9 @@ def check_command(words: list[str]) -> None:
 
 def check_node(environment: Mapping[str, str], id: int) -> Config:
     config = load(None, environment, {"node": id, "tls": f"/certs/n{id}"})
-    assert {f"COMITIA_{name.upper()}" for name in Config.__struct_fields__} >= set(environment)
+    assert {s.variable for s in settings_of(Config).values() if not s.hidden} >= set(environment)
     check_protected(config, password="from the file")
-    assert list(config.founders()) == [1, 2, 3]
+    assert list(config.initial_members()) == [1, 2, 3]
     return config
 
 
@@ -65,7 +66,7 @@ def test_compose_starts_three_protected_nodes() -> None:
         environment = services[f"n{id}"]["environment"]
         config = check_node(environment, id)
         assert environment["COMITIA_TLS"] == config.tls
-        assert config.reached_at().host == f"n{id}"
+        assert config.advertised_peer().host == f"n{id}"
 
 
 def test_kubernetes_founds_a_cluster_of_three_protected_nodes() -> None:
@@ -83,8 +84,8 @@ def test_kubernetes_founds_a_cluster_of_three_protected_nodes() -> None:
         shell = ["sh", "-c", f"HOSTNAME=comitia-{id - 1}; {script}"]
         words = subprocess.run(shell, capture_output=True, text=True, check=True).stdout.split()
         check_command(list(words))
-        assert words == ["serve", "--node", str(id), "--tls", f"/certs/n{id}"]
-        assert check_node(environment, id).reached_at().host == f"comitia-{id - 1}.comitia"
+        assert words == ["serve", "--id", str(id), "--tls", f"/certs/n{id}"]
+        assert check_node(environment, id).advertised_peer().host == f"comitia-{id - 1}.comitia"
 
 
 def test_every_file_carries_every_service() -> None:
@@ -97,7 +98,7 @@ def test_every_file_carries_every_service() -> None:
     assert composed["ports"] == [f"127.0.0.1:{port}:{port}" for port in ports.values()]
     for environment in (composed["environment"], {e["name"]: e["value"] for e in container["env"]}):
         config = check_node(environment, 1)
-        assert {name: config.served_at(name).port for name in ports} == ports
+        assert {name: config.advertised_service(name).port for name in ports} == ports
     image, unit = ((DEPLOY / name).read_text() for name in ("Dockerfile", "comitia.service"))
     assert {*map(int, re.findall(r"^EXPOSE (.*)", image, re.M)[0].split())} >= {*ports.values()}
     assert {"redis", *re.findall(r"^#   (\w+) = ", unit, re.M)} == {*ports}

@@ -10,17 +10,18 @@ from pathlib import Path
 from comitia import protocols
 from comitia.failover import settings as controller
 from comitia.failover.planning.topology import Policy
-from comitia.frontends.registry import servable_protocols
+from comitia.frontends.registry import config_class, servable_protocols
 from comitia.kernel.uniformity import Equal
-from comitia.node.config import Config
-from comitia.node.setting_rules import LIBRARIES, LOCAL_LIBRARIES, RUNTIME, SETTINGS
+from comitia.node.setting_rules import LIBRARIES, LOCAL_LIBRARIES, RUNTIME
+from comitia.system.settings import settings_of
 
 ROOT = Path(__file__).parents[2]
 FOR_DEVELOPERS = ("dev", "docs", "frameworks", "test")
+SETTINGS = {n: each.rule for n, each in settings_of(config_class()).items() if not each.hidden}
 
 
 def test_every_setting_of_a_node_is_declared():
-    assert {*SETTINGS, "options"} == set(Config.__struct_fields__)
+    assert [name for name, rule in SETTINGS.items() if rule is None] == ["options"]
 
 
 def test_every_setting_of_a_failover_controller_is_declared():
@@ -53,7 +54,7 @@ def section(title, rules):
 def test_the_manual_lists_the_declarations(request):
     page = ROOT / "docs/member-settings.md"
     head, mark, tables = page.read_text().partition("--regenerate -->\n")
-    wanted = section("Settings of a node", SETTINGS)
+    wanted = section("Settings of a node", {name: rule for name, rule in SETTINGS.items() if rule})
     wanted += section("Python, libraries and extras", RUNTIME | LIBRARIES | LOCAL_LIBRARIES)
     for name in servable_protocols():
         wanted += section(f"Options of {name}", protocols.load(name).uniformity)

@@ -155,7 +155,7 @@ def test_a_registered_front_end_gets_a_flag_that_adds_to_the_other_addresses(
     monkeypatch.setattr(serve_command.faulthandler, "enable", lambda fd: None)
     flags = ["--doors", "etcd=127.0.0.1:2379", "--example"]
     assert CliRunner().invoke(main, ["serve", *flags, "127.0.0.1:5"]).exit_code == 0
-    assert served[0].doors == {"etcd": "127.0.0.1:2379", "example": "127.0.0.1:5"}
+    assert (served[0].etcd, served[0].example) == ("127.0.0.1:2379", "127.0.0.1:5")
     refused = CliRunner().invoke(main, ["serve", *flags, "nonsense"])
     assert (refused.exit_code, "Error: example: " in refused.output) == (2, True)
 
@@ -193,9 +193,9 @@ def test_comitia_up_starts_without_a_usual_door_whose_port_is_taken(capsys) -> N
 
 def test_a_door_has_a_setting_of_its_own_which_a_protocol_without_it_refuses() -> None:
     config = Config(protocol="abd", etcd="127.0.0.1:2379", doors={"zookeeper": "127.0.0.1:2181"})
-    ports = {name: at.port for name, at in config.listens().items()}
+    ports = {name: at.port for name, at in config.service_addresses().items()}
     assert ports == {"redis": 7001, "etcd": 2379, "zookeeper": 2181}
-    with pytest.raises(ConfigError, match="etcd: with abd there is no front end 'etcd' here"):
-        config.opened(["redis", "zookeeper"])
+    with pytest.raises(ConfigError, match="etcd: with abd there is no service 'etcd' here"):
+        config.addresses_to_open(["redis", "zookeeper"])
     with pytest.raises(ConfigError, match=r"^zookeeper: "):
         Config(zookeeper="nonsense").check()

@@ -17,21 +17,21 @@ from comitia.node.listener_security_check import check_protected
 def test_a_port_that_is_off_is_neither_opened_nor_announced(closed) -> None:
     given = {"etcd": "127.0.0.1:2379", "advertise_redis": "db1:7001", **closed}
     config = load(None, {}, given)
-    assert [*config.opened(["redis", "etcd"])] == ["etcd"]
-    assert config.served_at("redis") is None
+    assert [*config.addresses_to_open(["redis", "etcd"])] == ["etcd"]
+    assert config.advertised_service("redis") is None
     check_protected(config, password=None)
 
 
 def test_a_misspelt_name_does_not_leave_a_port_open_unnoticed() -> None:
     with pytest.raises(ConfigError, match="'reddis'"):
-        Config(doors={"reddis": "off"}).opened(["redis", "etcd"])
+        Config(doors={"reddis": "off"}).addresses_to_open(["redis", "etcd"])
 
 
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        (["--doors", "redis=6379"], "--port moves the Redis ports"),
-        (["--doors", "redis=off", "--protocol", "abd"], "serves only Redis clients"),
+        (["--services", "redis=6379"], "--port moves the Redis ports"),
+        (["--services", "redis=off", "--protocol", "abd"], "serves only Redis clients"),
     ],
 )
 def test_comitia_up_says_why_it_cannot_change_the_redis_port(words, reason, tmp_path) -> None:

@@ -17,6 +17,7 @@ from typing import Any
 import click
 
 from comitia import __version__
+from comitia.cli.support.environment import environment_warnings, print_warnings
 from comitia.ops.errors import OperationError
 from comitia.system import gc as collector
 
@@ -153,8 +154,11 @@ def _choose_hashes(words: list[str]) -> None:
 
 @click.group(cls=SubcommandGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="comitia")
-def main() -> None:
+@click.pass_context
+def main(context: click.Context) -> None:
     """Consensus, from the paper to production.
 
     Example: comitia up
     """
+    if context.invoked_subcommand != "serve":  # it warns in its log, which may be JSON
+        print_warnings(*environment_warnings())

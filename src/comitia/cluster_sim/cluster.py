@@ -14,7 +14,6 @@ from random import Random
 from typing import Any
 
 import apsw
-import msgspec
 
 from comitia.clients.streams import open_stream
 from comitia.cluster_sim.application import Application
@@ -343,8 +342,8 @@ class SimulatedCluster:
             "http": f"{self.machine(id).host}:{HTTP_PORT}",
             "doors": {name: str(self.address(name, id)) for name in self._frontends},
         }
-        config = msgspec.convert(
-            settings_of(id, self.protocol, self._drawn, self._settings) | given, Config
+        config = Config.from_values(
+            settings_of(id, self.protocol, self._drawn, self._settings) | given
         )
         if config.reads != "stale" and keeps_log(self.protocol):
             config.options = {"reads": config.reads, **config.options}

@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import json
-
-import msgspec
 
 from comitia.embedded.call import PendingCall
 from comitia.embedded.errors import NotExecuted
@@ -19,7 +18,7 @@ from comitia.embedded.member import EmbeddedMember
 from comitia.embedded.serialization import Serializer
 from comitia.machines.reply import Failure
 from comitia.node.config import Config
-from comitia.node.listen_addresses import listening
+from comitia.node.listen_addresses import listening_socket
 from comitia.service.member import ClusterMember
 from comitia.system import random
 from comitia.system.logging import Logger
@@ -35,7 +34,7 @@ class EmbeddedProgram(EmbeddedMember):
 
     def __init__(self, config: Config) -> None:
         self._address, self._serializer = config.doors[EMBEDDED], Serializer(Warehouse)
-        config = msgspec.structs.replace(config, doors={})
+        config = dataclasses.replace(config, doors={})
         super().__init__(ObjectMachine(Warehouse()), config, operated=True)
         Logger.to_logging = self.machine.can_fork = False
         self._member = super()._assemble()
@@ -60,7 +59,7 @@ class EmbeddedProgram(EmbeddedMember):
     async def _start_serving(self) -> None:
         await self._loop.create_server(
             lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._serve_client),
-            sock=listening(EMBEDDED, self._address),
+            sock=listening_socket(EMBEDDED, self._address),
         )
 
     async def _serve_client(

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import math
 import os
 import selectors
@@ -20,8 +21,6 @@ from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
 from typing import Any
-
-import msgspec
 
 from comitia.embedded import fork_snapshot
 from comitia.embedded.applied_index import AppliedIndex
@@ -40,7 +39,7 @@ from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.node.config import Config
 from comitia.node.host import Host
-from comitia.node.listen_addresses import listening
+from comitia.node.listen_addresses import listening_socket
 from comitia.protocols.raft import PROTOCOL
 from comitia.protocols.raft.raft import Raft
 from comitia.service import outcome
@@ -272,10 +271,10 @@ class EmbeddedMember:
             opened.push_async_callback(member.close)
             listen = None
             if config.members:
-                listen = listening("peer", config.peer)
+                listen = listening_socket("peer", config.peer)
                 ports.callback(listen.close)
             if self._operated:
-                member.serve_operators(listening("http", config.http))
+                member.serve_operators(listening_socket("http", config.http))
             await self._serve(member, listen)
 
     async def _serve(self, member: ClusterMember, listen: socket.socket | None) -> None:
@@ -324,7 +323,7 @@ class EmbeddedMember:
     def _assemble(self) -> ClusterMember:
         timeouts = CLUSTER_TIMEOUTS if self._config.members else SINGLE_MEMBER_TIMEOUTS
         options: dict[str, Any] = {**timeouts}
-        config = msgspec.structs.replace(self._config, options=options)
+        config = dataclasses.replace(self._config, options=options)
         member = ClusterMember(
             config, PROTOCOL, self._service, operated=self._operated, segment_bytes=SEGMENT_BYTES
         )

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Mapping
 from pathlib import Path
 
 from comitia.node.config import Config, ConfigError, load, pairs
 from comitia.node.listener_security_check import check_protected
+from comitia.node.settings.unknown_names import variable_warnings
 from comitia.node.storage import datadir
 from comitia.node.storage.identity import read
 from comitia.node.storage.wal import identity_in
+from comitia.system.settings import settings_of
 
 Members = str | Mapping[int, str]
 NAMES = ("members", "node", "peer", "advertise", "http", "tls", "unprotected")
@@ -25,6 +28,8 @@ def settings(name: str, directory: Path, given: Mapping[str, object]) -> tuple[C
     Raises ConfigError for an invalid setting.  Raises ValueError if `directory` holds the data of
     another object or member.
     """
+    for warning in variable_warnings(os.environ, settings_of(Config)):
+        logging.getLogger("comitia.node").warning("%s", warning)
     chosen = {key: value for key in NAMES if (value := _chosen(key, given)) is not None}
     members = chosen.get("members")
     if not members:

@@ -9,7 +9,7 @@ import structlog
 
 from comitia.bft.replica_links import GatewaySettings, ReplicaLinks
 from comitia.frontends.redis.listener import RedisListener
-from comitia.node.listen_addresses import listening
+from comitia.node.listen_addresses import listening_socket
 from comitia.service.auth import PasswordFile
 from comitia.service.member_process import stop_signal_event
 from comitia.system.addresses import Address
@@ -23,7 +23,7 @@ async def run(settings: GatewaySettings, redis: Address) -> None:
 
     Raises PortTaken or KeysError.
     """
-    listen: socket.socket = listening("redis", str(redis))
+    listen: socket.socket = listening_socket("redis", str(redis))
     stopped = stop_signal_event()
     replicas = ReplicaLinks(settings)
     listener = RedisListener(replicas.gateway)

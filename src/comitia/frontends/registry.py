@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import os
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -17,13 +18,14 @@ from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
 from comitia.machines.redis.stored_machine import StoredRedis
 from comitia.machines.state_machine import StateMachine
-from comitia.node.config import TIMEOUT_MS
+from comitia.node.config import TIMEOUT_MS, Config
 from comitia.service.command_stats import MultiplexedNaming
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.replicated import ReplicatedService
 from comitia.service.server import Server
 from comitia.system.rocksdb.disk import RocksDisk
+from comitia.system.settings import SettingGroup
 
 Reads = Literal["lease", "index", "stale"]
 REGISTERS = ("abd", "caspaxos")
@@ -34,12 +36,14 @@ class FrontendSpec(NamedTuple):
     """The factories for one front end, such as etcd: for its state machine and for its listener."""
 
     machine: Callable[[], StateMachine]
-    door: Callable[[MachineBackend, Any], Listener[Any]]
+    listener: Callable[[MachineBackend, Any], Listener[Any]]
     """Makes the listener from the backend for its commands and from the state machine."""
     needs: int
     """The feature level that introduced the state machine: older members do not have it."""
     port_offset: int | None = None
     """`comitia up` serves it this far above the Redis ports; with None, only on request."""
+    settings: type[SettingGroup] = SettingGroup
+    """Its settings besides the two addresses, unless they are a base of `Config` already."""
 
 
 def _redis_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
@@ -83,6 +87,19 @@ FRONTENDS: dict[str, FrontendSpec] = {
 """All front ends, by the name that they have in the configuration and in the log."""
 PRIMARY = "redis"
 """The front end of the multiplexer's primary state machine; the stored format fixes this choice."""
+
+
+def config_class() -> type[Config]:
+    """Return the class of configurations that has the settings of every registered service."""
+    extended = Config
+    for name, spec in FRONTENDS.items():
+        extended = extended.with_service(name, spec.settings)
+    return extended
+
+
+def has_disk_store(config: Config) -> bool:
+    """Return whether the member's data directory has a store for Redis keys."""
+    return os.path.isdir(os.path.join(config.data, StoredRedis.directory_name))
 
 
 def secondary_machines() -> dict[bytes, Callable[[], StateMachine]]:
@@ -135,7 +152,7 @@ def _multiplexed_server(reads: Reads, timeout_ms: int) -> Server:
     for name, spec in FRONTENDS.items():
         prefix = b"" if name == PRIMARY else name.encode()
         backend = MachineBackend(service, prefix, spec.needs, server.auth, server.quotas)
-        server.listeners[name] = spec.door(backend, multiplexer.machine(prefix))
+        server.listeners[name] = spec.listener(backend, multiplexer.machine(prefix))
     service.stats.naming = MultiplexedNaming(service.stats.naming, multiplexer.secondaries)
     return server
 

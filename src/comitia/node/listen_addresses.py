@@ -20,7 +20,7 @@ class PortTaken(Error, OSError):
     """A node cannot listen on a port; the text names the port and the setting."""
 
 
-def listening(setting: str, text: str) -> socket.socket:
+def listening_socket(setting: str, text: str) -> socket.socket:
     """Return a TCP socket that listens on the address `text`.
 
     Raises PortTaken; its message names `setting`, the configuration key from which the address
@@ -30,11 +30,11 @@ def listening(setting: str, text: str) -> socket.socket:
     try:
         if seams.simulator is not None:
             return seams.simulator.listen(address.host, address.port)
-        found = socket.getaddrinfo(
+        candidates = socket.getaddrinfo(
             address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
         # Prefer an address that is not loopback, and then IPv4.
-        _, family, at = min((_here_only(at[0]), family, at) for family, _, _, _, at in found)
+        _, family, at = min((_is_loopback(at[0]), family, at) for family, _, _, _, at in candidates)
         sock = socket.socket(family, socket.SOCK_STREAM)
         try:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -52,7 +52,7 @@ def listening(setting: str, text: str) -> socket.socket:
             f"(COMITIA_{setting.upper()})"
         ) from error
     sock.setblocking(False)
-    if not address.here_only and _here_only(at[0]):
+    if not address.here_only and _is_loopback(at[0]):
         # Debian has this address in /etc/hosts for a machine's own name.
         log.warning(
             "only this machine reaches a port",
@@ -63,20 +63,22 @@ def listening(setting: str, text: str) -> socket.socket:
     return sock
 
 
-def _here_only(host: str | int) -> bool:
+def _is_loopback(host: str | int) -> bool:
     return ip_address(str(host).partition("%")[0]).is_loopback
 
 
-def places(config: Config, listed: NodeId = 0) -> list[AddressEntry]:
+def initial_entries(config: Config, listed: NodeId = 0) -> list[AddressEntry]:
     """Return the address book entries that `config` gives for the initial members and this node.
 
     If this node has been assigned a new id, `listed` is its old id, which the configuration still
     uses.
     """
-    own = AddressEntry(config.node, config.reached_at(), config.asked_at(), listed=listed)
-    founders = config.founders().items()  # at this node's address, its old number is gone
+    own = AddressEntry(
+        config.node, config.advertised_peer(), config.advertised_http(), listed=listed
+    )
+    members = config.initial_members().items()  # without an old ID at this node's address
     return [
-        *(AddressEntry(id, at) for id, at in founders if config.node != id and at != own.peer),
+        *(AddressEntry(id, at) for id, at in members if config.node != id and at != own.peer),
         own,
     ]
 

@@ -22,22 +22,22 @@ def check_protected(config: Config, password: str | None, signed: bool = False) 
     """
     if config.unprotected:
         return
-    doors = config.listens()
-    doors |= {name: config.address(name, getattr(config, name)) for name in ("peer", "http")}
-    beyond = {name for name, at in doors.items() if not at.here_only}
-    lacking = []
-    if (not config.tls or config.tls_optional) and beyond - ({"peer"} if signed else set()):
-        lacking.append(
+    listeners = config.service_addresses()
+    listeners |= {name: config.address(name, getattr(config, name)) for name in ("peer", "http")}
+    exposed = {name for name, at in listeners.items() if not at.here_only}
+    missing = []
+    if (not config.tls or config.tls_optional) and exposed - ({"peer"} if signed else set()):
+        missing.append(
             "encryption: comitia tls init certs n1=HOST n2=HOST ..., then --tls certs/n1 (tls)"
         )
-    if password is None and beyond - {"peer"}:
-        lacking.append("a password: --password-file FILE (password_file), or COMITIA_PASSWORD")
-    if not lacking:
+    if password is None and exposed - {"peer"}:
+        missing.append("a password: --password-file FILE (password_file), or COMITIA_PASSWORD")
+    if not missing:
         return
-    open_ = ", ".join(f"{name} ({doors[name]})" for name in doors if name in beyond)
+    ports = ", ".join(f"{name} ({listeners[name]})" for name in listeners if name in exposed)
     raise Unprotected(
-        f"other machines reach {open_}, and anybody on them could read and change everything.\n"
-        + "".join(f"  It lacks {each}\n" for each in lacking)
+        f"other machines reach {ports}, and anybody on them could read and change everything.\n"
+        + "".join(f"  It lacks {each}\n" for each in missing)
         + "  In a network where everybody is trusted: --unprotected (unprotected = true, or "
         "COMITIA_UNPROTECTED=1)"
     )

@@ -16,15 +16,16 @@ from comitia import extension
 from comitia.kernel import Node, NodeId, Protocol
 from comitia.kernel.uniformity import Equal
 from comitia.node.config import Config, ConfigError
-from comitia.node.setting_rules import COMPARED, LIBRARIES, NOT_INSTALLED
+from comitia.node.setting_rules import LIBRARIES, NOT_INSTALLED
 from comitia.node.storage import datadir
 from comitia.node.tls.keyring import write_atomically
 from comitia.system import seams
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
+from comitia.system.settings import settings_of
 
 OPTION_PREFIX: Final = "options."
-_UNEXPLAINED: Final = Equal("", "Stop all members, and start them with the new value.")
+_DEFAULT_RULE: Final = Equal("", "Stop all members, and start them with the new value.")
 """The rule of an option that a protocol lists only in `Protocol.uniform_options`."""
 
 log = Logger("comitia.node")
@@ -34,50 +35,55 @@ class MemberSettings:
     """Compares one member's settings with those of its peers, and with those of its own data."""
 
     def __init__(
-        self, config: Config, protocol: Protocol, node: Node, further: Mapping[str, str]
+        self,
+        config: Config,
+        protocol: Protocol,
+        node: Node,
+        application_settings: Mapping[str, str],
     ) -> None:
-        """`further` are the application's settings.
-
-        Raises ConfigError if the data were written with another value of an option that must stay.
-        """
+        """Raises ConfigError if the data were written with another value of a stored option."""
         self._protocol, self._node = protocol, node
-        self._fixed = {name: _text(getattr(config, name)) for name in COMPARED} | dict(further)
+        compared = [name for name, each in settings_of(type(config)).items() if not each.local]
+        self._static_values = {name: _text(getattr(config, name)) for name in compared}
+        self._static_values |= application_settings
         if seams.simulator is None:  # one seed sends the same bytes with every installation
-            self._fixed |= installed_software()
+            self._static_values |= installed_software()
         rules = {name: protocol.uniformity.get(name) for name in protocol.equal_options}
-        self._equal = {
-            OPTION_PREFIX + name: rule if isinstance(rule, Equal) else _UNEXPLAINED
+        self._equal_options = {
+            OPTION_PREFIX + name: rule if isinstance(rule, Equal) else _DEFAULT_RULE
             for name, rule in rules.items()
         }
         self.peers: dict[NodeId, Mapping[str, str]] = {}
         """The values of each peer that this member has accepted; older versions send none."""
         self._path = Path(config.data) / datadir.OPTIONS
-        self._recorded = self._read()
+        self._recorded = self._read_recorded()
         if (name := self._differing_option(self._recorded)) is not None:
             raise ConfigError(
                 f"{name} is {self.values()[name]}, but the data in {config.data} were written with "
                 f"{self._recorded[name]}: set that value again. "
-                f"To change it: {self._equal[name].change}"
+                f"To change it: {self._equal_options[name].change}"
             )
 
     def values(self) -> dict[str, str]:
         """Return the values in force, defaults included."""
         options = self._protocol.option_values(self._node)
-        return self._fixed | {OPTION_PREFIX + name: value for name, value in options.items()}
+        return self._static_values | {
+            OPTION_PREFIX + name: value for name, value in options.items()
+        }
 
-    def conflict(self, peer: NodeId, theirs: Mapping[str, str]) -> str | None:
-        """Return why this member must refuse `peer`, whose values are `theirs`; or None."""
-        if (name := self._differing_option(theirs)) is None:
+    def conflict(self, peer: NodeId, peer_values: Mapping[str, str]) -> str | None:
+        """Return why this member must refuse `peer`, whose values are `peer_values`; or None."""
+        if (name := self._differing_option(peer_values)) is None:
             return None
         return (
-            f"n{peer} has {name} = {theirs[name]:.80}, and n{self._node.id} has "
+            f"n{peer} has {name} = {peer_values[name]:.80}, and n{self._node.id} has "
             f"{self.values()[name]:.80}: all members need the same value. "
-            f"To change it for all: {self._equal[name].change}"
+            f"To change it for all: {self._equal_options[name].change}"
         )
 
     def _differing_option(self, others: Mapping[str, str]) -> str | None:
         own = self.values()
-        known_to_both = (name for name in self._equal if name in own and name in others)
+        known_to_both = (name for name in self._equal_options if name in own and name in others)
         return next((name for name in known_to_both if own[name] != others[name]), None)
 
     def record(self, io_thread: IOThread) -> None:
@@ -86,7 +92,7 @@ class MemberSettings:
         Before that, this member's value may be a mistake that its operator has yet to correct.
         """
         own = self.values()
-        stored = {n: own[n] for n, rule in self._equal.items() if rule.stored and n in own}
+        stored = {n: own[n] for n, rule in self._equal_options.items() if rule.stored and n in own}
         if stored.keys() <= self._recorded.keys():
             return
         voters = self._protocol.view(self._node).voters
@@ -100,7 +106,7 @@ class MemberSettings:
         else:
             self._recorded = stored
 
-    def _read(self) -> dict[str, str]:
+    def _read_recorded(self) -> dict[str, str]:
         try:
             return msgspec.json.decode(self._path.read_bytes(), type=dict[str, str])
         except FileNotFoundError:

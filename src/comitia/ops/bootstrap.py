@@ -20,7 +20,7 @@ from comitia.kernel.stable_state import StableCodec, Values
 from comitia.node.application_interface import Application
 from comitia.node.assembly import assemble
 from comitia.node.host import Host
-from comitia.node.listen_addresses import listening
+from comitia.node.listen_addresses import listening_socket
 from comitia.node.storage import datadir
 from comitia.node.storage import identity as identity_file
 from comitia.node.storage.durable_state import Storage
@@ -134,7 +134,7 @@ class Bootstrap:
         sockets: dict[NodeId, socket.socket] = {}
         try:
             for id in self._ids:
-                sockets[id] = listening("peer", "127.0.0.1:0")
+                sockets[id] = listening_socket("peer", "127.0.0.1:0")
             places = [
                 AddressEntry(id, Address("127.0.0.1", sock.getsockname()[1]))
                 for id, sock in sockets.items()

@@ -24,7 +24,7 @@ from comitia.ops.temporary_cluster import protocol_options
 FRONTEND_PORT_OFFSETS = {
     name: spec.port_offset for name, spec in FRONTENDS.items() if spec.port_offset is not None
 }
-"""By default, the ports of these front ends lie this far above the Redis ports."""
+"""By default, the ports of these services lie this far above the Redis ports."""
 PEER_PORT_OFFSET, HTTP_PORT_OFFSET = 100, 200
 
 
@@ -39,14 +39,14 @@ def prepare_cluster(
     *,
     nodes: int | None,
     port: int,
-    frontends: str,
+    services: str,
     warn: Callable[[str], None],
 ) -> LocalCluster:
     """Return a local cluster that is ready to start.  It reuses any existing node directories in
     `data`.
 
     `settings` are those of `comitia serve`.  `port` is the first Redis port, from which all other
-    ports are derived, and `frontends` chooses the ports of front ends, as in `name=port,name=off`.
+    ports are derived, and `services` chooses the ports of services, as in `name=port,name=off`.
     Raises SetupError.
     """
     settings = dict(settings)
@@ -57,7 +57,7 @@ def prepare_cluster(
         size = nodes or min_cluster_size(protocol)
     try:
         settings["options"] = protocol_options(protocol, settings.get("options", ""))
-        chosen = parse_frontend_ports(frontends, secondary_frontends(protocol))
+        chosen = parse_frontend_ports(services, secondary_frontends(protocol))
     except ConfigError as error:
         raise SetupError(str(error)) from error
     # Clients of a Byzantine cluster connect to a gateway, which gets the first port.
@@ -68,8 +68,7 @@ def prepare_cluster(
     }
     if "tls" in settings:
         trust_certificates(Path(settings["tls"]), [*(f"n{id}" for id in ports), *["c1"] * gated])
-    if "redis" in chosen:
-        settings["redis"] = OFF
+    settings |= {name: OFF for name, first_port in chosen.items() if first_port is None}
     cluster = LocalCluster(data, ports, settings)
     cluster.doors = {name: at for name, at in chosen.items() if at is not None}
     if gated:
@@ -91,26 +90,28 @@ def port_offsets(size: int) -> list[int]:
 
 
 def parse_frontend_ports(text: str, offered: Collection[str]) -> dict[str, int | None]:
-    """Parse a list of front end ports, such as `name=port,name=off`, into a map from name to port;
+    """Parse a list of service ports, such as `name=port,name=off`, into a map from name to port;
     `off` becomes None.
 
-    Raises ConfigError for an invalid port, or for a front end that is not in `offered`.
+    Raises ConfigError for an invalid port, or for a service that is not in `offered`.
     """
     found: dict[str, int | None] = {}
     for name, port in pairs(text).items():
         if name == "redis":
             if port != OFF:
-                raise ConfigError(f"--doors redis={port}: want off; --port moves the Redis ports")
+                raise ConfigError(
+                    f"--services redis={port}: want off; --port moves the Redis ports"
+                )
             if not offered:
-                raise ConfigError("--doors redis=off: this protocol serves only Redis clients")
+                raise ConfigError("--services redis=off: this protocol serves only Redis clients")
             found[name] = None
         elif port == OFF and (name in offered or name in FRONTENDS):
             found[name] = None
         elif name not in offered:
             there = f"there are {', '.join(offered)}" if offered else "there is none"
-            raise ConfigError(f"--doors {name}={port}: beside the Redis port {there}")
+            raise ConfigError(f"--services {name}={port}: beside the Redis port {there}")
         elif not port.isdecimal() or not 0 < int(port) < 65536 - 49:
-            raise ConfigError(f"--doors {name}={port}: want the first node's port, or off")
+            raise ConfigError(f"--services {name}={port}: want the first node's port, or off")
         else:
             found[name] = int(port)
     return found
@@ -119,18 +120,18 @@ def parse_frontend_ports(text: str, offered: Collection[str]) -> dict[str, int |
 def default_frontend_ports(
     names: Iterable[str], port: int, size: int, used: Sequence[int], warn: Callable[[str], None]
 ) -> dict[str, int]:
-    """Choose the default ports of the front ends in `names`, for a local cluster of `size` nodes.
+    """Choose the default ports of the services in `names`, for a local cluster of `size` nodes.
 
-    Return each front end's port on the first node; the other nodes use the ports that follow.  If
-    one of those ports is taken, call `warn` and leave that front end out.  This is no error,
-    because the user did not ask for these front ends.
+    Return each service's port on the first node; the other nodes use the ports that follow.  If
+    one of those ports is taken, call `warn` and leave that service out.  This is no error,
+    because the user did not ask for these services.
     """
     found = {}
     for name in (name for name in names if name in FRONTEND_PORT_OFFSETS):
         first = port + FRONTEND_PORT_OFFSETS[name]
         wanted = range(first, first + size)
         if taken := [each for each in wanted if each in used or bind_error(each)]:
-            warn(f"no {name}: port {taken[0]} is not free; choose one: --doors {name}=PORT")
+            warn(f"no {name}: port {taken[0]} is not free; choose one: --services {name}=PORT")
         else:
             found[name] = first
     return found

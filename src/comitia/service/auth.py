@@ -15,7 +15,7 @@ from enum import IntEnum
 from hmac import compare_digest
 from typing import Final, Protocol, runtime_checkable
 
-from comitia.node.config import DOORS, ConfigError, invisible_in, passwords_in
+from comitia.node.config import Config, ConfigError, invisible_in, passwords_in
 from comitia.service.database_rights import DatabaseRight
 from comitia.system.logging import Logger
 from comitia.system.login_throttle import LoginThrottle, scoped
@@ -103,7 +103,7 @@ class Authenticator:
     """
 
     def __init__(self) -> None:
-        self.services: tuple[str, ...] = DOORS
+        self.services: tuple[str, ...] = Config.service_names()
         """The names of the services to which a user can be given access."""
         self._source: UserSource = OperatorsOnly()
         self._rights: DatabaseRightSource | None = None

@@ -16,7 +16,7 @@ from comitia.node.assembly import assemble
 from comitia.node.clocks import wall_ms
 from comitia.node.config import Config, ConfigError
 from comitia.node.host import Host
-from comitia.node.listen_addresses import announce, places
+from comitia.node.listen_addresses import announce, initial_entries
 from comitia.node.member_settings import MemberSettings
 from comitia.node.step_trace import StepRecorder
 from comitia.node.storage.file_ownership import check_owners
@@ -154,12 +154,12 @@ def _build_host(
         node_options["keys"] = protocol.keys(ring.seed, ring.public)
         node_options.setdefault("cluster", config.cluster)
     try:
-        node = protocol.make(config.node, tuple(config.founders()), **node_options)
+        node = protocol.make(config.node, tuple(config.initial_members()), **node_options)
     except (TypeError, ValueError) as error:
         option_text = ", ".join(f"{name}={value}" for name, value in config.options.items())
         raise ConfigError(f"options {option_text}: {error}") from error
     settings = MemberSettings(config, protocol, node, application.compared_settings)
-    addresses = places(config, configured_id if configured_id != config.node else 0)
+    addresses = initial_entries(config, configured_id if configured_id != config.node else 0)
     if not operated:
         addresses[-1] = replace(addresses[-1], http=None)
     host = assemble(
@@ -169,14 +169,14 @@ def _build_host(
         data,
         addresses,
         application,
-        None if fixed_members else config.founders(),
+        None if fixed_members else config.initial_members(),
         ring or certificates,
         segment_bytes,
     )
     host.certificates = certificates
     host.links.settings = settings
     if config.trace:
-        host.recorder = StepRecorder(Path(config.trace), protocol, tuple(config.founders()))
+        host.recorder = StepRecorder(Path(config.trace), protocol, tuple(config.initial_members()))
     if not fixed_members:
         announce(host.links.book, addresses[-1], wall_ms())
     return host

@@ -17,7 +17,7 @@ from comitia.node.admin.event_log import EventLog
 from comitia.node.admin.password_consistency import fingerprints
 from comitia.node.admin.systemd_status import StatusNotifier
 from comitia.node.config import Config
-from comitia.node.listen_addresses import listening
+from comitia.node.listen_addresses import listening_socket
 from comitia.node.storage import datadir
 from comitia.node.storage.file_modes import create_privately
 from comitia.node.storage.wal import SEGMENT_BYTES
@@ -55,11 +55,13 @@ class ServerMember:
         self.config, self.protocol = config, protocol
         self.server = make_server()
         self.server.application.settings = config
-        doors = config.opened(self.server.listeners)
+        doors = config.addresses_to_open(self.server.listeners)
         self.doors = {name: str(address) for name, address in doors.items()}
-        self.sockets = {name: listening(name, address) for name, address in self.doors.items()}
-        self._peer_socket = listening("peer", config.peer)
-        self._http_socket = listening("http", config.http)
+        self.sockets = {
+            name: listening_socket(name, address) for name, address in self.doors.items()
+        }
+        self._peer_socket = listening_socket("peer", config.peer)
+        self._http_socket = listening_socket("http", config.http)
         self._member = ClusterMember(
             config, protocol, self.server.application, segment_bytes=segment_bytes
         )
@@ -68,7 +70,7 @@ class ServerMember:
         if self.host.certificates is not None:
             self.server.encrypt(self.host.certificates.clients, config.tls_optional)
         self.host.restarts = True
-        self.host.served = {name: config.served_at(name) for name in self.doors}
+        self.host.served = {name: config.advertised_service(name) for name in self.doors}
         self.host.passwords = lambda: fingerprints(self._passwords.passwords)
         self.serves = False
         """Whether the member has opened its ports to clients."""

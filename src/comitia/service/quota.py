@@ -207,7 +207,7 @@ class QuotaManager:
         """
         settings = self._service.settings
         configured = {name: getattr(settings, f"{name}_quota_bytes", 0) for name in self.by_name}
-        served = tuple(name for name in settings.listens() if name in self.by_name)
+        served = tuple(name for name in settings.service_addresses() if name in self.by_name)
         report = MemoryReport(
             memory_limit(),
             {name: limit for name, limit in configured.items() if limit},

@@ -21,7 +21,7 @@ from comitia.embedded.ipc.server import open_listener
 from comitia.embedded.member import SINGLE_MEMBER_TIMEOUTS
 from comitia.errors import Error
 from comitia.frontends.registry import server_factory
-from comitia.node.listen_addresses import listening
+from comitia.node.listen_addresses import listening_socket
 from comitia.node.storage import datadir
 from comitia.node.storage.durable_state import DirectoryLocked
 from comitia.protocols.raft import PROTOCOL
@@ -46,9 +46,9 @@ async def serve(settings: MemberSettings) -> None:
     member = ClusterMember(config, protocol, server.application, operated=settings.operated)
     host, stopped = member.host, stop_signal_event()
     host.restarts = True
-    peers = listening("peer", config.peer) if config.members else None
+    peers = listening_socket("peer", config.peer) if config.members else None
     if settings.operated:
-        member.serve_operators(listening("http", config.http))
+        member.serve_operators(listening_socket("http", config.http))
     sockets = {"sql": open_listener(directory)}  # last, so that the program learns of errors above
     _watch_users(directory, stopped)
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -15,7 +15,7 @@ from node_cluster import Cluster, eventually
 
 from comitia.kernel import NodeId, replace
 from comitia.node.config import Config
-from comitia.node.listen_addresses import announce, places
+from comitia.node.listen_addresses import announce, initial_entries
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport import address_book as books
 from comitia.node.transport import frames, handshake
@@ -344,8 +344,8 @@ def test_members_find_each_other_in_the_configuration_after_all_were_replaced_an
     books = {}
     for port in (7100, 7200):  # what was configured as n1, n2 and n3 has become n4, n5 and n6
         for listed in (1, 2, 3):
-            moved = msgspec.structs.replace(config(listed, port), node=listed + 3)
-            known = places(moved, listed)
+            moved = dataclasses.replace(config(listed, port), node=listed + 3)
+            known = initial_entries(moved, listed)
             book = books[listed] = AddressBook(tmp_path / f"{listed}", known)
             announce(book, known[-1], port)
         if port == 7100:

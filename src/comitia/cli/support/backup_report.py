@@ -49,7 +49,7 @@ def print_plan(cluster: NewCluster, old: str, *, lost: bool, err: bool = False) 
 def print_next_steps(cluster: NewCluster) -> None:
     """Print the commands that start the new cluster."""
     click.echo(f"made; on this machine:  comitia up --data {cluster.data}")
-    serve = f"comitia serve --cluster {cluster.name} --node ..."
+    serve = f"comitia serve --cluster-name {cluster.name} --id ..."
     click.echo(f"elsewhere, each with its directory:  {serve}")
 
 

@@ -7,24 +7,20 @@ from typing import Any, TypeVar
 
 import click
 
+from comitia.cli.support.setting_options import option_attributes
 from comitia.kernel import Protocol
-from comitia.node.config import LARGEST_CACHE_MB
+from comitia.node.settings.services import RedisSettings
+from comitia.system.settings import settings_of
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-STORES = click.Choice(["memory", "disk"])
+_STORE, _CACHE = (settings_of(RedisSettings)[name] for name in ("store", "cache_mb"))
+STORES = click.Choice(_STORE.choices)
 
-_store_option = click.option(
-    "--store",
-    type=STORES,
-    help="Where a new cluster keeps its Redis keys; on disk, they may be larger than memory.  "
-    "[default: memory]",
-)
+_store_option = click.option(_STORE.flag, **option_attributes(_STORE))
 _cache_option = click.option(
-    "--cache-mb",
-    type=click.IntRange(0, LARGEST_CACHE_MB),
-    metavar="N",
-    help="The memory of a node for recently used keys, if they are on disk.  [default: 256]",
+    _CACHE.flag,
+    **option_attributes(_CACHE, type=click.IntRange(_CACHE.minimum, _CACHE.maximum)),
 )
 
 

@@ -8,10 +8,9 @@ edited.
 
 from __future__ import annotations
 
+import dataclasses
 import shutil
 from pathlib import Path
-
-import msgspec
 
 from comitia.kernel import NodeId
 from comitia.node.admin.admin_requests import OperationRefused
@@ -30,8 +29,8 @@ def renumbered(config: Config) -> Config:
     disk_identity = read(Path(config.data))
     if disk_identity is None or config.node != disk_identity.instead_of:
         return config
-    at = str(config.reached_at())
-    return msgspec.structs.replace(config, node=disk_identity.number, advertise=at)
+    at = str(config.advertised_peer())
+    return dataclasses.replace(config, node=disk_identity.number, advertise=at)
 
 
 def assign_node_id(host: Host, number: NodeId) -> None:

@@ -215,7 +215,7 @@ def keyring(config: Config) -> Keyring:
     generated first.  Raises KeysError, OSError.
     """
     directory = Path(config.keys) if config.keys else Path(config.data).parent / "keys"
-    founders = config.founders()
+    founders = config.initial_members()
     if not config.keys and all(at.here_only for at in founders.values()):
         generate_at_once(directory, [*founders, CLIENT])
         if config.node not in certificates_in(directory / MEMBERS):  # a node that joins later

@@ -8,16 +8,17 @@ from pathlib import Path
 
 import click
 
+from comitia.cli.support.environment import print_warnings
 from comitia.cli.support.node_options import output_option
 from comitia.node.config import (
-    Config,
     ConfigError,
-    gathered,
     invisible_in,
     load,
     password_in,
     passwords_in,
+    read_sources,
 )
+from comitia.system.settings import settings_of
 
 
 @click.group(epilog="Example: comitia config check node1.toml")
@@ -34,29 +35,33 @@ def check(file: Path) -> None:
     start with these settings, the output names the line and the exit code is 2.
     """
     from comitia.cli.support.object_loader import protocol_named
+    from comitia.frontends.registry import config_class, frontends_of
     from comitia.node.listener_security_check import check_protected
     from comitia.node.tls.certificates import Certificates
     from comitia.node.tls.keyring import name_of
     from comitia.service.member import options
 
     try:
-        config = load(file, os.environ, {})
+        config = load(file, os.environ, {}, config_class=config_class(), warn=print_warnings)
         protocol = protocol_named(config.protocol)
+        services = config.addresses_to_open(frontends_of(protocol))
         password = password_in(config.password_file, os.environ)
         if warning := invisible_in(passwords_in(config.password_file, os.environ)):
-            click.echo(f"warning: {warning}", err=True)
+            print_warnings(warning)
         check_protected(config, password, signed=protocol.keys is not None)
         certificates = None
         if config.tls:
             data = Path(config.data)
             certificates = Certificates(Path(config.tls), {config.node}, data=data)
         if protocol.keys is None:
-            protocol.make(config.node, tuple(config.founders()), **options(config, protocol))
+            protocol.make(config.node, tuple(config.initial_members()), **options(config, protocol))
     except (ValueError, TypeError) as error:
         raise click.UsageError(str(error)) from error
     click.echo(f"{file}: {name_of(config.node)} of {config.cluster}, {config.protocol}")
-    click.echo(f"  members: {', '.join(f'n{id} {at}' for id, at in config.founders().items())}")
-    for name, at in config.listens().items():
+    click.echo(
+        f"  members: {', '.join(f'n{id} {at}' for id, at in config.initial_members().items())}"
+    )
+    for name, at in services.items():
         click.echo(f"  {name} {at}  for clients")
     click.echo(f"  peer {config.peer}  for other nodes")
     click.echo(f"  http {config.http}  for operators")
@@ -65,11 +70,11 @@ def check(file: Path) -> None:
     asked = "no password" if password is None else "a password"
     click.echo(f"  connections are {encrypted}, clients need {asked}")
     if certificates is not None:
-        reached = (*map(config.served_at, config.listens()), config.asked_at())
+        reached = (*map(config.advertised_service, services), config.advertised_http())
         hosts = {at.host for at in reached if at is not None}
         found = [certificates.warning, *map(certificates.refusal, sorted(hosts))]
-        for care in dict.fromkeys(filter(None, found)):
-            click.echo(f"! {care}")
+        for problem in dict.fromkeys(filter(None, found)):
+            click.echo(f"! {problem}")
 
 
 @command.command(epilog="Example: comitia config show --config node1.toml --origin")
@@ -78,12 +83,16 @@ def check(file: Path) -> None:
 @output_option
 def show(path: Path | None, origin: bool, output: str) -> None:
     """Print all settings as `comitia serve` would use them."""
+    from comitia.frontends.registry import config_class
+
     try:
-        config = load(path, os.environ, {})
-        origins = {name: told for name, (_, told) in gathered(path, os.environ, {}).items()}
+        config = load(path, os.environ, {}, config_class=config_class(), warn=print_warnings)
+        given = read_sources(path, os.environ, {}, type(config))
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
-    rows = {name: getattr(config, name) for name in Config.__struct_fields__}
+    settings = settings_of(type(config))
+    origins = {name: each.origin for name, each in given.items()}
+    rows = {name: getattr(config, name) for name in settings}
     if output == "json":
         click.echo(
             json.dumps(
@@ -92,6 +101,8 @@ def show(path: Path | None, origin: bool, output: str) -> None:
         )
         return
     for name, value in rows.items():
+        if settings[name].hidden and not value:
+            continue
         text = f"{name} = {_toml(value)}"
         click.echo(f"{text:50}  # {origins.get(name, 'default')}" if origin else text)
 

@@ -10,7 +10,6 @@ import click
 
 from comitia.cli.support.logs import logs_to_stderr
 from comitia.node.config import (
-    SHORTEST_TIMEOUT_MS,
     TIMEOUT_MS,
     Config,
     ConfigError,
@@ -18,6 +17,7 @@ from comitia.node.config import (
     password_in,
 )
 from comitia.node.listener_security_check import check_protected
+from comitia.node.settings.general import SHORTEST_TIMEOUT_MS
 from comitia.system.event_loop import run
 
 
@@ -86,7 +86,7 @@ def command(client: str, members: str, keys: str, **settings: Any) -> None:
 
     try:
         config = Config(members=pairs(members), **settings)
-        replicas = config.founders()
+        replicas = config.initial_members()
         if len(replicas) < 4:
             raise ConfigError("members: want all replicas, 4 or more: 1=HOST:PORT,2=HOST:PORT,...")
         address = config.address("redis", config.redis)

@@ -10,175 +10,96 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from comitia.cli.support.environment import environment_warnings, print_warnings
 from comitia.cli.support.logs import logs_to_stderr
 from comitia.cli.support.object_loader import protocol_named
-from comitia.cli.support.store_options import check_store, store_options
-from comitia.node.config import DOORS, TABLES, Config, ConfigError, load, pairs, password_in
+from comitia.cli.support.setting_options import option_for
+from comitia.cli.support.store_options import check_store
+from comitia.node.config import Config, ConfigError, load, password_in
 from comitia.node.listener_security_check import Unprotected, check_protected
 from comitia.ops.local_cluster import OUTDATED
 from comitia.system import gc as collector
 from comitia.system.event_loop import run
+from comitia.system.logging import Logger
+from comitia.system.settings import settings_of
 
 if TYPE_CHECKING:
     from comitia.kernel import Protocol
     from comitia.service.server import Server
 
 
-def _further_frontends() -> list[str]:
-    """Return the names of the front ends that have no setting of their own."""
+def _config_class() -> type[Config]:
     with collector.paused():
-        from comitia.frontends.registry import FRONTENDS
+        from comitia.frontends.registry import config_class
 
-    return [name for name in FRONTENDS if name not in DOORS]
+    return config_class()
 
 
 class ServeCommand(click.Command):
-    """A command with the option `--NAME HOST:PORT` for every front end in the registry.
-
-    The options are added on demand, because the registry takes long to import.
-    """
+    """A command with an option for every setting of every registered service."""
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
-        """Return the options, with those of the further front ends before `--doors`."""
-        params = super().get_params(ctx)
-        at = [param.name for param in params].index("doors")
-        further = [
-            click.Option(
-                [f"--{name}"], metavar="HOST:PORT", help=f"The address for {name} clients."
-            )
-            for name in _further_frontends()
-        ]
-        return [*params[:at], *further, *params[at:]]
+        """Add the options that `Config` lacks only now: the registry takes long to import."""
+        settings, built_in = settings_of(_config_class()), settings_of(Config)
+        added = [option_for(each) for name, each in settings.items() if name not in built_in]
+        return [*super().get_params(ctx), *added]
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the options in one section for each group of settings."""
+        groups = {name: each.group for name, each in settings_of(_config_class()).items()}
+        sections: dict[str, list[tuple[str, str]]] = {"Options": []}
+        for param in self.get_params(ctx):
+            if (record := param.get_help_record(ctx)) is not None:
+                sections.setdefault(groups.get(param.name or "", "Options"), []).append(record)
+        for title, records in sections.items():
+            with formatter.section(title):
+                formatter.write_dl(records)
 
 
-@click.command(cls=ServeCommand, epilog="Example: comitia serve --config node1.toml")
+@click.command(
+    cls=ServeCommand,
+    params=[option_for(setting) for setting in settings_of(Config).values()],
+    epilog="Example: comitia serve --config node1.toml",
+)
 @click.option("--config", "path", type=click.Path(path_type=Path), help="A TOML file.")
-@click.option("--cluster", help="The cluster's name; nodes with another name are refused.")
-@click.option("--node", type=int, help="This node's ID, from 1.")
-@click.option(
-    "--protocol",
-    help="The protocol: raft, multipaxos, viewstamped, zab, pbft, caspaxos or abd; or MODULE:NAME "
-    "for a log protocol of your own.",
-)
-@click.option("--data", help="This node's data directory.")
-@click.option(
-    "--reads",
-    type=click.Choice(["lease", "index", "stale"]),
-    help="How reads are served: under the leader's lease, with a read index that a majority "
-    "confirms, or from the local replica, however stale.",
-)
-@click.option("--timeout-ms", type=int, help="How long a command may wait for the cluster.")
-@click.option("--redis", metavar="HOST:PORT", help="Where Redis clients are served, or off.")
-@store_options
-@click.option("--zookeeper", metavar="HOST:PORT", help="The address for ZooKeeper clients.")
-@click.option(
-    "--zookeeper-max-request-bytes", type=int, help="The largest request, like jute.maxbuffer."
-)
-@click.option("--zookeeper-min-session-timeout-ms", type=int, help="The shortest session timeout.")
-@click.option("--zookeeper-max-session-timeout-ms", type=int, help="The longest session timeout.")
-@click.option("--etcd", metavar="HOST:PORT", help="The address for etcd clients.")
-@click.option("--etcd-max-request-bytes", type=int, help="The largest request of an etcd client.")
-@click.option("--etcd-max-txn-ops", type=int, help="The most operations of an etcd transaction.")
-@click.option(
-    "--etcd-auto-compaction-mode",
-    type=click.Choice(["periodic", "revision"]),
-    help="Whether the retention of etcd's history is a time or a number of revisions.",
-)
-@click.option(
-    "--etcd-auto-compaction-retention",
-    help="How much of etcd's history is kept: 30m, a number of hours or revisions, or 0 for all.",
-)
-@click.option("--etcd-quota-bytes", type=int, help="The most memory for etcd's data.")
-@click.option("--zookeeper-quota-bytes", type=int, help="The most memory for ZooKeeper's data.")
-@click.option("--sql-quota-bytes", type=int, help="The most disk space for SQL's data.")
-@click.option("--couchdb-quota-bytes", type=int, help="The most disk space for CouchDB's data.")
-@click.option("--redis-quota-bytes", type=int, help="The most bytes of Redis keys on disk.")
-@click.option("--sql-memory-bytes", type=int, help="The most memory for SQL statements.")
-@click.option("--sql-functions", metavar="MODULE:NAME", help="A function that adds SQL functions.")
-@click.option(
-    "--doors", metavar="NAME=HOST:PORT,...", help="The address of each front end, by its name."
-)
-@click.option("--peer", metavar="HOST:PORT", help="The address for other nodes.")
-@click.option(
-    "--http",
-    metavar="HOST:PORT",
-    help="The address for health checks, metrics, status and operations.",
-)
-@click.option(
-    "--advertise",
-    metavar="HOST:PORT",
-    help="The address at which other nodes reach --peer, if it differs.",
-)
-@click.option(
-    "--advertise-redis",
-    metavar="HOST:PORT",
-    help="The address at which clients reach --redis, if it differs.",
-)
-@click.option(
-    "--advertise-doors",
-    metavar="NAME=HOST:PORT,...",
-    help="The addresses at which clients reach the front ends, if they differ.",
-)
-@click.option("--members", metavar="1=HOST:PORT,...", help="The initial members' peer addresses.")
-@click.option("--keys", help="The directory of this node's key, for pbft: see `comitia keys`.")
-@click.option("--tls", help="The directory of this node's certificate: see `comitia tls`.")
-@click.option(
-    "--tls-optional", is_flag=True, default=None,
-    help="Also accept connections without TLS, while a cluster switches to it.",
-)  # fmt: skip
-@click.option(
-    "--password-file", metavar="FILE", help="The file with the password of clients and operators."
-)
-@click.option(
-    "--unprotected", is_flag=True, default=None,
-    help="Accept other machines without encryption or password; for trusted networks only.",
-)  # fmt: skip
-@click.option("--options", metavar="NAME=VALUE,...", help="Options of the protocol.")
-@click.option(
-    "--trace", metavar="DIRECTORY", help="Record the node's steps here, for `comitia trace check`."
-)
-@click.option("--log", type=click.Choice(["text", "json"]), help="The format of log lines.")
-@click.option(
-    "--log-level",
-    type=click.Choice(["debug", "info", "warning", "error"]),
-    help="The lowest level that is logged.",
-)
 def command(path: Path | None, **flags: Any) -> None:
     """Run one node of a cluster until SIGTERM or Ctrl-C.
 
-    Flags override COMITIA_* environment variables, which override the configuration file.
+    Flags override COMITIA_* environment variables, which override the configuration file:
+    --timeout-ms is COMITIA_TIMEOUT_MS, and timeout_ms in the file.  Only --id and --cluster-name
+    have other names there: node and cluster.
     """
     with collector.paused():
-        from comitia.frontends.registry import keeps_log, server_factory
-        from comitia.machines.redis.stored_machine import StoredRedis
+        from comitia.frontends.registry import has_disk_store, keeps_log, server_factory
 
     if not __debug__:
         raise click.UsageError("python -O removes the checks this program relies on; run without")
+    warnings = environment_warnings()
     try:
-        for name in TABLES:
-            flags[name] = None if flags[name] is None else pairs(flags[name])
-        further = {name: flags.pop(name) for name in _further_frontends()}
-        config = load(path, os.environ, flags, {n: at for n, at in further.items() if at})
+        config = load(path, os.environ, flags, config_class=_config_class(), warn=warnings.append)
         protocol = protocol_named(config.protocol)
         password = password_in(config.password_file, os.environ)
         check_protected(config, password, signed=protocol.keys is not None)
     except (ConfigError, Unprotected) as error:
+        print_warnings(*warnings)  # a misspelt variable may be the cause
         raise click.UsageError(str(error)) from error
     try:
-        made, front = server_factory(protocol, config.reads, config.timeout_ms)
+        adapted, make_server = server_factory(protocol, config.reads, config.timeout_ms)
     except LookupError as error:
         raise click.UsageError(str(error)) from error
     # A member that has lost the library of its store starts all the same, and stalls only Redis.
-    if not os.path.isdir(Path(config.data, StoredRedis.directory_name)):
+    if not has_disk_store(config):
         check_store(config.store, protocol)
     if config.reads != "stale" and keeps_log(protocol) and protocol.keys is None:
         # Byzantine protocols have no such option: no member may answer a read alone.
         config.options.setdefault("reads", config.reads)
     logs_to_stderr(config)
-    run_member(config, made, front)
+    for warning in warnings:
+        Logger("comitia.node").warning("a setting is ignored", reason=warning)
+    run_member(config, adapted, make_server)
 
 
-def run_member(config: Config, protocol: Protocol, front: Callable[[], Server]) -> None:
+def run_member(config: Config, protocol: Protocol, make_server: Callable[[], Server]) -> None:
     """Run a member until it is stopped; if it cannot start, raise a ClickException with advice."""
     with collector.paused():
         from comitia.machines.file_owner import FileError
@@ -187,7 +108,7 @@ def run_member(config: Config, protocol: Protocol, front: Callable[[], Server]) 
 
     faulthandler.enable(2)  # log a traceback if C code crashes, as it may without memory
     try:
-        run(serve(config, protocol, front))
+        run(serve(config, protocol, make_server))
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
     except OutdatedDisk as error:

@@ -10,6 +10,7 @@ from types import FrameType
 
 import click
 
+from comitia.cli.support.renamed_option import RenamedOption
 from comitia.cli.support.store_options import store_options, store_settings
 from comitia.clients.admin import credentials
 from comitia.kernel import Protocol
@@ -62,15 +63,16 @@ class StopRequested(Exception):
     show_default=True,
     type=click.IntRange(1, 65535 - 249),
     help="The first node's Redis port.  Ports for peers begin 100 above it, those for HTTP 200; "
-    "the dashboard's is 249 above; the other front ends follow from 300 on, 100 apart.",
+    "the dashboard's is 249 above; the other services follow from 300 on, 100 apart.",
 )
 @click.option(
-    "--doors",
+    "--services",
+    cls=RenamedOption,
+    formerly="--doors",
     default="",
     envvar="COMITIA_DOORS",
     metavar="NAME=PORT,...",
-    help="Give a front end another port on the first node, or turn it off: "
-    "zookeeper=2181,redis=off.",
+    help="Give a service another port on the first node, or turn it off: zookeeper=2181,redis=off.",
 )
 @store_options
 @click.option("--chaos", is_flag=True, help="Let the dashboard kill and pause nodes.")
@@ -89,7 +91,7 @@ def command(
     data: str,
     reads: str,
     port: int,
-    doors: str,
+    services: str,
     store: str | None,
     cache_mb: int | None,
     tls: Path | None,
@@ -121,7 +123,7 @@ def command(
     if password_file is not None:
         settings["password_file"] = password_file
     cluster = prepare_cluster(
-        Path(data), served, settings, nodes=nodes, port=port, frontends=doors, warn=_say
+        Path(data), served, settings, nodes=nodes, port=port, services=services, warn=_say
     )
     for number in STOP_SIGNALS:
         signal.signal(number, _stop)

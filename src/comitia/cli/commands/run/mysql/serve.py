@@ -137,7 +137,7 @@ def watch(
     config = _member_config(name, flags)
     config.doors = {SERVICE: proxy} if proxy else {}  # not checked: servers protect themselves
     logs_to_stderr(config)
-    if len(config.founders()) == 1:
+    if len(config.initial_members()) == 1:
         Logger("comitia.mysql").warning("this is the only controller, and nothing replaces it")
     run_member(config, protocols.load(config.protocol), server_factory(settings, config.timeout_ms))
 
@@ -147,8 +147,8 @@ def _member_config(name: str, flags: dict[str, Any]) -> Config:
         members = flags["members"] = flags["members"] and pairs(flags["members"])
         flags["peer"] = flags["peer"] or (members or {}).get(str(flags["node"] or 1))
         flags["data"] = flags["data"] or f"comitia-data/mysql-{name}-n{flags['node'] or 1}"
-        fixed = {"cluster": f"mysql-{name}", "protocol": "raft", "redis": OFF, "doors": {}}
-        config = load(None, os.environ, flags | fixed)
+        fixed = {"cluster": f"mysql-{name}", "protocol": "raft", "doors": {}}
+        config = load(None, os.environ, flags | fixed | dict.fromkeys(Config.service_names(), OFF))
         check_protected(config, password_in(config.password_file, os.environ))
     except (ConfigError, Unprotected) as error:
         text = str(error).replace("--password-file", "--operator-password-file")
@@ -181,11 +181,11 @@ def _controllers(text: str) -> list[str]:
 def proxy(name: str, controllers: list[str], listen: str) -> None:
     """Connect applications to the primary, from their own host."""
     from comitia.failover.proxy_process import run_proxy
-    from comitia.node.listen_addresses import PortTaken, listening
+    from comitia.node.listen_addresses import PortTaken, listening_socket
 
     logs_to_stderr(Config())
     try:
-        run(run_proxy(name, controllers, listening("listen", listen)))
+        run(run_proxy(name, controllers, listening_socket("listen", listen)))
     except PortTaken as error:
         raise click.ClickException(str(error)) from error
 

@@ -1,0 +1,37 @@
+"""Makes the options of commands from the declarations of settings."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from comitia.cli.support.renamed_option import RenamedOption
+from comitia.system.settings import Setting
+
+
+def option_for(setting: Setting) -> click.Option:
+    """Return the option of `setting`.  Its default is None, so that other sources can apply."""
+    attributes = option_attributes(setting)
+    if setting.flag_name:
+        return RenamedOption(
+            [setting.flag, setting.name], formerly=f"--{setting.name}", **attributes
+        )
+    return click.Option([setting.flag], **attributes)
+
+
+def option_attributes(setting: Setting, **overrides: Any) -> dict[str, Any]:
+    """Return the keyword arguments of `click.option` for `setting`."""
+    attributes: dict[str, Any] = {
+        "help": setting.help + (f"  [default: {setting.default}]" if setting.default else ""),
+        "metavar": setting.metavar,
+        "hidden": setting.hidden,
+        "default": None,
+    }
+    if setting.type is bool:
+        attributes["is_flag"] = True
+    elif setting.type is int:
+        attributes |= {"type": int, "metavar": "N"}
+    elif setting.choices:
+        attributes["type"] = click.Choice(setting.choices)
+    return attributes | overrides

@@ -1,0 +1,155 @@
+"""The settings of a node that belong to no single service."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, Literal
+
+from comitia.kernel.uniformity import Equal, Free, Logged
+from comitia.system.settings import ANY_PORTS, OWN_CLIENTS, SettingGroup, setting
+
+Reads = Literal["lease", "index", "stale"]
+TIMEOUT_MS = 1500
+"""Shorter than the usual timeouts of clients (Jedis 2 s, go-redis 3 s, redis-py 5 s), which then
+repeat commands that may have been executed; and longer than most elections take.
+"""
+SHORTEST_TIMEOUT_MS = 100
+
+_UNIQUE: Final = Free("Each member has its own; peers refuse a duplicate.")
+_THIS_PROCESS: Final = Free("It concerns only this process.")
+
+
+def _address(default: str, help: str) -> str:
+    rule = Free("A member announces its addresses to its peers.")
+    return setting(default, help, rule, local=True, metavar="HOST:PORT")
+
+
+def _address_table(help: str) -> dict[str, str]:
+    return setting({}, help, ANY_PORTS, local=True, metavar="NAME=HOST:PORT,...", hidden=True)
+
+
+@dataclass(kw_only=True)
+class GeneralSettings(SettingGroup):
+    """A node's identity, peers, security and logs."""
+
+    title = "Node"
+
+    cluster: str = setting(
+        "comitia",
+        "The cluster's name; nodes of different clusters refuse each other.",
+        Equal(
+            "The name tells clusters apart.",
+            "Restore a backup as a new cluster, with `comitia restore --cluster-name`.",
+        ),
+        flag_name="cluster_name",
+    )
+    node: int = setting(1, "This node's ID.", _UNIQUE, local=True, minimum=1, flag_name="id")
+    protocol: str = setting(
+        "raft",
+        "The consensus protocol: raft, multipaxos, viewstamped, zab, pbft, caspaxos or abd; or "
+        "MODULE:NAME for a log protocol of your own.",
+        Equal(
+            "Each protocol has its own messages and stored state.",
+            "Restore a backup as a new cluster, with `comitia restore --protocol`.",
+        ),
+    )
+    options: dict[str, int | bool | str] = setting(
+        {}, "Options of the protocol.", None, local=True, metavar="NAME=VALUE,..."
+    )
+    data: str = setting(
+        "comitia-data/n1",
+        "The directory of this node's data, which no other node may use.",
+        _UNIQUE,
+        local=True,
+        metavar="DIRECTORY",
+    )
+    members: dict[str, str] = setting(
+        {},
+        "The peer addresses of the initial members; a node that is not among them waits until an "
+        "operator adds it.",
+        Logged(
+            "Bootstrap waits until the initial members list the same numbers. "
+            "Afterwards, `comitia members` changes them."
+        ),
+        local=True,
+        metavar="ID=HOST:PORT,...",
+    )
+    peer: str = _address("127.0.0.1:7101", "The address on which this node listens for its peers.")
+    advertise: str = _address(
+        "", "The address at which other nodes reach this one, if it differs from `peer`."
+    )
+    http: str = _address(
+        "127.0.0.1:7201", "The address for health checks, metrics, status and operators' commands."
+    )
+    reads: Reads = setting(
+        "lease",
+        "How reads are served: `lease` and `index` are linearizable, under the leader's lease or "
+        "after asking a majority; `stale` reads this node's copy, however old.",
+        Free("With any mix, only the clients of a member with `stale` get stale reads."),
+    )
+    timeout_ms: int = setting(
+        TIMEOUT_MS,
+        "How long a command may wait for the cluster before its client gets an error.",
+        OWN_CLIENTS,
+        minimum=SHORTEST_TIMEOUT_MS,
+    )
+    compare_ms: int = setting(
+        60_000,
+        "How often the members compare their contents while this node leads; they compare large "
+        "data less often, and 0 leaves it to `comitia verify`.",
+        Free("The value of the leader applies."),
+        minimum=100,
+        or_zero=True,
+    )
+    keys: str = setting(
+        "",
+        "The directory of this node's key, for pbft (`comitia keys`); by default it is beside "
+        "`data` if all members are on this machine.",
+        _UNIQUE,
+        local=True,
+        metavar="DIRECTORY",
+    )
+    tls: str = setting(
+        "",
+        "The directory of this node's certificate (`comitia tls`); with it, all ports speak TLS.",
+        Equal(
+            "The directories may differ, but all members encrypt or none does.",
+            "Set `tls_optional` while you change over.",
+        ),
+        local=True,
+        metavar="DIRECTORY",
+    )
+    tls_optional: bool = setting(
+        False,
+        "Also accept connections without TLS, while a cluster switches to it.",
+        Free("It lets a member accept peers and clients that do not encrypt."),
+    )
+    password_file: str = setting(
+        "",
+        "The file with the passwords of clients and operators, one per line; without it, "
+        "COMITIA_PASSWORD gives the password.",
+        Free("`comitia status` warns if two members accept no password in common."),
+        local=True,
+        metavar="FILE",
+    )
+    unprotected: bool = setting(
+        False,
+        "Accept other machines without encryption or password; for trusted networks only.",
+        _THIS_PROCESS,
+        local=True,
+    )
+    trace: str = setting(
+        "",
+        "Record this node's steps here, for `comitia trace check`; only for tests.",
+        _THIS_PROCESS,
+        local=True,
+        metavar="DIRECTORY",
+    )
+    log: Literal["text", "json"] = setting(
+        "text", "The format of log lines.", _THIS_PROCESS, local=True
+    )
+    log_level: Literal["debug", "info", "warning", "error"] = setting(
+        "info", "The lowest level that is logged.", _THIS_PROCESS, local=True
+    )
+    doors: dict[str, str] = _address_table("Listen addresses, in place of the settings `NAME`.")
+    advertise_doors: dict[str, str] = _address_table("In place of the settings `advertise_NAME`.")

@@ -1,0 +1,91 @@
+"""A node ignores no variable and no address in silence."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from comitia.cli import main
+from comitia.embedded.settings import settings as embedded_settings
+from comitia.node.config import Config, ConfigError, load
+from comitia.node.settings.unknown_names import variable_warnings
+from comitia.system.settings import settings_of
+
+SETTINGS = settings_of(Config)
+
+
+@pytest.mark.parametrize(
+    ("given", "meant"),
+    [("PASWORD", "PASSWORD"), ("sql", "SQL"), ("ETCD_PORT", "ETCD"), ("TIMEOUT", "TIMEOUT_MS"),
+     ("ID", "NODE"), ("CLUSTER_NAME", "CLUSTER")],
+)  # fmt: skip
+def test_a_misspelt_variable_gets_the_nearest_name(given, meant):
+    (warning,) = variable_warnings([f"COMITIA_{given}", "PATH"], SETTINGS)
+    assert warning.endswith(f"did you mean COMITIA_{meant}?")
+
+
+def test_commands_and_embedded_members_warn_without_the_value(monkeypatch, caplog, tmp_path):
+    monkeypatch.setenv("COMITIA_PASWORD", "sesame")
+    result = CliRunner().invoke(main, ["config", "show"])
+    embedded_settings("counter", tmp_path, {})
+    assert result.exit_code == 0
+    for text in (result.output, caplog.text):
+        assert "COMITIA_PASWORD is unknown" in text and "sesame" not in text
+
+
+def test_the_variables_of_kubernetes_services_get_no_warning():
+    ends = "SERVICE_HOST", "SERVICE_PORT", "SERVICE_PORT_REDIS", "PORT", "PORT_7001_TCP_ADDR"
+    injected = [f"{service}_{end}" for service in ("COMITIA", "COMITIA_CLIENTS") for end in ends]
+    assert variable_warnings(injected, SETTINGS) == []
+    assert variable_warnings(["COMITIA_PORT"], SETTINGS)
+
+
+def test_every_variable_of_the_code_the_manual_and_the_scripts_is_known():
+    root = Path(__file__).parents[2]
+    patterns = "src/**/*.py", "docs/*.md", "CONTRIBUTING.md", "deploy/*", ".ci/*"
+    texts = (path.read_text() for each in patterns for path in root.glob(each) if path.is_file())
+    lines = (line for text in texts if "COMITIA_" in text for line in text.splitlines())
+    used = {name for line in lines for name in re.findall(r"\bCOMITIA_[A-Z]\w*", line)}
+    assert "COMITIA_URL" in used and variable_warnings(used, SETTINGS) == []
+
+
+@pytest.mark.parametrize(
+    ("variables", "ports", "warning"),
+    [
+        ({"COMITIA_COUCHDB": "3"}, {"etcd": 1, "sql": 2, "couchdb": 3}, ""),
+        ({"COMITIA_SQL": "3"}, {"etcd": 1, "sql": 3}, ""),
+        ({"COMITIA_SQL": "off"}, {"etcd": 1}, ""),
+        ({"COMITIA_ETCD": "3"}, {"etcd": 1, "sql": 2}, "COMITIA_ETCD has no effect"),
+        ({"COMITIA_DOORS": "couchdb=3"}, {"couchdb": 3}, "drops etcd, sql"),
+    ],
+)
+def test_the_released_table_keeps_its_meaning(variables, ports, warning, tmp_path):
+    (path := tmp_path / "node.toml").write_text('redis = "off"\n[doors]\netcd = "1"\nsql = "2"\n')
+    warnings = []
+    config = load(path, variables, {}, warn=warnings.append)
+    assert {name: at.port for name, at in config.service_addresses().items()} == ports
+    assert len(warnings) == bool(warning) and warning in "".join(warnings)
+
+
+@pytest.mark.parametrize("variable", ["COMITIA_SQL", "COMITIA_CACHE_MB", "COMITIA_MEMBERS"])
+def test_an_error_names_the_variable(variable):
+    with pytest.raises(ConfigError, match=f"^{variable}: .*'nonsense'"):
+        load(None, {variable: "nonsense"}, {})
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ('sql = "5"\netcd = "5"', "sql: 127.0.0.1:5 is the address of etcd"),
+        ('protocol = "abd"\nsql = "5"', "there is no service 'sql'"),
+        ('[members]\n1 = "7101"\nsql = "5"', "above the first table"),
+        ("timeout-ms = 500", "did you mean timeout_ms?"),
+    ],
+)
+def test_config_check_names_what_would_stop_a_node(text, reason, tmp_path):
+    (path := tmp_path / "node.toml").write_text(text)
+    result = CliRunner().invoke(main, ["config", "check", str(path)])
+    assert result.exit_code == 2 and reason in result.output
