@@ -58,7 +58,8 @@ def test_a_campaign_resumes_where_it_has_ended(tmp_path) -> None:
 def test_a_failing_seed_is_shrunk_and_explained(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wal, "_sync", lambda fd: None)
     monkeypatch.setattr("comitia.cluster_sim.disk.Disk.unsynced", lambda *_, **__: None)  # no hint
-    words = "--service redis --faults blackout --nodes 3 --seconds 6"
+    monkeypatch.setattr("comitia.cluster_sim.disk.Disk.keeps", lambda *_: True)
+    words = "--service locks --faults blackout --nodes 3 --seconds 6"
     seed, result = next(
         (seed, result)
         for seed in range(20)
