@@ -56,7 +56,7 @@ def main(count: int) -> None:
         try:
             cluster.start_all()
             list(cluster.wait_until_served())
-            targets = [f"--target={cluster.door('zookeeper', id)}" for id in cluster.ids]
+            targets = [f"--endpoint={cluster.door('zookeeper', id)}" for id in cluster.ids]
             for subcommand in ("import", "compare"):
                 began_s = time.monotonic()
                 subprocess.run(

@@ -50,7 +50,7 @@ def test_every_command_shows_how_it_is_used_with_an_example(words: tuple[str, ..
     ("words", "cause"),
     [
         (["nonsense"], "No such command 'nonsense'"),
-        (["status", "--node", "nonsense"], "'nonsense' is no address: want host:port"),
+        (["status", "--node", "non:sense"], "'non:sense' is no address: want host:port"),
         (["backup", "x", "--node", "1:2:x"], "'1:2:x' is no address"),
         (["bench", "--target", "nonsense"], "'nonsense' is no address"),
         (["bench", "--against", "70000"], "'70000' is no address"),

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from comitia.clients.admin import STATUS_TIMEOUT_S, status_of
 from comitia.node.admin.status import NodeStatus, PeerStatus
 from comitia.ops.errors import OperationError
+from comitia.system.addresses import Address
 
 DEFAULT_NODES = ("127.0.0.1:7201", "127.0.0.1:7202", "127.0.0.1:7203")
 """The HTTP addresses of the nodes of `comitia up`."""
@@ -49,6 +50,34 @@ def cluster_status(nodes: tuple[str, ...]) -> ClusterStatus:
             f"no node answers: {error}\nstart one with `comitia up`, or name one "
             "with --node HOST:PORT (its HTTP address)"
         ) from error
+
+
+def service_addresses(nodes: tuple[str, ...], service: str) -> list[str]:
+    """Return where the running members serve `service`, given the HTTP addresses `nodes` of some.
+
+    The first of `nodes` that answers comes first.  Raises ClusterUnreachable.
+    """
+    cluster = cluster_status(nodes)
+    addresses, reasons = [], dict(cluster.failed)
+    for id, status in cluster.found.items():
+        if status.outside is not None:
+            reasons[id] = "it is not a member"
+        elif service not in status.doors:
+            reasons[id] = "the service is off"
+        else:
+            listener, http = Address.parse(status.doors[service]), Address.parse(cluster.where[id])
+            if (
+                listener.here_only and not http.here_only
+            ):  # here, that port may be another cluster's
+                reasons[id] = f"it listens only on {listener} of its own machine"
+            else:
+                # With TLS, the certificate is known to be valid for the host that has answered.
+                same_host = listener.everywhere or listener.numeric.host == http.numeric.host
+                addresses.append(str(Address(http.host, listener.port) if same_host else listener))
+    if not addresses:
+        details = "; ".join(f"n{id}: {reason}" for id, reason in sorted(reasons.items()))
+        raise ClusterUnreachable(f"no node serves {service} to this machine ({details})")
+    return addresses
 
 
 def node_names(ids: Iterable[int]) -> str:

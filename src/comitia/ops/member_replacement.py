@@ -135,14 +135,14 @@ def _find_successor(
     if successor_id is not None:
         reason = failed.get(successor_id, "it has not connected to any member")
         raise MembershipError(
-            f"n{successor_id} is not found ({reason}): start it, or give its --address"
+            f"n{successor_id} is not found ({reason}): start it, or give its --http address"
         )
     if member not in (*coordinator.voters, *coordinator.learners):
         raise MembershipError(f"n{member} is not a member")
     reason = failed.get(member, "its address is unknown")
     raise MembershipError(
         f"nobody answers where n{member} was ({reason}): start it as before, with a new data "
-        "directory, or give the --address of the node that takes its place"
+        "directory, or give the --http address of the node that takes its place"
     )
 
 

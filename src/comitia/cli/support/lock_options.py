@@ -7,9 +7,18 @@ import socket
 import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NoReturn
+from urllib.parse import quote
 
 import click
 
+from comitia.cli.support.node_options import (
+    TLS_PATH,
+    check_named_once,
+    node_credential_options,
+)
+from comitia.clients.admin import credentials
+from comitia.ops.cluster_status import service_addresses
+from comitia.ops.errors import OperationError
 from comitia.system.signals import stopping_like_ctrl_c
 
 if TYPE_CHECKING:
@@ -47,9 +56,10 @@ url_option = click.option(
 
 
 def wrapper_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add `--url`, `--ttl`, `--wait` and the argument COMMAND to a subcommand."""
+    """Add `--node`, `--url`, `--ttl`, `--wait` and the argument COMMAND to a subcommand."""
     for option in (
         url_option,
+        node_credential_options,
         click.option(
             "--ttl", default=10.0, show_default=True, metavar="SECONDS",
             help="How soon another program can take over if this machine dies or is cut off.",
@@ -64,17 +74,31 @@ def wrapper_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return function
 
 
-def session(url: str, ttl: float = 10.0, title: str = "") -> LockSession:
-    """Return a session with the servers at `url`.  Raises BadParameter for a malformed URL."""
+def _url_of(nodes: tuple[str, ...]) -> str:
+    """Return the URL of the cluster at `nodes`, with the credentials of the other options."""
+    hosts = ",".join(service_addresses(nodes, "redis"))
+    login = f"{quote(credentials.user, safe='')}:{quote(credentials.password, safe='')}@"
+    authority = click.get_current_context().meta[TLS_PATH]
+    query = f"?ca={quote(str(authority))}" if authority else ""
+    return f"comitia://{login if credentials.password else ''}{hosts}{query}"
+
+
+def session(nodes: tuple[str, ...], url: str, ttl: float = 10.0, title: str = "") -> LockSession:
+    """Return a session with the cluster at `nodes`, or else with the servers at `url`.
+
+    Raises UsageError and ClusterUnreachable.
+    """
     from comitia.coordination.connect_by_url import connect
 
+    check_named_once("url")
     try:
-        return connect(url, ttl=ttl, title=title)
+        return connect(_url_of(nodes) if nodes else url, ttl=ttl, title=title)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--url") from error
 
 
 def run(
+    nodes: tuple[str, ...],
     url: str,
     ttl: float,
     command: Sequence[str],
@@ -87,7 +111,7 @@ def run(
     process = LockedProcess(command)
     title = f"{socket.gethostname()} {os.getpid()} {command[0]}"
     try:
-        with stopping_like_ctrl_c(), session(url, ttl, title) as opened:
+        with stopping_like_ctrl_c(), session(nodes, url, ttl, title) as opened:
             code = process.run_under(make_lock(opened, process.end))
     except Lost as error:
         _fail(LOST, f"{error}; the command was ended" if process.started else str(error))
@@ -95,7 +119,7 @@ def run(
         _fail(NO_COMMAND, f"{command[0]}: no such command")
     except PermissionError:
         _fail(NOT_EXECUTABLE, f"{command[0]} cannot be executed")
-    except (CoordinationError, ValueError) as error:
+    except (CoordinationError, OperationError, ValueError) as error:
         _fail(NOT_RUN, f"{error}; the command was not run")
     sys.exit(code)
 

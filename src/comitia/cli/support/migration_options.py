@@ -11,7 +11,12 @@ from typing import Any, TypeVar
 
 import click
 
-from comitia.cli.support.node_options import TLS_PATH, address
+from comitia.cli.support.node_options import (
+    TLS_PATH,
+    check_named_once,
+    client_node_option,
+    endpoint_option,
+)
 from comitia.cli.support.progress import progress_bar
 from comitia.ops.migrate.interface import ClusterEndpoints
 from comitia.ops.migrate.report import InvalidLocation, MigrationError, MigrationReport, OnProgress
@@ -33,15 +38,7 @@ def source_options(command: F) -> F:
 
     They name the target cluster, and say how to read the source data.
     """
-    targets = click.option(
-        "--target",
-        "targets",
-        multiple=True,
-        type=address,
-        metavar="HOST:PORT",
-        help="The cluster's address for the service that matches SOURCE.  Repeat it to "
-        "fail over to other nodes.  [default: those of `comitia up`]",
-    )
+    endpoints = endpoint_option(formerly="--target")
     log_dir = click.option(
         "--log-dir",
         type=click.Path(path_type=Path, exists=True, file_okay=False),
@@ -51,14 +48,13 @@ def source_options(command: F) -> F:
     subtree = click.option(
         "--subtree", metavar="PATH", help="ZooKeeper: use only this node and all below it."
     )
-    return targets(digest_option(log_dir(subtree(command))))
+    return client_node_option(endpoints(digest_option(log_dir(subtree(command)))))
 
 
-def cluster_endpoints(addresses: Sequence[str]) -> ClusterEndpoints:
-    """Return the connection settings for a cluster: its `addresses`, and the certificate directory
-    from the option `--tls`.
-    """
-    return ClusterEndpoints(addresses, click.get_current_context().meta.get(TLS_PATH))
+def cluster_endpoints(nodes: tuple[str, ...], endpoints: Sequence[str]) -> ClusterEndpoints:
+    """Return the cluster that `--node` or `--endpoint` names, with the directory of `--tls`."""
+    check_named_once("endpoints", "url")
+    return ClusterEndpoints(endpoints, click.get_current_context().meta.get(TLS_PATH), nodes)
 
 
 def read_digests(file: Path | None) -> list[str]:
@@ -76,7 +72,7 @@ def read_digests(file: Path | None) -> list[str]:
 def migrate(
     *,
     source: str,
-    targets: Sequence[str],
+    cluster: ClusterEndpoints,
     digest_file: Path | None,
     log_dir: Path | None,
     subtree: str | None,
@@ -89,7 +85,7 @@ def migrate(
 
     if "://" not in source:
         click.Path(exists=True).convert(source, None, None)
-    cluster, digests = cluster_endpoints(targets), read_digests(digest_file)
+    digests = read_digests(digest_file)
     try:
         found = detect_source(source, subtree=subtree, log_dir=log_dir, digests=digests)
         report = MigrationReport(

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from comitia.cli.support.renamed_option import RenamedOption
 from comitia.node.config import ConfigError, password_in
 from comitia.system.addresses import Address
 
@@ -28,10 +29,19 @@ _OPTIONS = (
         metavar="[NAME=]HOST[:PORT]",
         help="A server, at the address where the others reach it too.  Repeat it for each.",
     ),
-    click.option("--user", required=True, help="The controllers' account on the servers."),
     click.option(
-        "--password-file",
+        "--server-user",
+        "user",
+        cls=RenamedOption,
+        formerly="--user",
+        required=True,
+        help="The controllers' account on the servers.",
+    ),
+    click.option(
+        "--server-password-file",
         "server_password_file",
+        cls=RenamedOption,
+        formerly="--password-file",
         metavar="FILE",
         help=f"The file with that account's password; or set {PASSWORD_VARIABLE}.",
     ),
@@ -44,7 +54,7 @@ _OPTIONS = (
 
 
 def server_options(command: F) -> F:
-    """Add `--server`, `--user`, `--password-file` and `--server-ca` to a subcommand."""
+    """Add `--server` and the options for logging in to servers to a subcommand."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
@@ -90,5 +100,7 @@ def parse_login(user: str, password_file: str | None, authority: Path | None) ->
     except OSError as error:
         raise click.UsageError(f"--server-ca: {authority}: {error}") from error
     if password is None:
-        raise click.UsageError(f"{user} needs a password: --password-file, or {PASSWORD_VARIABLE}")
+        raise click.UsageError(
+            f"{user} needs a password: --server-password-file, or {PASSWORD_VARIABLE}"
+        )
     return Login(user, password, tls)

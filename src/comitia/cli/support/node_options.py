@@ -3,17 +3,25 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 import click
+from click.core import ParameterSource
 
+from comitia.cli.support.renamed_option import RenamedOption
 from comitia.clients.admin import credentials
 from comitia.node.config import ConfigError, password_in
 from comitia.system.addresses import Address
 
 F = TypeVar("F", bound=Callable[..., Any])
+
+NODES_VARIABLE = "COMITIA_NODES"
+HTTP_PORT = 7201
+_HOST = re.compile(r"(?!\d+$)\w[\w.-]*|\[.+\]")
 
 
 def address(text: str) -> str:
@@ -39,12 +47,12 @@ def _set_tls(context: click.Context, option: click.Parameter, path: Path | None)
             raise click.BadParameter(str(error)) from error
 
 
-tls_option = click.option(
+_tls_option = partial(
+    click.option,
     "--tls",
     type=click.Path(path_type=Path),
     envvar="COMITIA_TLS",
     metavar="DIRECTORY",
-    callback=_set_tls,
     expose_value=False,
     help="Connect with TLS: the directory with ca.crt, as `comitia tls init` creates it.",
 )
@@ -61,24 +69,27 @@ def _set_user(context: click.Context, option: click.Parameter, name: str) -> Non
     credentials.user = name
 
 
-password_option = click.option(
+_password_option = partial(
+    click.option,
     "--password-file",
     type=click.Path(path_type=Path),
     envvar="COMITIA_PASSWORD_FILE",
     metavar="FILE",
-    callback=_set_password,
     expose_value=False,
     help="The file with the password, if nodes ask for one; or set COMITIA_PASSWORD.",
 )
-user_option = click.option(
+_user_option = partial(
+    click.option,
     "--user",
     default="default",
     envvar="COMITIA_USER",
     metavar="NAME",
-    callback=_set_user,
     expose_value=False,
     help="The user name that belongs to the password.",
 )
+tls_option = _tls_option(callback=_set_tls)
+password_option = _password_option(callback=_set_password)
+user_option = _user_option(callback=_set_user)
 
 
 def credential_options(command: F) -> F:
@@ -86,21 +97,94 @@ def credential_options(command: F) -> F:
     return tls_option(password_option(user_option(command)))
 
 
-_node_option = click.option(
+def parse_nodes(
+    context: click.Context, option: click.Parameter, values: Sequence[str]
+) -> tuple[str, ...]:
+    """Return the addresses in all values of `--node`; a host alone gets the usual HTTP port."""
+    texts = [text.strip() for value in values for text in value.split(",")]
+    return tuple(
+        address(f"{text}:{HTTP_PORT}" if _HOST.fullmatch(text) else text) for text in texts
+    )
+
+
+_node_option = partial(
+    click.option,
     "--node",
     "nodes",
-    type=address,
     multiple=True,
-    envvar="COMITIA_NODES",
-    metavar="HOST:PORT",
+    callback=parse_nodes,
+    metavar="HOST[:PORT],...",
     help="The HTTP address of any node; the others are discovered from it.  May be repeated.",
 )
+
+client_node_option = _node_option()
+"""`--node` for the clients of a service, which do not read NODES_VARIABLE.
+
+Released versions ignore that variable there.  If it counted, an upgrade would move a script's locks
+and writes to another cluster.
+"""
+
+
+def check_named_once(*others: str) -> None:
+    """Raise UsageError if both `--node` and one of the parameters `others` name the cluster.
+
+    If nothing names it, warn that NODES_VARIABLE does not count.
+    """
+    context = click.get_current_context()
+    sources = {
+        option.opts[0]: context.get_parameter_source(option.name or "")
+        for option in context.command.params
+        if option.name in others
+    }
+    if context.params["nodes"]:
+        for flag, source in sources.items():
+            if source is ParameterSource.COMMANDLINE:
+                raise click.UsageError(f"give either --node or {flag}")
+    elif os.environ.get(NODES_VARIABLE) and {*sources.values()} == {ParameterSource.DEFAULT}:
+        click.echo(
+            f"Warning: this command ignores {NODES_VARIABLE}, and uses the ports of `comitia up`; "
+            "name another cluster with --node",
+            err=True,
+        )
 
 
 def node_option(command: F) -> F:
     """Add the option `--node` and the credential options to a subcommand."""
-    return _node_option(credential_options(command))
+    return _node_option(envvar=NODES_VARIABLE)(credential_options(command))
 
+
+def node_credential_options(command: F) -> F:
+    """Add `--node`, and credential options that count only beside it, since a URL has its own."""
+
+    def beside_node(callback: Callable[..., None]) -> Callable[..., None]:
+        def apply(context: click.Context, option: click.Parameter, value: object) -> None:
+            if context.params.get("nodes"):
+                callback(context, option, value)
+            elif context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE:
+                raise click.UsageError(f"{option.opts[0]} needs --node; a URL has its own settings")
+
+        return apply
+
+    for option, callback in (
+        (_user_option, _set_user),
+        (_password_option, _set_password),
+        (_tls_option, _set_tls),
+    ):
+        command = option(callback=beside_node(callback))(command)
+    return _node_option(is_eager=True)(command)
+
+
+endpoint_option = partial(
+    click.option,
+    "--endpoint",
+    "endpoints",
+    cls=RenamedOption,
+    multiple=True,
+    type=address,
+    metavar="HOST:PORT",
+    help="Instead of --node: an address of the service itself.  May be repeated.",
+)
+"""Returns the option `--endpoint`, given its released spelling as `formerly`."""
 
 output_option = click.option(
     "-o",

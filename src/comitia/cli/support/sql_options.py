@@ -7,7 +7,7 @@ import dataclasses
 import json
 import os
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,6 +17,8 @@ from comitia.cli.support.progress import progress_bar
 from comitia.clients.admin import credentials
 from comitia.clients.sql.url import LONGEST_S, SCHEME, SqlTarget
 from comitia.node.admin.service_summary import size
+from comitia.ops.cluster_status import service_addresses
+from comitia.ops.migrate.interface import ClusterEndpoints
 from comitia.ops.migrate.sqlite import OnBytes, export_file, import_file
 from comitia.system.signals import stopping_like_ctrl_c
 from comitia.wire.hrana import Options
@@ -34,13 +36,13 @@ _BAR_STEPS = 1000
 url_option = click.option("--url", metavar="URL", help=URL_HELP)
 
 
-def sql_target(url: str | None, defaults: Options) -> SqlTarget:
-    """Return the target for the option `--url`, with the credentials of the other options."""
+def sql_target(url: str | None, defaults: Options, nodes: tuple[str, ...] = ()) -> SqlTarget:
+    """Return the target for `--node` or else `--url`, with the credentials of other options."""
     import sqlite3
 
     from comitia.sqlite.location import locate
 
-    url = url or SCHEME
+    url = SCHEME + ",".join(service_addresses(nodes, "sql")) if nodes else url or SCHEME
     if "://" not in url and not os.path.isdir(url):  # a typing error must not create a database
         if os.path.exists(url) or not url.rpartition(":")[2].partition("/")[0].isdecimal():
             raise click.UsageError(f"--url: want {SCHEME}HOST:PORT, or an existing directory")
@@ -56,20 +58,20 @@ def sql_target(url: str | None, defaults: Options) -> SqlTarget:
 
 
 def import_database(
-    file: Path, url: str | None, addresses: Sequence[str], replace: bool, output: str
+    file: Path, url: str | None, cluster: ClusterEndpoints, replace: bool, output: str
 ) -> None:
     """Run `comitia import` for a SQLite file or dump."""
-    with _copying(url, addresses, "the members check and install it") as (client, on_progress):
+    with _copying(url, cluster, "the members check and install it") as (client, on_progress):
         copied = import_file(client, file, on_progress, replace=replace)
     database = client.target.options.database
     _report(f"imported {file} ({size(copied)}) as the database {database}", copied, output)
 
 
 def export_database(
-    file: Path, url: str | None, addresses: Sequence[str], replace: bool, output: str
+    file: Path, url: str | None, cluster: ClusterEndpoints, replace: bool, output: str
 ) -> None:
     """Run `comitia export` for the SQL database."""
-    with _copying(url, addresses, "writing it to disk") as (client, on_progress):
+    with _copying(url, cluster, "writing it to disk") as (client, on_progress):
         copied = export_file(client, file, on_progress, replace=replace)
     database = client.target.options.database
     _report(f"exported the database {database} to {file} ({size(copied)})", copied, output)
@@ -77,14 +79,16 @@ def export_database(
 
 @contextlib.contextmanager
 def _copying(
-    url: str | None, addresses: Sequence[str], last_stage: str
+    url: str | None, cluster: ClusterEndpoints, last_stage: str
 ) -> Iterator[tuple[SqlClient, OnBytes]]:
     """Yield a client of the database, and a callback that draws the progress bar."""
     from comitia.clients.sql.client import PIECE_BYTES, SqlClient
 
-    if url is not None and addresses:
+    if url is not None and cluster.addresses:
         raise click.UsageError("give either --url or the cluster's addresses")
-    client = SqlClient(sql_target(url or SCHEME + ",".join(addresses), _COPYING))
+    client = SqlClient(
+        sql_target(url or SCHEME + ",".join(cluster.addresses), _COPYING, cluster.nodes)
+    )
 
     def on_progress(done: int, total: int) -> None:
         stage = f"; {last_stage}" if total - done <= PIECE_BYTES else ""

@@ -7,27 +7,28 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import ClassVar, Final, NamedTuple
 
+from comitia.ops.cluster_status import service_addresses
 from comitia.ops.migrate.report import MigrationReport, OnProgress
 
 FIRST_PORTS: Final = {"redis": 7001, "zookeeper": 7301, "etcd": 7401}
-"""The port of each front end on the first node of `comitia up`."""
+"""The port of each service on the first node of `comitia up`."""
 
 
 class ClusterEndpoints(NamedTuple):
     """How a migration connects to the Comitia cluster."""
 
     addresses: Sequence[str] = ()
-    """HOST:PORT of the front end that the migration needs; by default those of `comitia up`."""
+    """HOST:PORT of the service that the migration needs; by default those of `comitia up`."""
     certificates: Path | None = None
-    """A directory whose client certificate identifies the migration to the etcd front end."""
+    """A directory whose client certificate identifies the migration to the etcd service."""
+    nodes: tuple[str, ...] = ()
+    """The HTTP addresses of nodes, which are asked for the service's addresses instead."""
 
-    def of(self, frontend: str) -> Sequence[str]:
-        """Return the addresses at which to reach the cluster's front end `frontend`.
-
-        These are the addresses that the user gave, or else the defaults of a local cluster of three
-        nodes.
-        """
-        return self.addresses or [f"127.0.0.1:{FIRST_PORTS[frontend] + n}" for n in range(3)]
+    def of(self, service: str) -> Sequence[str]:
+        """Return the addresses at which to reach `service`.  Raises ClusterUnreachable."""
+        if self.nodes:
+            return service_addresses(self.nodes, service)
+        return self.addresses or [f"127.0.0.1:{FIRST_PORTS[service] + n}" for n in range(3)]
 
 
 class MigrationSource(ABC):

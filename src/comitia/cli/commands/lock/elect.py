@@ -28,7 +28,13 @@ def command() -> None:
 )
 @wrapper_options
 def run_(
-    name: str, value: str, command: tuple[str, ...], wait: float | None, ttl: float, url: str
+    name: str,
+    value: str,
+    command: tuple[str, ...],
+    wait: float | None,
+    ttl: float,
+    nodes: tuple[str, ...],
+    url: str,
 ) -> None:
     """Wait to be elected leader of NAME, then run COMMAND.
 
@@ -39,4 +45,4 @@ def run_(
     leadership was lost.
     """
     value = value or f"{socket.gethostname()} {os.getpid()}"
-    run(url, ttl, command, lambda held, end: held.lead(name, value, wait=wait, on_lost=end))
+    run(nodes, url, ttl, command, lambda held, end: held.lead(name, value, wait=wait, on_lost=end))

@@ -13,7 +13,10 @@ from comitia.cli.support.lock_options import (
     url_option,
     wrapper_options,
 )
-from comitia.cli.support.node_options import output_option
+from comitia.cli.support.node_options import (
+    node_credential_options,
+    output_option,
+)
 
 
 @click.group(epilog="Example: comitia lock run backup -- pg_dump -f /backup/db shop")
@@ -28,7 +31,14 @@ def command() -> None:
 )
 @click.argument("name")
 @wrapper_options
-def run_(name: str, command: tuple[str, ...], wait: float | None, ttl: float, url: str) -> None:
+def run_(
+    name: str,
+    command: tuple[str, ...],
+    wait: float | None,
+    ttl: float,
+    nodes: tuple[str, ...],
+    url: str,
+) -> None:
     """Run COMMAND while holding the lock NAME.
 
     COMMAND finds its fencing token in COMITIA_FENCING_TOKEN.  Every system that it writes to should
@@ -37,20 +47,21 @@ def run_(name: str, command: tuple[str, ...], wait: float | None, ttl: float, ur
     The exit code is that of COMMAND; 69 if it was not run, 75 if it was terminated because the lock
     was lost.
     """
-    run(url, ttl, command, lambda held, end: held.lock(name, wait=wait, on_lost=end))
+    run(nodes, url, ttl, command, lambda held, end: held.lock(name, wait=wait, on_lost=end))
 
 
 @command.command(epilog="Example: comitia lock status -o json")
+@node_credential_options
 @url_option
 @output_option
-def status(url: str, output: str) -> None:
+def status(nodes: tuple[str, ...], url: str, output: str) -> None:
     """Show who holds each lock, and how many programs wait.
 
     The list includes elections, semaphores, barriers and groups.
     """
     from comitia.coordination.errors import CoordinationError
 
-    with session(url) as opened:
+    with session(nodes, url) as opened:
         try:
             places = opened.places()
         except CoordinationError as error:

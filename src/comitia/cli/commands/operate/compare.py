@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from comitia.cli.support.migration_options import migrate, source_options
+from comitia.cli.support.migration_options import cluster_endpoints, migrate, source_options
 from comitia.cli.support.node_options import credential_options, output_option
 
 
@@ -15,7 +15,7 @@ from comitia.cli.support.node_options import credential_options, output_option
 @source_options
 @credential_options
 @output_option
-def command(**options: Any) -> None:
+def command(nodes: tuple[str, ...], endpoints: tuple[str, ...], **options: Any) -> None:
     """Compare a cluster with the source of an import.
 
     The command lists the entries that the cluster lacks, those that differ in data or metadata,
@@ -30,4 +30,4 @@ def command(**options: Any) -> None:
 
     The exit code is 0 only if all of SOURCE was read and nothing differs.
     """
-    migrate(copying=False, **options)
+    migrate(cluster=cluster_endpoints(nodes, endpoints), copying=False, **options)

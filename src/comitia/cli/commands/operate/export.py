@@ -12,7 +12,12 @@ from comitia.cli.support.migration_options import (
     read_digests,
     showing,
 )
-from comitia.cli.support.node_options import address, credential_options, output_option
+from comitia.cli.support.node_options import (
+    client_node_option,
+    credential_options,
+    endpoint_option,
+    output_option,
+)
 from comitia.cli.support.sql_options import export_database, url_option
 from comitia.ops.migrate.report import MigrationReport
 from comitia.ops.migrate.zookeeper.urls import SCHEME
@@ -20,15 +25,8 @@ from comitia.ops.migrate.zookeeper.urls import SCHEME
 
 @click.command(epilog="Example: comitia export zookeeper://10.0.0.9:2181")
 @click.argument("destination")
-@click.option(
-    "--source",
-    "sources",
-    multiple=True,
-    type=address,
-    metavar="HOST:PORT",
-    help="The cluster's ZooKeeper, etcd or SQL address; may be repeated.  [default: those of "
-    "`comitia up`]",
-)
+@client_node_option
+@endpoint_option(formerly="--source")
 @url_option
 @click.option("--replace", is_flag=True, help="Overwrite existing nodes, or an existing file.")
 @digest_option
@@ -43,7 +41,8 @@ from comitia.ops.migrate.zookeeper.urls import SCHEME
 @output_option
 def command(
     destination: str,
-    sources: tuple[str, ...],
+    nodes: tuple[str, ...],
+    endpoints: tuple[str, ...],
     url: str | None,
     replace: bool,
     digest_file: Path | None,
@@ -59,12 +58,12 @@ def command(
     The exit code is 1 if something was not copied, or if a repeated export finds nodes that only
     the destination has.
     """
+    cluster = cluster_endpoints(nodes, endpoints)
     if url is not None or Path(destination).suffix.lower() in (".sqlite", ".sqlite3"):
-        export_database(Path(destination), url, sources, replace, output)
+        export_database(Path(destination), url, cluster, replace, output)
         return
     from comitia.ops.migrate.export import export_snapshot, export_tree
 
-    cluster = cluster_endpoints(sources)
     if destination.startswith(SCHEME):
         digests, report = read_digests(digest_file), MigrationReport("nodes", replacing=replace)
         with showing(report, output) as on_progress:

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from comitia.cli.support.migration_options import migrate, source_options
+from comitia.cli.support.migration_options import cluster_endpoints, migrate, source_options
 from comitia.cli.support.node_options import credential_options, output_option
 from comitia.cli.support.sql_options import import_database, url_option
 from comitia.ops.migrate.sqlite import STANDARD_INPUT, is_sqlite_file
@@ -28,7 +28,9 @@ from comitia.ops.migrate.sqlite_dump import is_dump
 )
 @credential_options
 @output_option
-def command(url: str | None, **options: Any) -> None:
+def command(
+    nodes: tuple[str, ...], endpoints: tuple[str, ...], url: str | None, **options: Any
+) -> None:
     """Copy Redis, ZooKeeper, etcd or SQLite data into a cluster.
 
     \b
@@ -45,10 +47,10 @@ def command(url: str | None, **options: Any) -> None:
     The exit code is 1 if the cluster does not have all data of SOURCE in the end, or if a repeated
     import finds entries that SOURCE lacks.
     """
-    source = Path(options["source"])
+    source, cluster = Path(options["source"]), cluster_endpoints(nodes, endpoints)
     if source == STANDARD_INPUT or is_sqlite_file(source) or is_dump(source):
-        import_database(source, url, options["targets"], options["replace"], options["output"])
+        import_database(source, url, cluster, options["replace"], options["output"])
     elif url is not None:
         raise click.UsageError(f"--url is for SQL, and {source} is no SQLite file or dump")
     else:
-        migrate(copying=True, **options)
+        migrate(cluster=cluster, copying=True, **options)

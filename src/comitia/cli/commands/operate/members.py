@@ -8,11 +8,12 @@ import click
 
 from comitia.cli.support.confirm import confirm, yes_option
 from comitia.cli.support.node_options import address, node_id, node_option, output_option
+from comitia.cli.support.renamed_option import RenamedOption
 from comitia.ops import membership
 from comitia.ops.member_replacement import plan_replacement
 
 
-@click.group(epilog="Example: comitia members add n4 --address 10.0.0.4:7101 --learner")
+@click.group(epilog="Example: comitia members add n4 --peer 10.0.0.4:7101 --learner")
 def command() -> None:
     """List, add, promote, replace and remove members."""
 
@@ -33,10 +34,13 @@ def list_(nodes: tuple[str, ...], output: str) -> None:
         click.echo(f"{row['node']:5} {row['role']:8} {row['address']}")
 
 
-@command.command(epilog="Example: comitia members add n4 --address 10.0.0.4:7101")
+@command.command(epilog="Example: comitia members add n4 --peer 10.0.0.4:7101")
 @click.argument("node")
 @click.option(
-    "--address",
+    "--peer",
+    "address",
+    cls=RenamedOption,
+    formerly="--address",
     type=address,
     metavar="HOST:PORT",
     help="The node's peer address, if the cluster does not know it yet.",
@@ -81,7 +85,10 @@ def promote(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
     help="The successor, if you have started it under a new ID.",
 )
 @click.option(
-    "--address",
+    "--http",
+    "address",
+    cls=RenamedOption,
+    formerly="--address",
     type=address,
     metavar="HOST:PORT",
     help="The successor's HTTP address, if it does not run where NODE was.",

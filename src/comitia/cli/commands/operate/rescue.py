@@ -10,6 +10,7 @@ from comitia.cli.support.backup_report import print_next_steps, print_plan, with
 from comitia.cli.support.confirm import confirm, yes_option
 from comitia.cli.support.logs import log_errors_only
 from comitia.cli.support.object_loader import protocol_named
+from comitia.cli.support.renamed_option import RenamedOption
 
 
 @click.command(epilog="Example: comitia rescue /var/lib/comitia --data /srv/new")
@@ -31,7 +32,13 @@ from comitia.cli.support.object_loader import protocol_named
     type=click.IntRange(1, 49),
     help="The number of nodes of the new cluster.  [default: as in the old one]",
 )
-@click.option("--cluster", help="The new cluster's name, to which a random suffix is added.")
+@click.option(
+    "--cluster-name",
+    "cluster",
+    cls=RenamedOption,
+    formerly="--cluster",
+    help="The new cluster's name, to which a random suffix is added.",
+)
 @without_option
 @yes_option
 def command(

@@ -17,6 +17,7 @@ from comitia.cli.support.confirm import confirm, yes_option
 from comitia.cli.support.logs import log_errors_only
 from comitia.cli.support.node_options import output_option
 from comitia.cli.support.object_loader import protocol_named
+from comitia.cli.support.renamed_option import RenamedOption
 from comitia.cli.support.store_options import STORES, check_store
 
 
@@ -34,7 +35,13 @@ from comitia.cli.support.store_options import STORES, check_store
     type=click.IntRange(1, 49),
     help="The number of nodes of the new cluster.  [default: as in the old one]",
 )
-@click.option("--cluster", help="The new cluster's name, to which a random suffix is added.")
+@click.option(
+    "--cluster-name",
+    "cluster",
+    cls=RenamedOption,
+    formerly="--cluster",
+    help="The new cluster's name, to which a random suffix is added.",
+)
 @click.option(
     "--protocol",
     help="The new cluster's protocol; it must keep a log.  [default: that of the backup]",

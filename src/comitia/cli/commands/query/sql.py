@@ -7,7 +7,12 @@ import sys
 
 import click
 
-from comitia.cli.support.node_options import credential_options, output_option
+from comitia.cli.support.node_options import (
+    check_named_once,
+    client_node_option,
+    credential_options,
+    output_option,
+)
 from comitia.cli.support.sql_options import URL_HELP, sql_target
 from comitia.wire.hrana import Options
 
@@ -17,10 +22,13 @@ DEFAULTS = Options(idle_timeout=60.0, time_limit=3600.0)
 
 @click.command(epilog='Example: comitia sql "SELECT count(*) FROM notes"')
 @click.argument("statements", nargs=-1, metavar="[STATEMENT]...")
+@client_node_option
 @click.option("--url", metavar="URL", envvar="COMITIA_SQL_URL", help=URL_HELP)
 @credential_options
 @output_option
-def command(statements: tuple[str, ...], url: str | None, output: str) -> None:
+def command(
+    statements: tuple[str, ...], nodes: tuple[str, ...], url: str | None, output: str
+) -> None:
     """Run SQL statements, or open a shell.
 
     Without a STATEMENT, this reads standard input: on a terminal as a shell with history and
@@ -34,7 +42,8 @@ def command(statements: tuple[str, ...], url: str | None, output: str) -> None:
     import comitia.sqlite
     from comitia.cli.support.sql_shell import Shell
 
-    target = sql_target(url, DEFAULTS)
+    check_named_once("url")
+    target = sql_target(url, DEFAULTS, nodes)
     try:
         connection = comitia.sqlite.Connection(target, isolation_level=None)
         with contextlib.closing(connection), contextlib.ExitStack() as stack:

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from comitia.cli.support.logs import logs_to_stderr
+from comitia.cli.support.renamed_option import RenamedOption
 from comitia.node.config import (
     TIMEOUT_MS,
     Config,
@@ -36,7 +37,10 @@ from comitia.system.event_loop import run
     "--client", default="c1", show_default=True, help="The client whose key this gateway uses."
 )
 @click.option(
-    "--cluster",
+    "--cluster-name",
+    "cluster",
+    cls=RenamedOption,
+    formerly="--cluster",
     default="comitia",
     show_default=True,
     envvar="COMITIA_CLUSTER",

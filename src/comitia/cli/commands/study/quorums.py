@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 import click
 
 from comitia.cli.support.quorum_report import as_json, format_number, print_report, print_table
+from comitia.cli.support.renamed_option import RenamedOption
 from comitia.quorums import ExpressionError, ReadWrite, parse
 from comitia.quorums.byzantine import check_dissemination, check_masking
 from comitia.quorums.case_analysis import TooComplex
@@ -85,7 +86,8 @@ def _options(command: Any) -> Any:
                      help="How long a member takes to answer. Default: 1."),
         click.option("--capacity", "capacities", multiple=True, metavar="NAME=READ[:WRITE]",
                      help="Operations that a member can serve in a unit of time. Default: 1."),
-        click.option("-r", "--reads", "fractions", multiple=True, metavar="FRACTION[=WEIGHT]",
+        click.option("-r", "--read-fraction", "fractions", cls=RenamedOption, formerly="--reads",
+                     multiple=True, metavar="FRACTION[=WEIGHT]",
                      help="Fraction of reads; repeat for a distribution. Default 1/2."),
     ):  # fmt: skip
         command = option(command)
@@ -98,7 +100,7 @@ def _workload(
     capacities: Sequence[str],
     latencies: Sequence[str],
 ) -> Workload:
-    """Build the workload from the options `--reads`, `--capacity` and `--latency`."""
+    """Build the workload from the options `--read-fraction`, `--capacity` and `--latency`."""
     weights: dict[Fraction, Fraction] = {}
     for text in fractions or ("1/2",):
         part, _, weight = text.partition("=")

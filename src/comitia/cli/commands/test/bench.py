@@ -11,7 +11,16 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from comitia.cli.support.node_options import address, credential_options, output_option
+from comitia.cli.support.node_options import (
+    address,
+    check_named_once,
+    client_node_option,
+    credential_options,
+    endpoint_option,
+    output_option,
+)
+from comitia.cli.support.renamed_option import RenamedOption
+from comitia.ops.cluster_status import service_addresses
 from comitia.system.event_loop import run
 
 if TYPE_CHECKING:
@@ -20,16 +29,8 @@ if TYPE_CHECKING:
 
 
 @click.command(epilog="Example: comitia bench --against 127.0.0.1:6379")
-@click.option(
-    "--target",
-    "targets",
-    multiple=True,
-    default=["127.0.0.1:7001"],
-    show_default=True,
-    type=address,
-    metavar="HOST:PORT",
-    help="A Redis port of the cluster.  Repeatable: --record uses all, otherwise the first.",
-)
+@client_node_option
+@endpoint_option(formerly="--target", default=["127.0.0.1:7001"], show_default=True)
 @click.option(
     "--against", multiple=True, type=address, metavar="HOST:PORT", help="Another server to compare."
 )
@@ -55,7 +56,10 @@ if TYPE_CHECKING:
     help="How long each load lasts.",
 )
 @click.option(
-    "--keys",
+    "--key-count",
+    "keys",
+    cls=RenamedOption,
+    formerly="--keys",
     default=100_000,
     show_default=True,
     type=click.IntRange(1),
@@ -111,7 +115,8 @@ if TYPE_CHECKING:
 @click.pass_context
 def command(
     context: click.Context,
-    targets: tuple[str, ...],
+    nodes: tuple[str, ...],
+    endpoints: tuple[str, ...],
     against: tuple[str, ...],
     clients: int,
     pipeline: int,
@@ -129,7 +134,8 @@ def command(
     """Measure the speed of a cluster, or compare protocols.
 
     Latency is the time from sending a batch of commands to its last reply.  Keys named
-    key:000000000000 and so on are overwritten.
+    key:000000000000 and so on are overwritten.  The load goes to the Redis port of the first node;
+    --record uses all nodes.
 
     With --protocol, the command starts nodes for the test and removes them afterwards.  Clients are
     at the leader or, in a protocol without one, at every member. docs/benchmarks.md says how to
@@ -146,6 +152,8 @@ def command(
         )
         _compare(wanted, settings, plot, output)
         return
+    check_named_once("endpoints")
+    targets = service_addresses(nodes, "redis") if nodes else endpoints
     ours = [Address.parse(target) for target in targets]
     if record is not None:
         _record(ours, clients, seconds, keys, record)
@@ -203,7 +211,7 @@ def _compare(wanted: str, settings: ComparisonSettings, plot: Path | None, outpu
 def check_together(context: click.Context, protocols: bool) -> None:
     """Raise UsageError for an option that needs --protocol, or that conflicts with it."""
     of_servers, of_protocols = (
-        ("targets", "against", "record", "clients", "pipeline"),
+        ("nodes", "endpoints", "against", "record", "clients", "pipeline"),
         ("kills", "options", "plot", "data"),
     )
     apart: tuple[str, ...] = of_servers if protocols else of_protocols
@@ -225,7 +233,7 @@ def _needing_a_cluster(targets: Sequence[object]) -> Iterator[None]:
         reason = str(error) or "no answer in time"
         raise click.ClickException(
             f"the benchmark needs a Redis port at {', '.join(map(str, targets))}: {reason}; "
-            "name another with --target, or start a cluster with: comitia up"
+            "name another with --node, or start a cluster with: comitia up"
         ) from error
 
 

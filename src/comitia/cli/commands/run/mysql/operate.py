@@ -27,7 +27,7 @@ def _controllers(nodes: tuple[str, ...]) -> Controllers:
     return Controllers(nodes)
 
 
-@click.command(epilog="Example: comitia mysql check --server db1 --server db2 --user ha")
+@click.command(epilog="Example: comitia mysql check --server db1 --server db2 --server-user ha")
 @server_options
 @click.option("--never-promote", multiple=True, metavar="SERVER", help="It has or gets that role.")
 @click.option("--delayed", multiple=True, metavar="SERVER", help="It has or gets that role.")

@@ -17,7 +17,8 @@ from comitia.cli.support.mysql_options import (
     require_driver,
     server_options,
 )
-from comitia.cli.support.node_options import address, tls_option
+from comitia.cli.support.node_options import address, parse_nodes, tls_option
+from comitia.cli.support.renamed_option import RenamedOption
 from comitia.node.config import OFF, Config, ConfigError, load, pairs, password_in
 from comitia.node.listener_security_check import Unprotected, check_protected
 from comitia.system.event_loop import run
@@ -35,8 +36,8 @@ def _group_name(text: str) -> str:
 
 
 @click.command(
-    epilog="Example: comitia mysql watch shop --server db1 --server db2 --server db3 --user ha "
-    "--password-file pw --proxy 127.0.0.1:3306"
+    epilog="Example: comitia mysql watch shop --server db1 --server db2 --server db3 "
+    "--server-user ha --server-password-file pw --proxy 127.0.0.1:3306"
 )
 @click.argument("name", type=_group_name)
 @server_options
@@ -78,7 +79,14 @@ def _group_name(text: str) -> str:
 )
 @click.option("--hook", metavar="PROGRAM", default="", help="Restarts and rebuilds servers.")
 @click.option("--dry-run", is_flag=True, help="Only say what would be done.")
-@click.option("--node", type=int, help="This controller's ID, from 1.")
+@click.option(
+    "--id",
+    "node",
+    cls=RenamedOption,
+    formerly="--node",
+    type=int,
+    help="This controller's ID, from 1.",
+)
 @click.option("--members", metavar="1=HOST:PORT,...", help="All controllers' peer addresses.")
 @click.option("--data", help="This controller's data directory.")
 @click.option("--peer", metavar="HOST:PORT", help="Where it listens, if not as in --members.")
@@ -156,18 +164,18 @@ def _member_config(name: str, flags: dict[str, Any]) -> Config:
     return config
 
 
-def _controllers(text: str) -> list[str]:
-    return [address(each if ":" in each else f"{each}:7201") for each in text.split(",")]
-
-
-@click.command(epilog="Example: comitia mysql proxy shop --controllers a,b,c")
+@click.command(epilog="Example: comitia mysql proxy shop --node a,b,c")
 @click.argument("name", type=_group_name)
 @click.option(
-    "--controllers",
+    "--node",
+    "controllers",
+    cls=RenamedOption,
+    formerly="--controllers",
     required=True,
-    type=_controllers,
+    multiple=True,
+    callback=parse_nodes,
     metavar="HOST[:PORT],...",
-    help="The controllers' HTTP addresses.",
+    help="The HTTP addresses of all controllers.  May be repeated.",
 )
 @click.option(
     "--listen",
@@ -178,14 +186,14 @@ def _controllers(text: str) -> list[str]:
     help="Where applications connect.",
 )
 @tls_option
-def proxy(name: str, controllers: list[str], listen: str) -> None:
+def proxy(name: str, controllers: tuple[str, ...], listen: str) -> None:
     """Connect applications to the primary, from their own host."""
     from comitia.failover.proxy_process import run_proxy
     from comitia.node.listen_addresses import PortTaken, listening_socket
 
     logs_to_stderr(Config())
     try:
-        run(run_proxy(name, controllers, listening_socket("listen", listen)))
+        run(run_proxy(name, list(controllers), listening_socket("listen", listen)))
     except PortTaken as error:
         raise click.ClickException(str(error)) from error
 
