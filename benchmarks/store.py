@@ -27,10 +27,10 @@ from harness import CLIENTS, argument_parser, cpu_seconds, loopback, print_memor
 
 from comitia.bench.drivers.redis import RedisDriver
 from comitia.bench.load import LoadResult, run_load
-from comitia.machines.redis.keyspace import memory_of
 from comitia.machines.redis.store_layout import PREFIX, address_of
 from comitia.machines.redis.stored_keyspace import Counters
 from comitia.machines.redis.stored_machine import CHECKPOINT_ROWS, CheckpointRecord
+from comitia.machines.redis.types.value_base import memory_of
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.store import Store
 from comitia.node.storage import snapshots

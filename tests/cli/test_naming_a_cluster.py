@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner, Result
+from timeouts import wait
 
 from comitia.cli import main
 from comitia.cli.support import lock_options
@@ -59,7 +60,7 @@ def test_the_same_flags_reach_every_service_of_a_protected_cluster(tmp_path: Pat
     node = f"--tls certs/n1 --password-file password --node {down},{cluster.http(1)}"
     cluster.start_all()
     try:
-        until(lambda: comitia(f"sql 'SELECT 1' {node}").exit_code == 0)
+        wait(lambda: comitia(f"sql 'SELECT 1' {node}").exit_code == 0, "the node serves")
         for line, expected in COMMANDS:
             result = comitia(line.format(node=node), COMITIA_URL=f"comitia://127.0.0.1:{down}")
             assert result.exit_code == 0, (line, result.output)

@@ -1415,7 +1415,7 @@ NAMES: dict[str, str] = {
     "machines.redis.key_listeners.News": "machines.redis.key_listeners.BatchEvents",
     "machines.redis.key_listeners.Place": "machines.redis.key_listeners.DatabaseKey",
     "machines.redis.key_listeners.Published": "machines.redis.key_listeners.Publication",
-    "machines.redis.keyspace.weight": "machines.redis.keyspace.memory_of",
+    "machines.redis.keyspace.weight": "machines.redis.types.value_base.memory_of",
     "machines.redis.keyspace_events.Notices": "machines.redis.keyspace_events.KeyspaceNotifier",
     "machines.redis.large_values.counting": "machines.redis.large_values.count_command",
     "machines.redis.lazy_free.Parted": "machines.redis.lazy_free.LazilyFreed",

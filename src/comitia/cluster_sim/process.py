@@ -209,7 +209,7 @@ class Process(asyncio.AbstractEventLoop):
         self, executor: object, func: Callable[..., Any], *args: Any
     ) -> asyncio.Future[Any]:
         done = self.create_future()
-        job = SimulatedThread(self).submit(lambda: func(*args))
+        job = SimulatedThread(self, self.machine.rng).submit(lambda: func(*args))
 
         def finish() -> None:
             if done.done():

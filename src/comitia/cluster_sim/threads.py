@@ -6,17 +6,25 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from math import inf
-from typing import TYPE_CHECKING, Any, TypeVar
+from random import Random
+from typing import Any, Protocol, TypeVar
 
 from comitia.system.io_thread import IOJob
-
-if TYPE_CHECKING:
-    from comitia.cluster_sim.process import Process
 
 T = TypeVar("T")
 
 START_S = (10e-6, 100e-6)
 """The range of the time that a thread takes to begin a job."""
+
+
+class ProcessClock(Protocol):
+    """The time and the timers of the process to which a thread belongs."""
+
+    now: float
+
+    def flush(self) -> None: ...
+
+    def call_later(self, delay: float, callback: Callable[[], object]) -> asyncio.TimerHandle: ...
 
 
 class SimulatedJob(IOJob[T]):
@@ -45,8 +53,8 @@ class SimulatedJob(IOJob[T]):
 class SimulatedThread:
     """Runs jobs one after another, between the turns of its process or while the process waits."""
 
-    def __init__(self, process: Process) -> None:
-        self._process = process
+    def __init__(self, process: ProcessClock, rng: Random) -> None:
+        self._process, self._rng = process, rng
         self._jobs: deque[SimulatedJob[Any]] = deque()
         self._next_s = inf  # when the first job begins or, if it has begun, ends
         self._timer: asyncio.TimerHandle | None = None
@@ -74,8 +82,7 @@ class SimulatedThread:
         self._set_timer()
 
     def _plan_start(self) -> None:
-        process = self._process
-        self._next_s = process.now + process.machine.rng.uniform(*START_S) if self._jobs else inf
+        self._next_s = self._process.now + self._rng.uniform(*START_S) if self._jobs else inf
 
     def _step(self) -> None:
         """Begin the first job, or end it."""

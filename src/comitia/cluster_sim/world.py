@@ -301,7 +301,7 @@ class World:
     def submit(self, thread: IOThread, work: Callable[[], T]) -> IOJob[T]:
         threads = self.running.threads
         if thread not in threads:
-            threads[thread] = SimulatedThread(self.running)
+            threads[thread] = SimulatedThread(self.running, self.running.machine.rng)
         return threads[thread].submit(work)
 
     def at_exit(self, release: Callable[[], None]) -> None:

@@ -10,7 +10,7 @@ key as missing that it could not read.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from comitia.machines.file_owner import FileError, Loading
 
@@ -18,6 +18,18 @@ Changes = Mapping[bytes, bytes | None]
 """New values by key; None deletes the key."""
 END: Final = b"\xff" * 8
 """Comes after every key of a store."""
+DIRECTORY: Final = "store"
+"""The name of the store's files, in a data directory and in a backup."""
+
+StoreName = Literal["memory", "disk"]
+
+
+@runtime_checkable
+class StoreConvertible(Protocol):
+    """Optional interface for a state machine whose data a restore can move to or from the disk."""
+
+    def export_for(self, store: StoreName) -> None:
+        """Make the following snapshots start a cluster on `store`; apply nothing afterwards."""
 
 
 class StoreFailed(FileError, OSError):

@@ -12,15 +12,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from comitia.frontends.redis.local_replica_access import databases_of
 from comitia.frontends.registry import frontends_of, secondary_frontends
 from comitia.kernel import Protocol
 from comitia.kernel.admission import SourceCluster
 from comitia.machines.exactly_once import RESTORED
 from comitia.machines.multiplexer import Multiplexer
-from comitia.machines.redis.store_choice import StoreName
-from comitia.machines.redis.stored_machine import StoredRedis
 from comitia.machines.state_machine import Restorable
+from comitia.machines.store import DIRECTORY as STORE_FILES
+from comitia.machines.store import StoreConvertible, StoreName
 from comitia.node.storage.backup_file import Backup, BackupError
 from comitia.ops.backup import BackupSummary, loaded_backup, stalled_in, verify_backup
 from comitia.ops.bootstrap import Bootstrap, BootstrapError
@@ -89,13 +88,12 @@ def verify_restorable(
             f"{protocol.name} serves only Redis clients, and would lose the backup's other keys "
             f"({keys}): choose another protocol; nothing was made"
         )
-    on_disk = StoredRedis.directory_name
-    if on_disk in summary.files and store != "memory" and not secondary_frontends(protocol):
+    if STORE_FILES in summary.files and store != "memory" and not secondary_frontends(protocol):
         raise RestoreFailed(
             f"{protocol.name} keeps its keys only in memory, and those of the backup were on disk: "
             "add --store memory if they fit; nothing was made"
         )
-    if summary.files.keys() - {on_disk} and not secondary_frontends(protocol):
+    if summary.files.keys() - {STORE_FILES} and not secondary_frontends(protocol):
         raise RestoreFailed(
             f"{protocol.name} keeps all data in memory, and would lose the backup's files "
             f"({', '.join(summary.files)}): choose another protocol; nothing was made"
@@ -159,7 +157,9 @@ def bootstrap_from(
     if isinstance(machine, Restorable):
         machine.resume()
     if cluster.store is not None:
-        databases_of(service).export_for(cluster.store)
+        primary = machine.primary if isinstance(machine, Multiplexer) else machine
+        assert isinstance(primary, StoreConvertible), primary
+        primary.export_for(cluster.store)
 
     def state() -> Iterator[bytes]:
         return filter(None, service.snapshot())

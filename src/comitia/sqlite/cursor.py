@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias
 
 from comitia.clients.sql.statements import classify
 from comitia.sqlite.result import BufferedResult
-from comitia.sqlite.row import Row
+from comitia.sqlite.row import Description, Row
 from comitia.sqlite.values import Converter, Parameters, bind, column_name, convert, converter_for
 from comitia.wire.hrana import Value
 from comitia.wire.sql_text import statements
@@ -17,7 +17,7 @@ from comitia.wire.sql_text import statements
 if TYPE_CHECKING:
     from comitia.sqlite.connection import Connection
 
-Description: TypeAlias = tuple[tuple[str, None, None, None, None, None, None], ...]
+
 RowFactory: TypeAlias = Callable[[Any, tuple[Any, ...]], Any]
 
 BATCH_BYTES: Final = 256 << 10

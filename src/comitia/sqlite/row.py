@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol, TypeAlias
 
-if TYPE_CHECKING:
-    from comitia.sqlite.cursor import Cursor
+Description: TypeAlias = tuple[tuple[str, None, None, None, None, None, None], ...]
+
+
+class DescribedResult(Protocol):
+    """What a row needs of its cursor."""
+
+    @property
+    def description(self) -> Description | None: ...
 
 
 class Row(Sequence[Any]):
@@ -14,7 +20,7 @@ class Row(Sequence[Any]):
 
     __slots__ = ("_description", "_values")
 
-    def __init__(self, cursor: Cursor, values: tuple[Any, ...], /) -> None:
+    def __init__(self, cursor: DescribedResult, values: tuple[Any, ...], /) -> None:
         self._description, self._values = cursor.description or (), values
 
     def keys(self) -> list[str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from contextlib import closing, suppress
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final
@@ -14,21 +13,15 @@ from comitia.engine.pages import view
 from comitia.engine.pages.files import Files
 from comitia.engine.pages.page_set import FilePages
 from comitia.engine.pages.vfs import CHANGE_COUNTER
-from comitia.engine.sql.errors import failure
+from comitia.engine.sql.file_checks import IN_INTERNAL, drop_internal_tables, first_damage, unusable
 from comitia.engine.sql.tables import Table, all_rows, stored_tables
-from comitia.wire.hrana import INTERNAL_PREFIX, HranaError
-from comitia.wire.sql_text import quote
+from comitia.wire.hrana import INTERNAL_PREFIX
 
 if TYPE_CHECKING:
     from comitia.engine.sql.database import SqlDatabase
 
 _MAGIC: Final = b"SQLite format 3\0"
 _FORMAT_VERSIONS, _PAGE_COUNT, _COUNT_VALID_FOR = 18, 28, 92  # offsets in SQLite's header
-_OURS: Final = "IN ('_comitia', '_comitia_pieces')"
-_MOST_STUBS: Final = 1000
-_MISSING: Final = re.compile(
-    r"no such collation sequence: (?P<collation>.+)|unknown function: (?P<function>.{1,60})\(\)"
-)
 
 
 class PlainFile:
@@ -155,55 +148,13 @@ def export(database: SqlDatabase) -> Export:
         return Export(view.of_file(source, plain.finish(commit_count=1)))
 
 
-def drop_internal_tables(db: apsw.Connection) -> None:
-    """Drop the tables that a file has while the log carries its statements."""
-    names = all_rows(db, f"SELECT name FROM sqlite_schema WHERE type = 'table' AND name {_OURS}")
-    for (name,) in names:
-        db.execute(f"DROP TABLE {quote(name)}")
-
-
-def first_damage(source: apsw.Connection) -> str | None:
-    """Return the first damage that SQLite finds.  Raises apsw.Error if it cannot look."""
-    if (verdict := _verdict(source, "integrity_check(1)")) is not None:
-        return None if verdict == "ok" else verdict
-    # Some tables need the program's functions or collations.  The others get the full check.
-    for name in stored_tables(source):
-        if (verdict := _verdict(source, f"integrity_check({quote(name)})")) not in ("ok", None):
-            return verdict
-    # With stubs for those, SQLite can check all pages, though not the values on them.
-    for _ in range(_MOST_STUBS):
-        try:
-            verdict = str(source.execute("PRAGMA quick_check(1)").get)
-            return verdict if verdict.startswith(("***", "wrong #")) else None
-        except apsw.SQLError as error:
-            if (missing := _MISSING.fullmatch(str(error))) is None:
-                raise
-        if missing["collation"]:
-            source.create_collation(missing["collation"], lambda first, second: 0)
-        else:
-            source.create_scalar_function(missing["function"], lambda *args: 0, deterministic=True)
-    return f"it needs more than {_MOST_STUBS} functions and collations"
-
-
-def _verdict(source: apsw.Connection, check: str) -> str | None:
-    """Return the first line of the PRAGMA `check`, or None if that needs the program's code."""
-    try:
-        return str(source.execute(f"PRAGMA {check}").fetchall()[0][0])
-    except apsw.SQLError as error:
-        if _MISSING.fullmatch(str(error)) is None:
-            raise
-        return None
-
-
-def unusable(reason: str) -> HranaError:
-    """Return the error of a refused import."""
-    return failure("SQLITE_NOTADB", f"the file cannot be imported: {reason}")
-
-
 def digest_rows(db: apsw.Connection) -> str:
     """Return a digest of the schema and the rows, which `db` must read from one snapshot."""
     digest = blake2b(digest_size=16)
-    schema = f"SELECT type, name, sql FROM main.sqlite_schema WHERE NOT tbl_name {_OURS} ORDER BY 2"
+    schema = (
+        "SELECT type, name, sql FROM main.sqlite_schema "
+        f"WHERE NOT tbl_name {IN_INTERNAL} ORDER BY 2"
+    )
     versions = db.pragma("user_version"), db.pragma("application_id")
     digest.update(encode((versions, db.execute(schema).fetchall())))
     for name, table in sorted(stored_tables(db).items()):

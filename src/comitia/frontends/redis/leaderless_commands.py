@@ -21,7 +21,7 @@ from comitia.machines.redis import DATA
 from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.commands import run
 from comitia.machines.redis.commands.scripts import NO_SCRIPT
-from comitia.machines.redis.databases import Databases
+from comitia.machines.redis.database_factory import new_databases
 from comitia.machines.redis.types.value_base import KINDS, Value
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.machines.state_machine import Command
@@ -56,7 +56,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 _cell = msgspec.msgpack.Decoder(Cell).decode
 _call = msgspec.msgpack.Decoder(TimedCommand).decode
-_database = Databases(LEVEL)[0]  # a scratch database, reused because creating one is slow
+_database = new_databases(LEVEL)[0]  # a scratch database, reused because creating one is slow
 
 _TOO_LARGE = Failure(
     f"ERR not executed: a key takes {MAX_STRING} bytes at most where each is a register, for it is "

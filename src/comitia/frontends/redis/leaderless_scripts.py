@@ -13,7 +13,7 @@ from comitia.machines.redis import DATA
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command
 from comitia.machines.redis.commands import run
-from comitia.machines.redis.databases import Databases
+from comitia.machines.redis.database_factory import new_databases
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.scripts.engine import LuaEngine
 from comitia.machines.redis.scripts.script_cache import name_of
@@ -59,7 +59,7 @@ class LocalScriptCache:
     """A cache of the Lua scripts that clients have sent to this member; it is not replicated."""
 
     def __init__(self) -> None:
-        self._db = Databases(LEVEL)[0]  # holds no keys
+        self._db = new_databases(LEVEL)[0]  # holds no keys
 
     def answer(self, args: Args) -> Reply:
         """Return the reply to a subcommand of SCRIPT."""

@@ -1,14 +1,12 @@
-"""A client of the SQL port.  Its first byte tells the driver's frames from HTTP."""
+"""A client of the SQL port, which speaks the driver's protocol or HTTP."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from collections.abc import Callable
+from typing import Protocol
 
-from comitia.frontends.sql.driver_session import DriverSession
 from comitia.service.connection import ClientConnection
-
-if TYPE_CHECKING:
-    from comitia.frontends.sql.listener import SqlListener
+from comitia.service.listener import Listener
 
 
 class Session(Protocol):
@@ -29,9 +27,14 @@ class Session(Protocol):
 class SqlConnection(ClientConnection):
     """Hands everything to the session of the protocol that the client speaks."""
 
-    def __init__(self, listener: SqlListener) -> None:
+    def __init__(
+        self,
+        listener: Listener[SqlConnection],
+        open_session: Callable[[SqlConnection, bytes], Session],
+    ) -> None:
+        """`open_session` gets the connection and the first bytes that it receives."""
         super().__init__(listener)
-        self.listener = listener
+        self._open_session = open_session
         self.user: str | None = None
         """The user as whom the driver has logged in."""
         self._session: Session | None = None
@@ -43,13 +46,8 @@ class SqlConnection(ClientConnection):
 
     def take(self, data: bytes) -> None:
         if self._session is None:
-            self._session = DriverSession(self) if data[0] == 0 else self._http_session()
+            self._session = self._open_session(self, data)
         self._session.take(data)
-
-    def _http_session(self) -> Session:
-        from comitia.frontends.sql.http import HttpSession
-
-        return HttpSession(self)
 
     def resume(self) -> bool:
         return self._session is not None and self._session.resume()

@@ -17,6 +17,7 @@ from comitia.wire.hrana import MAX_FRAME, PROTOCOL_ERROR, HranaError, Response
 
 if TYPE_CHECKING:
     from comitia.frontends.sql.connection import SqlConnection
+    from comitia.frontends.sql.listener import SqlListener
 
 MAX_HELLO: Final = 64 << 10
 
@@ -28,8 +29,8 @@ class DriverSession:
     runs.  It sets the connection's `busy` only when further requests have piled up.
     """
 
-    def __init__(self, connection: SqlConnection) -> None:
-        self._connection, self._listener = connection, connection.listener
+    def __init__(self, connection: SqlConnection, listener: SqlListener) -> None:
+        self._connection, self._listener = connection, listener
         self._stream: Stream | None = None
         self._input = bytearray()
         self._waiting: deque[tuple[hrana.Request, int]] = deque()  # each with its size

@@ -20,8 +20,8 @@ from comitia.wire import hrana, hrana_json
 from comitia.wire.hrana import BatchResult, Error, HranaError, StmtResult
 
 if TYPE_CHECKING:
-    from comitia.frontends.sql.listener import SqlListener
     from comitia.frontends.sql.stream import Stream
+    from comitia.frontends.sql.stream_source import StreamSource
 
 IDLE_S: Final = 30.0
 """A stream without a request for this long is closed, because its client may have gone."""
@@ -47,7 +47,7 @@ class _OpenStream:
 class HranaApi:
     """Serves Hrana at one member, and keeps the streams between their requests."""
 
-    def __init__(self, listener: SqlListener) -> None:
+    def __init__(self, listener: StreamSource) -> None:
         self._listener = listener
         self._streams: dict[str, _OpenStream] = {}
 

@@ -17,6 +17,7 @@ from comitia.wire.hrana import UNAVAILABLE, Error, HranaError
 
 if TYPE_CHECKING:
     from comitia.frontends.sql.connection import SqlConnection
+    from comitia.frontends.sql.listener import SqlListener
 
 MAX_BODY: Final = 16 << 20
 
@@ -42,9 +43,9 @@ _NOT_FOUND: Final = (
 class HttpSession(HttpResponder):
     """Answers the HTTP requests of one connection."""
 
-    def __init__(self, connection: SqlConnection) -> None:
+    def __init__(self, connection: SqlConnection, listener: SqlListener) -> None:
         super().__init__(connection, self._route, refusal, MAX_BODY)
-        self._client, self._listener = connection, connection.listener
+        self._client, self._listener = connection, listener
         if self._listener.http_state is None:
             self._listener.http_state = HranaApi(self._listener)
         self._hrana: HranaApi = self._listener.http_state

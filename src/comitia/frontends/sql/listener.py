@@ -11,6 +11,7 @@ import msgspec
 
 from comitia.engine.sql.commands import WRITE_BACK
 from comitia.engine.sql.machine import Sql
+from comitia.frontends.sql.connection import Session, SqlConnection
 from comitia.service.database_rights import DatabaseRight
 from comitia.service.engine_backend import report_resources
 from comitia.service.listener import Listener
@@ -20,7 +21,6 @@ from comitia.system.memory_limit import engine_share, memory_limit
 from comitia.system.operator_statistics import Excerpt, HeldLock, Summary
 
 if TYPE_CHECKING:
-    from comitia.frontends.sql.connection import SqlConnection
     from comitia.frontends.sql.conversion import Converter
     from comitia.frontends.sql.databases import Databases
     from comitia.frontends.sql.engine_session import Callback
@@ -32,7 +32,7 @@ WRITE_BACK_S = 2.0
 MAX_STREAMS: Final = 10_000
 
 
-class SqlListener(Listener["SqlConnection"]):
+class SqlListener(Listener[SqlConnection]):
     """Accepts the SQL clients of one member, and opens their streams."""
 
     refuses_requests = True
@@ -62,9 +62,16 @@ class SqlListener(Listener["SqlConnection"]):
         return "databases" in self.__dict__
 
     def connection(self) -> SqlConnection:
-        from comitia.frontends.sql.connection import SqlConnection
+        return SqlConnection(self, self._open_session)
 
-        return SqlConnection(self)
+    def _open_session(self, connection: SqlConnection, first_bytes: bytes) -> Session:
+        if first_bytes[0] == 0:  # a frame of the driver, and no method of HTTP
+            from comitia.frontends.sql.driver_session import DriverSession
+
+            return DriverSession(connection, self)
+        from comitia.frontends.sql.http import HttpSession
+
+        return HttpSession(connection, self)
 
     def welcome(self, connection: SqlConnection, transport: asyncio.Transport) -> None:
         super().welcome(connection, transport)
@@ -180,7 +187,7 @@ class SqlListener(Listener["SqlConnection"]):
 
     def describe_cluster(self, user: str) -> ClusterResult:
         """Return the members that serve SQL, and the databases of `user`."""
-        from comitia.frontends.sql.databases import sqlite_version
+        from comitia.frontends.sql.database_access import sqlite_version
         from comitia.wire.hrana import ClusterResult, Member
 
         cluster = self.cluster
@@ -191,7 +198,7 @@ class SqlListener(Listener["SqlConnection"]):
 
     def _answer_member(self, question: bytes) -> bytes:
         from comitia.frontends.sql import free_space
-        from comitia.frontends.sql.databases import sqlite_version
+        from comitia.frontends.sql.database_access import sqlite_version
         from comitia.frontends.sql.writing.notes import FORWARD
 
         if question.startswith(FORWARD):

@@ -14,7 +14,7 @@ from comitia.wire import hrana, rqlite_json
 from comitia.wire.hrana import BatchResult, Error, Stmt, StmtResult
 
 if TYPE_CHECKING:
-    from comitia.frontends.sql.listener import SqlListener
+    from comitia.frontends.sql.stream_source import StreamSource
 
 LEVELS: Final = ("none", "weak", "linearizable", "strong", "auto")
 """rqlite's levels of consistency.  All but the first are linearizable here."""
@@ -24,7 +24,7 @@ _LEFT_OPEN: Final = Error(
 
 
 async def serve(
-    listener: SqlListener, request: HttpRequest, user: str, database: str, endpoint: str
+    listener: StreamSource, request: HttpRequest, user: str, database: str, endpoint: str
 ) -> HttpResponse:
     """Answer a request to /db/`endpoint`.  Raises HranaError."""
     query = request.query

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from itertools import chain
 from typing import TYPE_CHECKING, Literal, Self
@@ -27,10 +27,8 @@ from comitia.machines.redis.key_listeners import (
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.keyspace_events import KeyspaceNotifier
 from comitia.machines.redis.lru import LruTracker
-from comitia.machines.redis.memory_keyspace import MemoryKeyspace
 from comitia.machines.redis.rng import DeterministicRng
 from comitia.machines.redis.scripts.script_cache import ScriptCache
-from comitia.machines.redis.stored_keyspace import StoredKeyspace
 from comitia.machines.redis.value_cache import ValueCache
 from comitia.machines.redis.watched_keys import WatchedKeys, WatchRecord
 from comitia.machines.snapshot_chunks import as_chunk
@@ -85,9 +83,14 @@ def read_header(snapshot: Iterator[bytes]) -> SnapshotHeader:
 class Databases:
     """The whole Redis state: the databases by number, users, scripts, locks and settings."""
 
-    def __init__(self, level: int = 0, cache: ValueCache | None = None) -> None:
-        """Create an empty state, whose keys are in the store of `cache`, or else in memory."""
-        self.cache = cache
+    def __init__(
+        self,
+        make_keyspace: Callable[[Databases, int], Keyspace],
+        level: int,
+        cache: ValueCache | None,
+    ) -> None:
+        """Create an empty state; `database_factory.new_databases` chooses the kind of keyspace."""
+        self._make_keyspace, self.cache = make_keyspace, cache
         self.store: Literal["memory", "disk"] = "memory" if cache is None else "disk"
         """Where the cluster keeps its keys: see `store_choice.py`."""
         self.may_use_disk = False
@@ -145,8 +148,7 @@ class Databases:
         if found is None:
             if not 0 <= number < COUNT:
                 raise IndexError(f"no database {number}")
-            cache = self.cache
-            found = StoredKeyspace(self, number, cache) if cache else MemoryKeyspace(self, number)
+            found = self._make_keyspace(self, number)
             self._used = dict(sorted((self._used | {number: found}).items()))
         return found
 

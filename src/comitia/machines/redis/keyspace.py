@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, TypeVar
 
 from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
@@ -37,12 +37,6 @@ SCAN_STEP = 1000
 """How many keys `Keyspace.all_keys` reads at a time."""
 
 C = TypeVar("C", bound=Container)
-
-
-def memory_of(key: bytes, value: Value) -> int:
-    """Return the approximate memory of a key and its value, in bytes."""
-    size = len(value) + 33 if type(value) is bytes else cast(Container, value).size()
-    return len(key) + 33 + size + 104  # the entry of the dictionary
 
 
 class Keyspace(ABC):

@@ -17,6 +17,7 @@ from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command, Function
 from comitia.machines.redis.commands import DATA, run
 from comitia.machines.redis.commands.strings import BATCHED
+from comitia.machines.redis.database_factory import new_databases
 from comitia.machines.redis.databases import (
     Databases,
     read_header,
@@ -27,13 +28,12 @@ from comitia.machines.redis.databases import (
 from comitia.machines.redis.key_listeners import BatchEvents, ChangedKeys, DatabaseKey, Publication
 from comitia.machines.redis.scripts.call_stats import ScriptCallStats
 from comitia.machines.redis.shared_state import RedisSharedState
-from comitia.machines.redis.store_choice import StoreName
 from comitia.machines.redis.transactions import INTERNAL, MANY, decode_exec, without_restrictions
 from comitia.machines.redis.types.value_base import Container
 from comitia.machines.redis.value_cache import StoreStatistics
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import OnReplies
-from comitia.machines.store import DiskSpace
+from comitia.machines.store import DiskSpace, StoreName
 
 PIECE = 8
 """Replies are flushed every `PIECE` commands, or `PIECE` times per batch if that is rarer."""
@@ -90,7 +90,7 @@ class Redis:
         false, such sessions cannot be opened.
         """
         self._timed = timed
-        self._databases = Databases(level)
+        self._databases = new_databases(level)
         self._databases.coordination.timed = timed
         self._db = self._databases[0]
         self._on_events: Callable[[BatchEvents], None] | None = None
@@ -503,7 +503,7 @@ class Redis:
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state with the snapshot in `chunks`; raises DecodeError if it is invalid."""
         rest = iter(chunks)
-        self._replace(Databases().restore(read_header(rest), rest))
+        self._replace(new_databases().restore(read_header(rest), rest))
 
     def _replace(self, databases: Databases) -> None:
         """Continue with the restored `databases`, and tell the listeners of the gap."""

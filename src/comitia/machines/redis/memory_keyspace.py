@@ -20,9 +20,9 @@ from comitia.machines.redis import lazy_free, snapshot_chunks
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
 from comitia.machines.redis.deadline_queue import DeadlineQueue
 from comitia.machines.redis.key_contents import key_contents, shard_contents
-from comitia.machines.redis.keyspace import GROUPS, C, Keyspace, memory_of
+from comitia.machines.redis.keyspace import GROUPS, C, Keyspace
 from comitia.machines.redis.snapshot_chunks import Deadlines, KeyChunk, Values
-from comitia.machines.redis.types.value_base import Container, Value
+from comitia.machines.redis.types.value_base import Container, Value, memory_of
 from comitia.machines.snapshot_chunks import as_chunk
 
 if TYPE_CHECKING:

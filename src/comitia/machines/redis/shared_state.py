@@ -8,7 +8,8 @@ from collections.abc import Callable, Sequence
 from comitia.machines.cluster_state import ClusterState
 from comitia.machines.redis.acl import Users
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.databases import Databases, read_header, without_database
+from comitia.machines.redis.database_factory import new_databases
+from comitia.machines.redis.databases import read_header, without_database
 from comitia.machines.redis.transactions import INTERNAL
 from comitia.machines.state_machine import Command
 
@@ -26,7 +27,7 @@ class RedisSharedState:
         on_users: Callable[[Users], None],
         attach: Callable[[], None],
     ) -> None:
-        self._databases, self._on_users, self._attach = Databases(), on_users, attach
+        self._databases, self._on_users, self._attach = new_databases(), on_users, attach
         self._databases.cluster, self._databases.users = cluster, users
 
     def apply(self, commands: Sequence[Command]) -> None:
@@ -43,7 +44,7 @@ class RedisSharedState:
 
     def load(self, chunk: bytes) -> None:
         """Take the state from the header of a snapshot."""
-        loaded = Databases().restore(read_header(iter((chunk,))), ())
+        loaded = new_databases().restore(read_header(iter((chunk,))), ())
         self._databases.cluster.restore(loaded.cluster)
         self._databases.users = loaded.users
         self._on_users(loaded.users)

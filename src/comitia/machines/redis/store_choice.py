@@ -7,13 +7,11 @@ keys differently, and a script that calls SCAN or RANDOMKEY sees that order.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Literal
+from typing import Final
 
 from comitia.machines.redis.commands import run
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.reply import OK, Failure, Reply
-
-StoreName = Literal["memory", "disk"]
 
 NEEDS: Final = 3
 """The feature level that introduced the store on disk."""

@@ -25,6 +25,7 @@ import msgspec
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileDamaged, FileError, FileHost, FileOwner, Loading
 from comitia.machines.redis.commands.keys import random_spot
+from comitia.machines.redis.database_factory import new_databases
 from comitia.machines.redis.databases import (
     REMOVALS,
     Databases,
@@ -38,7 +39,7 @@ from comitia.machines.redis.value_cache import ValueCache
 from comitia.machines.reply import Reply
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.state_machine import Command, OnReplies
-from comitia.machines.store import Checkpoint, Disk, DiskSpace
+from comitia.machines.store import DIRECTORY, Checkpoint, Disk, DiskSpace
 
 TRIM_EVERY = 32
 """The cache is trimmed after at most this many commands."""
@@ -59,7 +60,7 @@ class CheckpointRecord(msgspec.Struct, array_like=True):
 class StoredRedis(Redis, FileOwner):
     """A `Redis` that can keep its keys on disk.  `FileOwner` documents the methods for files."""
 
-    directory_name = "store"
+    directory_name = DIRECTORY
     files_survive = False
 
     def __init__(self, level: int = 0) -> None:
@@ -295,7 +296,7 @@ class StoredRedis(Redis, FileOwner):
         """Load a snapshot, or a checkpoint if `directory` is given; a failure changes nothing."""
         header = read_header(chunks)
         if header.store == "memory":
-            databases = Databases().restore(header, chunks)
+            databases = new_databases().restore(header, chunks)
         else:
             try:
                 databases = self._load_store(header, chunks, directory)
@@ -323,7 +324,7 @@ class StoredRedis(Redis, FileOwner):
         with ExitStack() as on_failure:
             on_failure.callback(cache.store.close)
             cache.next_prefix, cache.level = record.next_prefix, header.level
-            databases = Databases(cache=cache)
+            databases = new_databases(cache=cache)
             saved = [(cast(StoredKeyspace, databases[c.number]), c) for c in record.databases]
             for db, counters in saved:
                 db.prefix = counters.prefix

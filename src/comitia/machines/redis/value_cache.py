@@ -29,9 +29,8 @@ import msgspec
 
 from comitia.machines.file_owner import FileDamaged, Loading
 from comitia.machines.redis import store_layout as layout
-from comitia.machines.redis.keyspace import memory_of
 from comitia.machines.redis.store_layout import KEY_AT, PREFIX
-from comitia.machines.redis.types.value_base import Container, Value, type_of
+from comitia.machines.redis.types.value_base import Container, Value, memory_of, type_of
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.store import DiskSpace, ReadAhead, Store
 

@@ -21,7 +21,7 @@ from comitia.engine.pages.vfs import PageVfs
 from comitia.engine.pages.view import View
 from comitia.engine.row_digests import table_digests
 from comitia.engine.sql.clock import VFS
-from comitia.engine.sql.copies import first_damage
+from comitia.engine.sql.file_checks import first_damage
 from comitia.engine.sql.legacy.log_writer import LogWriter
 from comitia.engine.sql.legacy.messages import encode
 from comitia.engine.sql.legacy.pool import ConnectionPool

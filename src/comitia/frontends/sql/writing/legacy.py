@@ -9,7 +9,7 @@ from comitia.engine.sql.errors import failure
 from comitia.engine.sql.legacy.messages import decode_outcome
 from comitia.engine.sql.machine import CONVERTING, OK
 from comitia.engine.sql.messages import EntryPiece
-from comitia.frontends.sql.databases import Databases, sqlite_version
+from comitia.frontends.sql.database_access import DatabaseAccess, sqlite_version
 from comitia.frontends.sql.outcomes import error_for
 from comitia.frontends.sql.writing.tenure import Tenure
 from comitia.wire.hrana import UNAVAILABLE, HranaError, Options
@@ -33,7 +33,7 @@ class LegacyTenure(Tenure):
         return OK
 
 
-async def wait_until_writable(databases: Databases, options: Options) -> None:
+async def wait_until_writable(databases: DatabaseAccess, options: Options) -> None:
     """Wait for a conversion that is due.  Raises HranaError if this member cannot write."""
     loop, machine, own = asyncio.get_running_loop(), databases.machine, sqlite_version().encode()
     deadline_s = loop.time() + options.timeout

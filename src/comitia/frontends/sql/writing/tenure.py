@@ -17,20 +17,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from enum import Enum, auto
-from typing import TYPE_CHECKING
 
 from comitia.engine.sql import messages
 from comitia.engine.sql.errors import failure, lock_lost
 from comitia.engine.sql.machine import OK
 from comitia.engine.sql.messages import EntryPiece, Reply, encode
+from comitia.frontends.sql.database_access import DatabaseAccess
 from comitia.frontends.sql.outcomes import error_for, error_without_effect
 from comitia.frontends.sql.writing.claim import Claim
 from comitia.frontends.sql.writing.notes import Note
 from comitia.kernel.coverage_marks import mark
 from comitia.wire.hrana import OUTCOME_UNKNOWN, UNAVAILABLE, Error, HranaError
-
-if TYPE_CHECKING:
-    from comitia.frontends.sql.databases import Databases
 
 EARLY_S = 0.03
 """Early answers stay announced for this long after they were last needed, and two more rounds."""
@@ -55,7 +52,9 @@ class Tenure:
     runs_ahead = True
     """Whether a writer may begin before its predecessor's commit is decided."""
 
-    def __init__(self, databases: Databases, claim: Claim, on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, databases: DatabaseAccess, claim: Claim, on_change: Callable[[], None]
+    ) -> None:
         """Begin the tenure of a granted `claim`.  `on_change` is called after any progress."""
         self._databases, self.claim, self._on_change = databases, claim, on_change
         self.id = next(databases.tenure_ids)

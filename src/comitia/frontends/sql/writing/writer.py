@@ -15,20 +15,19 @@ import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from comitia.engine.sql.errors import failure, lock_lost
 from comitia.engine.sql.messages import Reply, Write, WriteBatch, encode
+from comitia.frontends.sql.database_access import DatabaseAccess
 from comitia.frontends.sql.writing.claim import Claim
 from comitia.frontends.sql.writing.forwarding import Forwarder
+from comitia.frontends.sql.writing.legacy import LegacyTenure
 from comitia.frontends.sql.writing.notes import Forward, Note, decode_note
 from comitia.frontends.sql.writing.tenure import Tenure
 from comitia.frontends.sql.writing.waiter import Waiter
 from comitia.machines.sql.write_locks import LEASE_MS
 from comitia.wire.hrana import UNAVAILABLE, Error, HranaError
-
-if TYPE_CHECKING:
-    from comitia.frontends.sql.databases import Databases
 
 KEEP_S = 0.5
 PATIENCE_S = 0.2
@@ -52,7 +51,7 @@ class LocalLock:
 class Writer:
     """Orders the writes of this member to one database."""
 
-    def __init__(self, databases: Databases, database: str) -> None:
+    def __init__(self, databases: DatabaseAccess, database: str) -> None:
         self._databases, self._database, self._locks = databases, database, databases.machine.locks
         self._loop = asyncio.get_running_loop()
         self.queue: deque[Waiter] = deque()
@@ -188,7 +187,8 @@ class Writer:
         if failed or claim.gone or (tenure.error if tenure else not self._has_clients):
             self._drop_claim(claim)
         elif tenure is None and claim.granted:
-            self._tenure = self._databases.begin_tenure(claim, self.changed)
+            kind = LegacyTenure if self._databases.uses_statements(claim.database) else Tenure
+            self._tenure = kind(self._databases, claim, self.changed)
             self._used_s = self._loop.time()
 
     def _drop_claim(self, claim: Claim) -> None:

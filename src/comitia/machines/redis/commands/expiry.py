@@ -13,7 +13,8 @@ from comitia.machines.redis.arguments import (
     is_integer,
 )
 from comitia.machines.redis.command_spec import CommandTable, text_of
-from comitia.machines.redis.keyspace import Keyspace, memory_of
+from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.types.value_base import memory_of
 from comitia.machines.reply import Failure, Reply
 
 commands = CommandTable()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from typing import Any, ClassVar, Self
+from typing import Any, ClassVar, Self, cast
 
 PIECE = 1 << 17
 """The approximate size in bytes of a container's piece in a snapshot: some milliseconds' work."""
@@ -84,3 +84,9 @@ def type_of(value: Value | None) -> str:
     if value is None:
         return "none"
     return "string" if isinstance(value, bytes) else value.kind
+
+
+def memory_of(key: bytes, value: Value) -> int:
+    """Return the approximate memory of a key and its value, in bytes."""
+    size = len(value) + 33 if type(value) is bytes else cast(Container, value).size()
+    return len(key) + 33 + size + 104  # the entry of the dictionary

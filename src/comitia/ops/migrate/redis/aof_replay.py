@@ -63,7 +63,7 @@ class _KeyspaceWithoutExpiry(MemoryKeyspace):
 
 class _Databases(Databases):
     def __init__(self, now_ms: int) -> None:
-        super().__init__(LEVEL)
+        super().__init__(MemoryKeyspace, LEVEL, cache=None)
         self.cluster.time_ms = now_ms
         self._used = {number: _KeyspaceWithoutExpiry(self, number) for number in range(COUNT)}
 
