@@ -19,7 +19,7 @@ from comitia.ops.cluster_status import ClusterStatus, ClusterUnreachable, servic
 from comitia.ops.local_cluster import LocalCluster, Ports, free_ports
 
 COMMANDS = [
-    ("status {node}", "leader"),
+    ("status {node}", "n1"),
     ("members list {node}", "n1"),
     ("leader show {node}", "n1"),
     ("backup saved {node}", "saved"),

@@ -62,7 +62,7 @@ def test_the_page_takes_over_running_servers_without_failing_a_write(kind, templ
     (tmp_path / "pw").write_text("a long password\n")
 
     def command(mark):
-        text = example("mysql.md", mark).replace("\\\n", "").replace("--user ha", "--user ha2")
+        text = example("mysql.md", mark).replace("\\\n", "").replace("-user ha", "-user ha2")
         for name, address in servers.addresses.items():
             text = text.replace(f"--server {name}", f"--server {name}={address}")
         text = re.sub(r"--members \S+", f"--members 1=127.0.0.1:{peer} --http {http}", text)
