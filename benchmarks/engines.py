@@ -30,6 +30,7 @@ from typing import Any
 from comitia import campaigns, protocols
 from comitia.campaigns.engines import connected
 from comitia.check import Limits, Progress, System, SystemSpace, World
+from comitia.extras import install_hint
 from comitia.protocols.paxos import PROTOCOL
 from comitia.protocols.paxos.models import agreement
 
@@ -126,7 +127,7 @@ def compare(engines: list[str], seeds: int, states: int, rounds: int) -> None:
         if find_spec(MODULES[name]):
             found[name, 2] = []
         else:
-            print(f"{name} needs: pip install 'comitia[{name.removeprefix('quiet-')}]'")
+            print(f"{name} needs: {install_hint(name.removeprefix('quiet-'))}")
     for number in range(rounds):
         for name, jobs in reversed(found) if number % 2 else found:
             with cores(jobs), engine(name) as on:

@@ -4,6 +4,8 @@
 
 The site is then in build/site.  A broken link ends the build with an error.  With `--runtime`, as
 in `comitia explore`, the site contains the explorer, and each protocol runs on its page.
+If that directory has the result of `npm pack mermaid@11.12.0`, diagrams are drawn; otherwise they
+stay text.  The site asks no other host for anything.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ import re
 import shutil
 import subprocess
 import sys
+import tarfile
 import tempfile
 import tomllib
 import urllib.request
@@ -35,6 +38,10 @@ FRAME = (
     '<iframe src="{address}" title="Explorer" loading="lazy" '
     'style="width: 100%; height: 560px; border: 0; border-radius: 12px"></iframe>'
 )
+MERMAID = "mermaid.min.js"
+FOREIGN_RESOURCE = re.compile(
+    r'<(?:\w+ [^>]*?src|link (?!rel="canonical")[^>]*?href)="((?:https?:)?//[^"]*)'
+)
 OUTSIDE = re.compile(r"\[([^\]]+)\]\((\.\./[^)#\s]+)([^)\s]*)\)")
 
 
@@ -54,6 +61,7 @@ def build(runtime: str | None) -> None:
         ("metrics", "Metrics", metrics()),
     ):
         write(pages / "reference" / f"{name}.md", title, lines)
+    embed_mermaid(pages, next(Path(runtime).glob("mermaid-*.tgz"), None) if runtime else None)
     if runtime is not None:
         embed_explorer(pages)
     arguments = ["build", "--strict", "--config-file", str(CONFIGURATION)]
@@ -61,8 +69,9 @@ def build(runtime: str | None) -> None:
         [sys.executable, "-m", "zensical", *arguments], check=False
     ).returncode:
         sys.exit(code)
+    check_hosts(site := ROOT / project["site_dir"])
     if runtime is not None:
-        check_frames(site := ROOT / project["site_dir"])
+        check_frames(site)
         main(["explore", "--export", str(site / LIVE), "--runtime", runtime])
 
 
@@ -79,6 +88,30 @@ def embed_explorer(pages: Path) -> None:
         text, count = re.subn(heading, rf"\g<0>\n\n{frame}", page.read_text(), count=1, flags=re.M)
         assert count, f"{page.name} has no heading for the explorer"
         page.write_text(text)
+
+
+def embed_mermaid(pages: Path, archive: Path | None) -> None:
+    """Give pages with diagrams the site's own Mermaid, since the theme would download another."""
+    if archive is not None:
+        with tarfile.open(archive) as files:
+            for name, source in (MERMAID, f"dist/{MERMAID}"), ("mermaid-license.txt", "LICENSE"):
+                (pages / name).write_bytes(files.extractfile(f"package/{source}").read())
+    for page in pages.glob("*.md"):
+        if "```mermaid" not in (text := page.read_text()):
+            continue
+        if archive is None:
+            page.write_text(text.replace("```mermaid", "```text"))
+        else:
+            page.write_text(f'{text}\n<script src="{MERMAID}"></script>\n')
+
+
+def check_hosts(site: Path) -> None:
+    """Fail if a page would load anything from another host."""
+    for page in site.rglob("*.html"):
+        if foreign := FOREIGN_RESOURCE.search(text := page.read_text()):
+            sys.exit(f"{page} loads {foreign[1]}")
+        if 'class="mermaid"' in text and f'src="../{MERMAID}"' not in text:
+            sys.exit(f"{page} has a diagram, for which the theme would download Mermaid")
 
 
 def check_frames(site: Path) -> None:

@@ -77,7 +77,7 @@ def test_what_cannot_be_measured_or_drawn_is_refused_before_anything_starts(
     assert "--plot means nothing without" in bench("--plot", "x.svg")
     monkeypatch.setitem(sys.modules, "matplotlib.figure", None)
     missing = bench("--protocol", "raft", "--plot", str(tmp_path / "x.svg"), code=1)
-    assert "pip install 'comitia[quorums]'" in missing
+    assert "'matplotlib>=" in missing
 
 
 def test_all_protocols_that_serve_are_compared_raft_first() -> None:

@@ -41,7 +41,7 @@ pytestmark = pytest.mark.campaign
 
 def installed(module):
     if find_spec(module) is None and not os.environ.get("COMITIA_REQUIRE_PEERS"):
-        pytest.skip(f"needs {module}: pip install 'comitia[dask,spark]'")
+        pytest.skip(f"needs {module}: pip install -e '.[dask,spark]'")
     return import_module(module)
 
 

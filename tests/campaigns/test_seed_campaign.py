@@ -337,7 +337,7 @@ def test_an_engine_needs_its_address_and_takes_none_from_the_environment(on, mon
 def test_a_missing_extra_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "distributed", None)
     result = CliRunner().invoke(command, ["raft", "--on", "tcp://127.0.0.1:25001"])
-    assert "pip install 'comitia[dask]'" in result.output
+    assert "'distributed>=" in result.output
 
 
 @slow

@@ -194,13 +194,13 @@ def test_an_answer_beside_an_empty_value_is_not_passed_over(
     assert verify(file, "--model", "set" if f == "add" else "register").exit_code == code
 
 
-def test_events_that_name_no_process_are_one_clients(tmp_path: Path) -> None:
+@pytest.mark.parametrize("process", [{}, {"process": None}], ids=["absent", "null"])
+def test_events_that_name_no_process_are_one_clients(tmp_path: Path, process: dict) -> None:
     file = tmp_path / "file"
     entries = [json.loads(line) for line in as_json()]
-    file.write_text("\n".join(json.dumps({**e, "process": None}) for e in entries))
     for entry in entries:
         del entry["process"]
-    file.write_text("\n".join(map(json.dumps, entries)))
+    file.write_text("\n".join(json.dumps(entry | process) for entry in entries))
     done = verify(file)
     assert done.exit_code == 1
     assert "no event names its process: taken for one client" in done.output

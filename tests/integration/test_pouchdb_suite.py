@@ -1,6 +1,6 @@
 """PouchDB's own integration tests pass, except those that need views.
 
-`.ci/nightly couchdb` installs them: COMITIA_POUCHDB_TESTS names the directory `tests` of PouchDB's
+`.ci/nightly couchdb` runs them: COMITIA_POUCHDB_TESTS names the directory `tests` of PouchDB's
 repository, and NODE_PATH the packages from npm.
 """
 
@@ -66,7 +66,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CouchCluster]:
 def suite(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, int]]:
     """Lay the tests out as in PouchDB's repository, and yield that with the closed port."""
     if "COMITIA_POUCHDB_TESTS" not in os.environ:
-        pytest.skip("`.ci/nightly couchdb` installs PouchDB's tests")
+        pytest.skip("set COMITIA_POUCHDB_TESTS to PouchDB's folder of tests")
     root = tmp_path_factory.mktemp("pouchdb")
     shutil.copytree(os.environ["COMITIA_POUCHDB_TESTS"], root / "tests")
     (packages := root / "packages/node_modules").mkdir(parents=True)

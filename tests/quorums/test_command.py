@@ -156,7 +156,7 @@ def test_a_missing_extra_is_told_with_what_installs_it(
     monkeypatch.setitem(sys.modules, module, None)
     result = run(*arguments)
     assert result.exit_code == 1
-    assert "pip install 'comitia[quorums]'" in result.output
+    assert "'highspy>=" in result.output
 
 
 def test_search_finds_the_grid_of_four() -> None:

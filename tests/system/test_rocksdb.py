@@ -606,7 +606,7 @@ def test_a_fork_needs_no_store_for_its_digest_and_a_thread_hashes_one_moment(tmp
 def test_without_the_extra_opening_gives_advice_and_leaves_nothing(bench, child, monkeypatch):
     (bench.directory / "rocksdict.py").write_text("raise ImportError")
     monkeypatch.syspath_prepend(bench.directory)
-    with pytest.raises(StoreFailed, match=r"pip install 'comitia\[store\]'"):
+    with pytest.raises(StoreFailed, match=r"pip install .*rocksdict"):
         bench.open()
     assert not os.listdir(bench.host.directory)
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from comitia.bench.comparison import LoadCosts, ProtocolResult
+from comitia.extras import install_hint
 
 FORMATS = (".svg", ".png", ".pdf")
 ONE_CLIENT, MANY_CLIENTS = "1", "64"
@@ -29,7 +30,7 @@ def check_plot(path: Path) -> None:
     try:
         import matplotlib.figure  # noqa: F401
     except ImportError:
-        raise ChartError("a picture needs matplotlib: pip install 'comitia[quorums]'") from None
+        raise ChartError(f"a picture needs matplotlib: {install_hint('quorums')}") from None
 
 
 def draw(results: Sequence[ProtocolResult], path: Path) -> None:

@@ -20,6 +20,7 @@ from typing import Any
 from comitia.campaigns.errors import CampaignError
 from comitia.campaigns.executor_defaults import PROCESSES
 from comitia.check.search.parallel import cores
+from comitia.extras import install_hint
 
 CONNECT_TIMEOUT_S = 30
 
@@ -86,7 +87,7 @@ def import_extra(module: str, extra: str) -> Any:
     try:
         return import_module(module)
     except ImportError as error:
-        raise CampaignError(f"this needs {module}: pip install 'comitia[{extra}]'") from error
+        raise CampaignError(f"this needs {module}: {install_hint(extra)}") from error
 
 
 @contextmanager

@@ -13,6 +13,7 @@ from pathlib import Path
 from comitia.coordination.backends.interface import LockBackend
 from comitia.coordination.session import LockSession
 from comitia.coordination.url_parser import Endpoint, parse_url, redact_url, share_credentials
+from comitia.extras import install_hint
 from comitia.system import seams
 
 TTL_S = 10.0
@@ -73,7 +74,7 @@ def _queues(name: str) -> Callable[[Sequence[Endpoint], float, str], BackendFact
         try:
             module = import_module(f"comitia.coordination.backends.{name}")
         except ModuleNotFoundError as error:
-            raise ModuleNotFoundError(f"{error}: pip install 'comitia[{name}]'") from error
+            raise ModuleNotFoundError(f"{error}: {install_hint(name)}") from error
         return lambda: module.backend(share_credentials(servers), ttl_s)
 
     return make

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
 
+from comitia.extras import install_hint
 from comitia.quorums.metrics import Number
 
 
@@ -70,7 +71,7 @@ def _highs(program: LinearProgram) -> tuple[Optimum, tuple[int, ...]]:
         import highspy  # heavy (it brings numpy), and needed only here
     except ImportError:
         raise ModuleNotFoundError(
-            "optimal strategies need HiGHS: pip install 'comitia[quorums]'", name="highspy"
+            f"optimal strategies need HiGHS: {install_hint('quorums')}", name="highspy"
         ) from None
     columns = len(program.cost)
     model: Any = highspy.HighsLp()

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from fractions import Fraction
 from typing import Any, Final
 
+from comitia.extras import install_hint
 from comitia.quorums.optimal_strategy import Goal, best_strategy
 from comitia.quorums.strategy import Strategy, Workload
 from comitia.quorums.system import ExpressedSystem
@@ -29,7 +30,7 @@ def draw(
         from matplotlib.figure import Figure  # heavy, and needed only here
     except ImportError:
         raise ModuleNotFoundError(
-            "a picture needs matplotlib: pip install 'comitia[quorums]'", name="matplotlib"
+            f"a picture needs matplotlib: {install_hint('quorums')}", name="matplotlib"
         ) from None
     figure = Figure(figsize=(10, 4.2), layout="constrained")
     left, right = figure.subplots(1, 2)

@@ -10,6 +10,7 @@ from sqlalchemy import pool
 from sqlalchemy.dialects.sqlite.aiosqlite import AsyncAdapt_aiosqlite_dbapi, SQLiteDialect_aiosqlite
 
 import comitia.sqlite
+from comitia.extras import install_hint
 from comitia.sqlite.sqlalchemy import ComitiaDialect
 
 if TYPE_CHECKING:
@@ -26,7 +27,8 @@ class AsyncComitiaDialect(ComitiaDialect, SQLiteDialect_aiosqlite):
         try:
             import aiosqlite
         except ImportError as error:
-            raise ImportError("create_async_engine needs the extra comitia[sqlalchemy]") from error
+            hint = install_hint("sqlalchemy")
+            raise ImportError(f"create_async_engine needs aiosqlite: {hint}") from error
 
         def connect(*args: Any, iter_chunk_size: int = 64, **options: Any) -> aiosqlite.Connection:
             connector: Any = partial(comitia.sqlite.connect, *args, **options)

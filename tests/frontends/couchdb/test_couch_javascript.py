@@ -70,7 +70,7 @@ def test_without_javascript_validation_is_refused_and_never_skipped(
     for module in (sandbox, validation):
         monkeypatch.setattr(module, "has_javascript", lambda: False)
     refused = db("PUT", "/_design/more", {"validate_doc_update": OWNERS})
-    assert refused.status == 501 and "comitia[js]" in refused.json["reason"]
+    assert refused.status == 501 and "quickjs-ng" in refused.json["reason"]
     assert db("PUT", "/d", {}).status == db("POST", "/_bulk_docs", {"docs": [{}]}).status == 503
     assert db("GET", "/d").status == 404
 

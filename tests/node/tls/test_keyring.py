@@ -26,10 +26,10 @@ from comitia.node.transport.links import PeerLinks
 from comitia.system.addresses import Address
 
 
-def test_keys_that_exist_name_the_missing_extra(tmp_path: Path, monkeypatch) -> None:
+def test_keys_that_exist_name_the_missing_library(tmp_path: Path, monkeypatch) -> None:
     generate(tmp_path, [1])
     monkeypatch.setitem(sys.modules, "nacl.signing", None)
-    with pytest.raises(KeysError, match=r"comitia\[pbft\]"):
+    with pytest.raises(KeysError, match=r"pip install .*pynacl"):
         Keyring(tmp_path, 1)
 
 

@@ -747,7 +747,6 @@ def test_a_batch_without_its_proof_is_not_executed_by_who_lags() -> None:
 
 
 def test_real_signatures_do_what_symbolic_ones_do() -> None:
-    pytest.importorskip("nacl", reason="pip install 'comitia[pbft]'")
     seeds = {id: bytes([id]) * 32 for id in range(1, 5)}
     public = {id: public_key(seed) for id, seed in seeds.items()}
 

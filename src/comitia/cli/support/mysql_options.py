@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from comitia.cli.support.renamed_option import RenamedOption
+from comitia.extras import install_hint
 from comitia.node.config import ConfigError, password_in
 from comitia.system.addresses import Address
 
@@ -63,7 +64,7 @@ def server_options(command: F) -> F:
 def require_driver() -> None:
     """Raise ClickException unless the extra `mysql` is installed."""
     if importlib.util.find_spec("pymysql") is None:
-        raise click.ClickException("this needs PyMySQL: pip install 'comitia[mysql]'")
+        raise click.ClickException(f"this needs PyMySQL: {install_hint('mysql')}")
 
 
 def parse_servers(texts: tuple[str, ...]) -> dict[str, Address]:

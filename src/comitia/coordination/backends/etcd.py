@@ -1,6 +1,6 @@
 """Locks on etcd: keys attached to a lease, whose create revisions are the fencing tokens.
 
-Needs `pip install 'comitia[etcd]'`.  Restoring a backup makes revisions go backwards, unless it is
+Needs the extra `etcd`.  Restoring a backup makes revisions go backwards, unless it is
 restored with `etcdutl snapshot restore --bump-revision`.
 
 **Renewals.** etcd's leader answers a keep-alive without asking a quorum.  A leader whose disk hangs

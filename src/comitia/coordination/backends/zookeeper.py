@@ -1,6 +1,6 @@
 """Locks on ZooKeeper: ephemeral nodes, whose creation zxids are the fencing tokens.
 
-Needs `pip install 'comitia[zookeeper]'`.  The sequence number in a node's name cannot be the token,
+Needs the extra `zookeeper`.  The sequence number in a node's name cannot be the token,
 because it restarts after the parent was removed.
 """
 

@@ -22,6 +22,7 @@ from comitia.engine.couchdb.validation import validators
 from comitia.engine.database import Database
 from comitia.engine.executor import Call, Executor
 from comitia.engine.messages import EngineCommand
+from comitia.extras import install_hint
 from comitia.system.memory_limit import engine_share, memory_limit
 from comitia.wire.couchdb.documents import DESIGN, USERS
 from comitia.wire.couchdb.errors import CouchError, ErrorFields
@@ -67,7 +68,7 @@ class CouchExecutor(Executor):
                 self._unvalidated.discard(db)
 
     def alarms(self) -> dict[str, str]:
-        advice = "writes that validate_doc_update must check are refused: pip install 'comitia[js]'"
+        advice = f"writes that validate_doc_update must check are refused: {install_hint('js')}"
         return {NO_JAVASCRIPT: advice} if self._unvalidated else {}
 
     @classmethod

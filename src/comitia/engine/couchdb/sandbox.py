@@ -113,7 +113,7 @@ class Sandboxes:
     def run(self, task: Task) -> list[Any]:
         """Return the result of each call.  Raises CouchError."""
         if task.kind != "select" and not has_javascript():
-            raise unavailable("this member lacks JavaScript: pip install 'comitia[js]'")
+            raise unavailable("this member lacks JavaScript: its operator must install quickjs-ng")
         if not self._admitted.acquire(blocking=False):
             raise unavailable("too many requests wait for JavaScript or $regex; try again")
         try:

@@ -37,7 +37,7 @@ def check_design(reader: SnapshotReader, body: bytes) -> None:
     if design.get("language", "javascript") != "javascript":
         raise not_implemented(f"{VALIDATE} must be written in JavaScript")
     if not has_javascript():
-        raise not_implemented(f"{VALIDATE} needs JavaScript: pip install 'comitia[js]'")
+        raise not_implemented(f"{VALIDATE} needs JavaScript: the operator must install quickjs-ng")
     reader.sandboxes.run(Task("compile", body, [b""], 0, [VALIDATE]))
 
 

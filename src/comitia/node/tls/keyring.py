@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 from comitia.errors import Error
+from comitia.extras import pip_install
 from comitia.kernel import NodeId
 from comitia.node.config import Config
 from comitia.system import random
@@ -311,7 +312,7 @@ def _signing_key(seed: bytes) -> SigningKey:
     try:
         from nacl.signing import SigningKey
     except ModuleNotFoundError as error:
-        raise KeysError("keys need PyNaCl: pip install 'comitia[pbft]'") from error
+        raise KeysError(f"keys need PyNaCl: {pip_install('pynacl')}") from error
     return SigningKey(seed)
 
 

@@ -6,6 +6,8 @@ import struct
 
 import google_crc32c
 
+from comitia.extras import pip_install
+
 HELLO, WELCOME, REFUSED = 1, 2, 3
 PING, PONG = 4, 5
 MESSAGE, APPLICATION = 6, 7
@@ -85,5 +87,5 @@ def slow_checksums() -> str | None:
         return None
     return (
         "google-crc32c was installed without its part in C, and computes checksums some 400 times "
-        "slower: pip install --force-reinstall google-crc32c"
+        f"slower: {pip_install('--force-reinstall', 'google-crc32c')}"
     )

@@ -88,7 +88,7 @@ def _merge_keys(
 
 
 class Ed25519(Record):
-    """Ed25519 (RFC 8032), by PyNaCl: `pip install 'comitia[pbft]'`.
+    """Ed25519 (RFC 8032), by PyNaCl.
 
     It signs a digest of the statement, so that a large statement is read only once.
     """

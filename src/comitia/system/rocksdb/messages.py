@@ -10,7 +10,9 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-MISSING: Final = "Redis keys on disk need RocksDB: pip install 'comitia[store]'"
+from comitia.extras import install_hint
+
+MISSING: Final = f"Redis keys on disk need RocksDB: {install_hint('store')}"
 OUT_OF_MEMORY: Final = 12
 """The exit status of a process that has reached its limit."""
 PRESENT: Final = 0

@@ -9,6 +9,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from comitia.clients.admin import credentials
+from comitia.extras import install_hint
 from comitia.ops.migrate.interface import ClusterEndpoints, MigrationSource
 from comitia.ops.migrate.report import MigrationError, MigrationReport, OnProgress
 from comitia.ops.migrate.zookeeper import data_directory
@@ -105,7 +106,7 @@ def require_kazoo() -> None:
     """Raise MigrationError if the optional kazoo library is not installed."""
     if find_spec("kazoo") is None:
         raise MigrationError(
-            "talking to a running ZooKeeper needs kazoo: pip install 'comitia[zookeeper]'"
+            f"talking to a running ZooKeeper needs kazoo: {install_hint('zookeeper')}"
         )
 
 

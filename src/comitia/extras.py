@@ -1,0 +1,38 @@
+"""The optional dependencies, and the command that installs them for the running interpreter.
+
+A hint names the dependencies themselves.  The project does not own the name `comitia` in a package
+index, so asking for an extra by that name could install anybody's code.
+"""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from importlib.machinery import PathFinder
+from typing import Final
+
+REQUIREMENTS: Final = {
+    "dask": ("numpy>=1.26", "distributed>=2024.8"),
+    "etcd": ("etcd3gw>=2.5",),
+    "js": ("quickjs-ng>=0.17",),
+    "mysql": ("pymysql>=1.1.1",),
+    "quorums": ("highspy>=1.7", "matplotlib>=3.8"),
+    "search": ("numpy>=1.26",),
+    "spark": ("numpy>=1.26", "pyspark>=3.5"),
+    "sqlalchemy": ("aiosqlite>=0.19", "sqlalchemy[asyncio]>=2.0.23"),
+    "store": ("rocksdict>=0.3.29",),
+    "zookeeper": ("kazoo>=2.11",),
+}
+"""The extras that messages ask for; a test compares them with pyproject.toml."""
+
+
+def install_hint(extra: str) -> str:
+    """Return the shell command that installs the dependencies of `extra`."""
+    return pip_install(*REQUIREMENTS[extra])
+
+
+def pip_install(*arguments: str) -> str:
+    """Return the shell command that runs `pip install` for this interpreter."""
+    if PathFinder.find_spec("pip") is None:  # as in the environments that uv makes
+        return shlex.join(["uv", "pip", "install", "--python", sys.executable, *arguments])
+    return shlex.join([sys.executable, "-m", "pip", "install", *arguments])

@@ -1,0 +1,46 @@
+"""Advice on installing works on the reader's machine, and asks no index for `comitia`."""
+
+import re
+import shlex
+import sys
+import tomllib
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from comitia import extras
+
+ROOT = Path(__file__).parents[2]
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+
+
+def requirements(extra):
+    for each in PROJECT["optional-dependencies"][extra]:
+        included = re.fullmatch(r"comitia\[(\w+)\]", each)
+        yield from requirements(included[1]) if included else [each]
+
+
+@pytest.mark.parametrize("extra", extras.REQUIREMENTS)
+@pytest.mark.parametrize(
+    ("pip", "program"),
+    [
+        (True, ["/my env/python", "-m", "pip", "install"]),
+        (None, ["uv", "pip", "install", "--python", "/my env/python"]),
+    ],
+    ids=["pip", "uv"],
+)
+def test_a_hint_names_this_interpreter_and_the_dependencies(extra, pip, program, monkeypatch):
+    monkeypatch.setattr(sys, "executable", "/my env/python")
+    monkeypatch.setattr(extras, "PathFinder", SimpleNamespace(find_spec=lambda name: pip))
+    assert shlex.split(extras.install_hint(extra)) == [*program, *requirements(extra)]
+
+
+def test_no_page_or_message_asks_for_an_extra_by_the_name_of_the_project():
+    patterns = "*.md", "docs/**/*.md", "src/**/*.py", "benchmarks/*.py", "examples/**/*.py"
+    files = [file for pattern in patterns for file in ROOT.glob(pattern)]
+    assert [file for file in files if b"comitia[" in file.read_bytes()] == []
+
+
+def test_pbft_needs_no_extra():
+    assert any(each.startswith("pynacl") for each in PROJECT["dependencies"])
