@@ -1,4 +1,4 @@
-"""Comitia: consensus protocols in Python, from the paper to production.
+"""Comitia: consensus protocols in Python, to run, simulate and read.
 
 The public names are imported on first use, so that `import comitia` is quick.
 """

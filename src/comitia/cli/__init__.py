@@ -156,7 +156,7 @@ def _choose_hashes(words: list[str]) -> None:
 @click.version_option(__version__, prog_name="comitia")
 @click.pass_context
 def main(context: click.Context) -> None:
-    """Consensus, from the paper to production.
+    """Consensus protocols to run, simulate and read.
 
     Example: comitia up
     """
