@@ -8,38 +8,29 @@ still stored under its released one.
 
 from __future__ import annotations
 
-from comitia._deprecated.aliases import MODULES, NAMES
+CURRENT_NAMES = {
+    "comitia.coordination.backend:Holder": "comitia.coordination.backends.interface:Holder",
+    "comitia.coordination.backend:Place": "comitia.coordination.backends.interface:Place",
+    "comitia.embedded.door:Closed": "comitia.embedded.ipc.server:MemberClosed",
+    "comitia.embedded.machine:TooOld": "comitia.embedded.machine:OutdatedCode",
+    "comitia.embedded.values:Unkept": "comitia.embedded.serialization:SerializationError",
+    "comitia.net.config:ConfigError": "comitia.node.config:ConfigError",
+    "comitia.net.disk.papers:Outdated": "comitia.node.storage.identity:OutdatedDisk",
+    "comitia.net.disk.segment:Corrupt": "comitia.node.storage.wal_segment:CorruptLog",
+    "comitia.net.disk.snapshots:SnapshotError": "comitia.node.storage.snapshots:SnapshotError",
+    "comitia.net.disk.storage:Locked": "comitia.node.storage.durable_state:DirectoryLocked",
+    "comitia.net.listening:PortTaken": "comitia.node.listen_addresses:PortTaken",
+    "comitia.net.peers.book:BookError": "comitia.node.transport.address_book:AddressBookError",
+    "comitia.net.peers.certificates:CertificateError": (
+        "comitia.node.tls.certificates:CertificateError"
+    ),
+    "comitia.net.peers.keyring:KeysError": "comitia.node.tls.keyring:KeysError",
+    "comitia.net.protection:Unprotected": "comitia.node.listener_security_check:Unprotected",
+    "comitia.serve.transactions:NotCommitted": "comitia.transactions:NotCommitted",
+}
+"""Maps the stored name of a class to its current one.  The keys never change.
 
-_RELEASED = (
-    "coordination.backend:Holder",
-    "coordination.backend:Place",
-    "embedded.door:Closed",
-    "embedded.machine:TooOld",
-    "embedded.values:Unkept",
-    "net.config:ConfigError",
-    "net.disk.papers:Outdated",
-    "net.disk.segment:Corrupt",
-    "net.disk.snapshots:SnapshotError",
-    "net.disk.storage:Locked",
-    "net.listening:PortTaken",
-    "net.peers.book:BookError",
-    "net.peers.certificates:CertificateError",
-    "net.peers.keyring:KeysError",
-    "net.protection:Unprotected",
-    "serve.transactions:NotCommitted",
-)
-"""The classes that programs get from locks, objects and transactions, and that have moved since."""
-
-
-def _current(released: str) -> str:
-    """Translate a class's `module:name` in an earlier release to its current `module:name`."""
-    module, _, name = released.partition(":")
-    dotted = f"{MODULES.get(module, module)}.{name}"
-    module, _, name = NAMES.get(dotted, dotted).rpartition(".")
-    return f"{module}:{name}"
-
-
-CURRENT_NAMES = {f"comitia.{each}": f"comitia.{_current(each)}" for each in _RELEASED}
-"""Maps the stored name of a class to its current one."""
+These are the classes that programs get from locks, objects and transactions, and that have moved.
+"""
 STORED_NAMES = {current: stored for stored, current in CURRENT_NAMES.items()}
 """Maps the current name of a class to its stored one."""
