@@ -96,7 +96,7 @@ def replace_checkpoint(directory: Path, slot: int, store: Store, record: Checkpo
     at = next(index for index, chunk in enumerate(chunks) if b"MANIFEST-" in chunk)
     chunks[at : at + 2] = next(receipt), as_chunk(record)
     path.unlink()
-    writer = snapshots.SnapshotWriter(directory, slot, compared=False, files=files)
+    writer = snapshots.SnapshotWriter(directory, slot, with_digest=False, files=files)
     writer.add_all(chunks)
     writer.finish()
 

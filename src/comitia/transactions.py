@@ -287,7 +287,7 @@ class Participant(TransactionProcess):
         If the call is cancelled, the outcome is unknown here.  Raises NotBegun, NotCommitted,
         ValueError, and TypeError for a payload that is not bytes.
         """
-        if not parts or not set(parts) <= {place.id for place in self.host.links.book.places}:
+        if not parts or not set(parts) <= {place.id for place in self.host.links.book.entries}:
             raise ValueError(f"parts for {sorted(parts)}: want some of the members")
         for member, part in parts.items():
             if not isinstance(part, bytes | bytearray | memoryview):

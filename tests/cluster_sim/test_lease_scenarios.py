@@ -50,7 +50,7 @@ def test_while_no_disk_has_room_every_member_renews_leases_and_serves_new_sessio
         lease = (await etcd_at(cluster).call("lease/grant", TTL=600))["ID"]
         for id in cluster.ids:
             cluster.disk(id).fullness = Fullness.GROWTH
-        while not all(host.storage.low for host in cluster.hosts().values()):
+        while not all(host.storage.space_warning for host in cluster.hosts().values()):
             await redis_at(cluster).write(b"large", bytes(100_000))  # until no segment is spare
             await asyncio.sleep(0.1)
         await asyncio.sleep(5)

@@ -306,7 +306,7 @@ def test_a_dispute_ends_when_one_side_finds_its_own_damage(simulated):
     async def scenario(cluster):
         odd, sound, lagging = await prepare(cluster)
         await outrun(cluster, odd, lagging)
-        await until(lambda: cluster.hosts()[sound].repair.doubt)
+        await until(lambda: cluster.hosts()[sound].repair.copy_refusal)
         cluster.hosts()[odd].repair.report("redis", "a checksum is wrong")
         await until(lambda: is_repaired(cluster, odd))
         assert await values(cluster) == [RIGHT] * 3
@@ -337,7 +337,7 @@ def test_a_member_that_starts_with_wrong_data_is_compared_at_once(simulated):
         host = cluster.hosts()[odd]
         change_redis(host.application.machine)
         cluster.machine(odd).process.call_soon(host.compaction.begin)
-        await until(lambda: host.compaction.durable)
+        await until(lambda: host.compaction.durable_slot)
         cluster.kill(odd)
         cluster.start(odd)
         await until(lambda: is_repaired(cluster, odd))

@@ -99,7 +99,7 @@ CASES = [
     Case(
         "a flood starves renewals",
         FlowControl,
-        {"worked": lambda self, size, took_s: setattr(self, "limit", MAX_IN_FLIGHT_BYTES)},
+        {"record_execution": lambda self, size, _: setattr(self, "limit", MAX_IN_FLIGHT_BYTES)},
         ("prompt-renewals",), "locks", "flood",
     ),
     Case(
@@ -239,7 +239,7 @@ RECOVERY_CASES = [
     ),
     Case(
         "the name of a new log segment is not synced",
-        wal.Wal, changed(wal.Wal._begin, "sync_directory(self.directory)", "pass"),
+        wal.Wal, changed(wal.Wal._begin_segment, "sync_directory(self.directory)", "pass"),
         (), "redis", "all",
     ),
     Case(

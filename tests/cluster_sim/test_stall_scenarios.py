@@ -83,7 +83,7 @@ async def compact(cluster, *ids):
     slots = {host_of(cluster, id): host_of(cluster, id).applied for id in ids}
     for host in slots:
         host.file_snapshots.request_checkpoint()
-    await until(lambda: all(host.compaction.durable >= slot for host, slot in slots.items()))
+    await until(lambda: all(host.compaction.durable_slot >= slot for host, slot in slots.items()))
 
 
 async def reboot(cluster, *ids):
@@ -493,7 +493,7 @@ def test_only_a_peer_that_can_read_a_backlog_gets_one(simulated):
     async def scenario(cluster):
         def receivers():
             reports = host_of(cluster, 1).links.reports
-            reports[3] = structs.replace(reports[3], knows=3)
+            reports[3] = structs.replace(reports[3], supported_level=3)
             return [id for id in (2, 3) if service(cluster, 1).stalls.may_send_snapshot(id)]
 
         with defect(cluster, [1], "etcd"):
@@ -503,7 +503,8 @@ def test_only_a_peer_that_can_read_a_backlog_gets_one(simulated):
             await reboot(cluster, 1)
             await asyncio.sleep(2)
             assert receivers() == [2]
-            host_of(cluster, 1).compaction._is_needed = lambda: True  # as for a peer that lags
+            # As for a peer that lags.
+            host_of(cluster, 1).compaction._laggard_needs_log = lambda: True
             await call(cluster, REDIS, [1], "put", KEY, RIGHT)
         await until(lambda: receivers() == [2, 3])
 

@@ -56,7 +56,7 @@ def host_of(stock):
 
 def test_who_listens_for_no_operators_names_no_address_for_them(stocks):
     for stock in stocks:
-        assert {place.http for place in host_of(stock).links.book.places} == {None}
+        assert {place.http for place in host_of(stock).links.book.entries} == {None}
 
 
 @pytest.mark.slow

@@ -67,7 +67,7 @@ class Members:
             )
             made = registry.server_factory(protocols.load(self.protocol), timeout_ms=50_000)
             self.running[id] = ServerMember(config, *made)
-            self.running[id].host.restarts = False
+            self.running[id].host.can_restart = False
         await asyncio.gather(*(self.running[id].open() for id in ids))
 
     async def stop(self, id: int) -> None:

@@ -155,7 +155,8 @@ def clients_of_three_members(seed: int):
 )
 def test_clients_cannot_tell_whether_members_use_it(seed: int, monkeypatch) -> None:
     monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
-    monkeypatch.setattr(FlowControl, "worked", lambda *_: None)  # how fast they are may not matter
+    # How fast they are may not matter.
+    monkeypatch.setattr(FlowControl, "record_execution", lambda *_: None)
     monkeypatch.setattr("comitia.service.input_scheduler.SLICE_S", 3600)
     monkeypatch.setattr("comitia.service.replicated.INITIAL_IN_FLIGHT_BYTES", 1 << 30)
     monkeypatch.setattr(KeyExpiry, "_check_later", lambda self: None)

@@ -133,7 +133,7 @@ def numbers(tmp_path_factory):
     async def serve() -> None:
         factories = registry.server_factory(protocols.load("raft"), timeout_ms=50_000)
         member = ServerMember(config, *factories)
-        member.host.restarts = False
+        member.host.can_restart = False
         for name in ("sql", "couchdb"):
             member.server.listeners[name].machine.in_process = True
         await member.open()

@@ -29,7 +29,7 @@ def test_a_leader_whose_files_can_grow_no_more_makes_room_for_another_and_comes_
         unlimited = resource.prlimit(pid, resource.RLIMIT_FSIZE)
         spare = tmp_path / f"n{leader}" / "wal" / "spare"
         with Load(cluster) as load:
-            # Without a spare segment it would refuse writes, and lead on: see `Storage.low`.
+            # Without a spare segment it would refuse writes, and lead on (`space_warning`).
             wait(spare.exists, "a spare segment")
             wait(lambda: (s := cluster.status(leader)) and s.log_bytes > 1 << 14, "a longer log")
             resource.prlimit(pid, resource.RLIMIT_FSIZE, (1 << 14, unlimited[1]))

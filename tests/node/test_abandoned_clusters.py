@@ -92,11 +92,11 @@ def test_one_member_that_may_lie_ends_no_cluster(tmp_path: Path) -> None:
     async def scene() -> None:
         tmp_path.joinpath("n1").mkdir()
         identity = Identity("test", 1, "pbft", 1)
-        gate = AdmissionGate(tmp_path / "n1", identity, (1, 2, 3, 4), proved=True, liars=1)
-        gate.heard_of_successor(2, "other")
-        gate.heard_of_successor(2, "other")
+        gate = AdmissionGate(tmp_path / "n1", identity, (1, 2, 3, 4), signed=True, max_faulty=1)
+        gate.on_successor_claim(2, "other")
+        gate.on_successor_claim(2, "other")
         assert not gate.successor
-        gate.heard_of_successor(3, "other")
+        gate.on_successor_claim(3, "other")
         assert gate.successor == "other"
         gate.close()
 

@@ -33,7 +33,7 @@ class Machines(Cluster):
 
     async def time(self) -> int:
         """Wait until all know the time; return by how much it is ahead of the true one."""
-        await eventually(lambda: all(host.timed for host in self.hosts.values()))
+        await eventually(lambda: all(host.knows_cluster_time for host in self.hosts.values()))
         ahead = [host.now_ms() - clocks.wall_ms() for host in self.hosts.values()]
         assert max(ahead) - min(ahead) < AGREE_MS, ahead
         return min(ahead)
@@ -59,7 +59,7 @@ def test_a_wrong_clock_changes_nothing_and_is_named(tmp_path: Path, protocol: st
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not clocks.BOOT.exists(), reason="this system does not name its boots")
+@pytest.mark.skipif(not clocks.BOOT_ID_PATH.exists(), reason="this system does not name its boots")
 @pytest.mark.parametrize("wrong_ms", [HOUR, -HOUR])
 def test_a_cluster_that_starts_again_goes_on_with_the_time(tmp_path: Path, wrong_ms: int) -> None:
     async def run() -> None:
@@ -83,7 +83,7 @@ def test_what_is_kept_of_the_time_counts_only_since_this_boot(
     async def run() -> None:
         cluster = Machines(tmp_path, 1)
         (boot := tmp_path / "boot").write_text("first\n")
-        monkeypatch.setattr(clocks, "BOOT", boot)
+        monkeypatch.setattr(clocks, "BOOT_ID_PATH", boot)
         await cluster.start(1)
         assert abs(await cluster.time()) < AGREE_MS
         await cluster.stop(1)

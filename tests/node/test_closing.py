@@ -93,11 +93,11 @@ def test_a_connection_that_is_accepted_just_as_its_port_closes_is_closed(
 def test_a_member_that_becomes_known_while_the_links_close_is_not_dialled(tmp_path: Path) -> None:
     async def scene(nobody: Address) -> None:
         links = links_in(tmp_path)
-        links.book.learn([AddressEntry(2, nobody)])
+        links.book.merge([AddressEntry(2, nobody)])
         await links.start(None, Mock())
-        asyncio.get_running_loop().call_soon(links.book.learn, [AddressEntry(3, nobody)])
+        asyncio.get_running_loop().call_soon(links.book.merge, [AddressEntry(3, nobody)])
         await links.close()
-        assert links.book.place(3) is not None
+        assert links.book.entry(3) is not None
         assert asyncio.all_tasks() == {asyncio.current_task()}
 
     with bound() as unheard:

@@ -20,7 +20,7 @@ PROTOCOLS = [raft.PROTOCOL, multipaxos.PROTOCOL, viewstamped.PROTOCOL, zab.PROTO
 @pytest.fixture(autouse=True)
 def early(monkeypatch):
     monkeypatch.setattr(Ledger, "applies_early", True)
-    monkeypatch.setattr("comitia.node.storage.durable_state.HANGS_S", 600)
+    monkeypatch.setattr("comitia.node.storage.durable_state.HANG_TIMEOUT_S", 600)
 
 
 @contextlib.contextmanager

@@ -19,8 +19,8 @@ def clients(monkeypatch: pytest.MonkeyPatch) -> FlowControl:
 def test_clients_are_read_again_once_there_is_room(clients: FlowControl) -> None:
     told: list[bool] = []
     clients.on_room(lambda: told.append(clients.full))
-    clients.came(1, MAX_IN_FLIGHT_BYTES)
-    clients.came(1, 1)
+    clients.add_commands(1, MAX_IN_FLIGHT_BYTES)
+    clients.add_commands(1, 1)
     assert clients.full
     clients.answered(1, 1)
     clients.answered(1, MAX_IN_FLIGHT_BYTES)
@@ -41,8 +41,8 @@ def test_what_waits_too_long_is_looked_for_while_anything_is_under_way(
             if looks == 3:
                 clients.answered(1, 1)
 
-        clients.give_up = give_up
-        clients.came(1, 1)
+        clients.expire_overdue = give_up
+        clients.add_commands(1, 1)
         while clients.ticking:
             await asyncio.sleep(0)
         return looks

@@ -44,9 +44,9 @@ class CheckedHost(Host):
         self.storage.wal.append = observed  # type: ignore[method-assign]
         self.released = 0
 
-    def _round(self, ends: bool = True) -> None:
+    def _process_inbox(self, ends_turn: bool = True) -> None:
         self._inbox = [(self._lawful(step), arguments) for step, arguments in self._inbox]
-        super()._round(ends)
+        super()._process_inbox(ends_turn)
 
     def _lawful(self, step: Callable[..., None]) -> Callable[..., None]:
         def lawful(*arguments: Any) -> None:
@@ -57,7 +57,7 @@ class CheckedHost(Host):
         return lawful
 
     def _release(self, turn: Turn) -> None:
-        if turn._held or turn._messages:
+        if turn._effects or turn._messages:
             self.law.on_release(self.node)
             self.released += 1
         super()._release(turn)
@@ -145,8 +145,8 @@ def test_a_leader_tells_waiting_members_a_decision_before_it_reads_its_own_clien
         await cluster.propose([b"first"])
         leader = await cluster.leader()
         intake, post = leader.application.intake, leader.post
-        intake.came(1, 0)  # a client of its own has a command in flight
-        intake.for_others = True
+        intake.add_commands(1, 0)  # a client of its own has a command in flight
+        intake.peers_waiting = True
         told, untold = [leader.view.committed], []
 
         def telling(to: NodeId, message: Message) -> None:
@@ -176,11 +176,11 @@ def test_clients_that_were_answered_are_read_before_the_turn_goes_on(tmp_path: P
             super().apply(slot, value)
             if value == b"first" and self.host.view.leader == self.host.id:
                 self.intake.answered(2, 0)
-                self.intake.came(1, 0)
+                self.intake.add_commands(1, 0)
                 asyncio.get_running_loop().call_soon(self.ask)
 
         def ask(self) -> None:
-            self.intake.came(1, 0)
+            self.intake.add_commands(1, 0)
             self.host.wake()
 
         def requests(self) -> list[Request]:
@@ -192,7 +192,7 @@ def test_clients_that_were_answered_are_read_before_the_turn_goes_on(tmp_path: P
             super().__init__(*arguments)
             self.application = client = Client()
             client.host = self
-            client.intake.came(2, 0)
+            client.intake.add_commands(2, 0)
             client.intake.waiting = 0
 
     async def scene(cluster: Cluster) -> None:
@@ -341,7 +341,7 @@ def test_an_operator_moves_the_leader_and_adds_and_removes_a_member(tmp_path: Pa
         await cluster.propose([b"two"])  # before, it may change nothing
         await cluster.start(4)
         for host in cluster.hosts.values():
-            host.links.book.learn(cluster.hosts[4].links.book.places)
+            host.links.book.merge(cluster.hosts[4].links.book.entries)
         await leader.operations.reconfigure(frozenset({1, 2, 3}), frozenset({4}))
         await eventually(lambda: cluster.ledger(4).values == [b"one", b"two"])
         await leader.operations.reconfigure(frozenset({1, 2, 3, 4}), frozenset())
@@ -444,16 +444,20 @@ def test_a_log_is_shortened_when_clients_have_done_writing(
         await cluster.start_all()
         await cluster.propose([bytes(900)] * 10)
         await asyncio.sleep(0.3)
-        assert {host.compaction.taken for host in cluster.hosts.values()} == {0}, "it is short"
+        assert {host.compaction.snapshot_count for host in cluster.hosts.values()} == {0}, (
+            "it is short"
+        )
         await cluster.propose([bytes(900)] * 20)
         await eventually(lambda: all(h.snapshot_slot > 20 for h in cluster.hosts.values()))
         await asyncio.sleep(0.3)
-        assert {host.compaction.taken for host in cluster.hosts.values()} == {1}
+        assert {host.compaction.snapshot_count for host in cluster.hosts.values()} == {1}
         failed = cluster.hosts[1]
         failed.fail(OSError("the disk is broken"))
         failed.compaction.applied_bytes = 1 << 20
         await asyncio.sleep(0.3)
-        assert failed.compaction.taken == 1, "a node that failed leaves its snapshot as it was"
+        assert failed.compaction.snapshot_count == 1, (
+            "a node that failed leaves its snapshot as it was"
+        )
         assert failed.failure.exception()
 
     run(tmp_path, scene)
@@ -471,11 +475,13 @@ def test_a_member_that_lags_does_not_take_its_own_slowness_for_a_pause_of_client
         slow = cluster.hosts[3].compaction
         slow.laggards.heard(1, committed=80, here=0, now_s=0)
         await cluster.propose([bytes(900)] * 30)
-        await eventually(lambda: cluster.hosts[1].compaction.taken and slow.applied_bytes > 20_000)
+        await eventually(
+            lambda: cluster.hosts[1].compaction.snapshot_count and slow.applied_bytes > 20_000
+        )
         await asyncio.sleep(0.3)
-        assert slow.taken == 0
+        assert slow.snapshot_count == 0
         await cluster.propose([bytes(900)] * 50)
-        await eventually(lambda: slow.taken)
+        await eventually(lambda: slow.snapshot_count)
 
     run(tmp_path, scene)
 
@@ -502,7 +508,7 @@ def test_a_transfer_goes_on_where_a_broken_connection_left_it(
         on_chunk = host.transfers._on_chunk
 
         def flaky(src: NodeId, chunk: Any) -> None:
-            pieces.append((chunk.which, chunk.offset))
+            pieces.append((chunk.snapshot, chunk.offset))
             if len(pieces) in (5, 9):
                 host.links._inbound[src].close()
             else:
@@ -634,7 +640,7 @@ def test_a_large_snapshot_is_left_to_the_next_start_where_somebody_sees_to_that(
         await cluster.propose(values)
         await eventually(lambda: leader.snapshot_slot > 20)
         host = await cluster.start(late)
-        host.restarts = True
+        host.can_restart = True
         await eventually(host.restart_needed.is_set)
         assert cluster.ledger(late).values == []
         await cluster.stop(late)

@@ -35,7 +35,9 @@ def looks(
     **more: Any,
 ) -> int | None:
     """Return to whom member 1, which leads, hands over within `count` looks."""
-    storage = SimpleNamespace(low=low, stuck=more.get("stuck"), syncs=SimpleNamespace(count=0))
+    storage = SimpleNamespace(
+        space_warning=low, stuck=more.get("stuck"), syncs=SimpleNamespace(count=0)
+    )
     host: Any = SimpleNamespace(
         id=1,
         view=View("leader", 2, more.get("leader", 1), 60, 50, (1, 2, 3), (4,)),
@@ -115,7 +117,7 @@ def test_only_handovers_that_the_protocol_has_accepted_are_counted() -> None:
 @pytest.fixture
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(leader_handover, "CHECK_S", 0.05)
-    monkeypatch.setattr(leader_handover, "LEAVE_S", 60)
+    monkeypatch.setattr(leader_handover, "LEAVE_TIMEOUT_S", 60)
     monkeypatch.setattr("comitia.node.transport.links.PING_S", 0.05)
 
 
@@ -145,9 +147,10 @@ def test_in_every_log_a_leader_without_room_hands_over_and_leadership_stays_ther
         await cluster.start_all()
         await cluster.propose([b"before"])
         leader = await cluster.leader()
-        monkeypatch.setattr(leader.storage, "_note_low", lambda: None)  # it would find room
-        leader.storage.low = FULL
-        leader.storage.on_space()
+        # It would find room.
+        monkeypatch.setattr(leader.storage, "_update_space_warning", lambda: None)
+        leader.storage.space_warning = FULL
+        leader.storage.on_writability_change()
         assert cluster.ledger(leader.id).refusing == FULL
         await served_by_another(cluster, leader)
         await eventually(lambda: cluster.ledger(leader.id).refusing is None)  # it passes writes on
@@ -166,7 +169,7 @@ def test_in_every_log_another_leads_when_a_leader_has_stopped(
         await cluster.start_all()
         await cluster.propose([b"before"])
         leader = await cluster.leader()
-        await eventually(lambda: len(leader.handover._better_disks()) == 2)
+        await eventually(lambda: len(leader.handover._candidate_sync_ms()) == 2)
         leader.restart_needed.set()
         await leader.handover.leave()
         assert leader.view.leader == leader.id, "it takes no steps, and asks for none"

@@ -43,7 +43,7 @@ async def statuses_when(hosts, condition):
     async with asyncio.timeout(60):
         while True:
             await asyncio.sleep(0.02)
-            if all(host.listens for host in hosts.values()):
+            if all(host.listening for host in hosts.values()):
                 found = {id: status(host, {}) for id, host in hosts.items()}
                 if condition(assess_health(found, {})):
                     return found

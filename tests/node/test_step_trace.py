@@ -30,16 +30,16 @@ DIARY = replace(protocols.load("raft"), name="diary", make=Diary, specification=
 def started(folder, pages=(), founders=(1,)):
     node, recorder = Diary(1), StepRecorder(folder, DIARY, founders)
     node.pages = Log(pages)
-    recorder.start(node, new=not pages)
+    recorder.start(node, empty_disk=not pages)
     return node, recorder
 
 
 def write(node, recorder, page, released=True):
     node.pages = node.pages.append([page])
-    recorder.stepped(node)
-    recorder.taken()
+    recorder.record_step(node)
+    recorder.record_batch()
     if released:
-        recorder.released()
+        recorder.record_release()
 
 
 def read(folder):
@@ -62,10 +62,10 @@ def test_a_reader_finds_the_node_as_it_was_after_each_step(tmp_path):
         ("system", lambda _: ReadWrite(choose(2, members_of((1, 2, 3, 4))))),
     ]:
         setattr(node, name, change(getattr(node, name)))
-        recorder.stepped(node)
+        recorder.record_step(node)
         expected.append(dict(vars(node)))
-    recorder.taken()
-    recorder.released()
+    recorder.record_batch()
+    recorder.record_release()
     assert [vars(each) for each in read(tmp_path)] == expected
 
 
@@ -143,7 +143,7 @@ def test_a_loss_shows_although_the_next_change_makes_up_for_it(tmp_path):
     for page in "ab":
         write(node, recorder, page)
     node, recorder = started(tmp_path, "a")
-    recorder.stepped(node)  # the start changes nothing
+    recorder.record_step(node)  # the start changes nothing
     write(node, recorder, "b")
     assert ["".join(each.pages) for each in read(tmp_path)] == ["a", "ab", "a", "ab"]
 
@@ -166,7 +166,7 @@ def test_a_missing_file_is_named(tmp_path):
 
 
 def test_a_release_without_a_turn_is_damage(tmp_path):
-    started(tmp_path)[1].released()
+    started(tmp_path)[1].record_release()
     with pytest.raises(TraceError, match="is damaged"):
         read(tmp_path)
 

@@ -99,7 +99,7 @@ def test_no_slow_disk_costs_a_leader_its_office_while_it_goes_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, protocol: str
 ) -> None:
     """For one value it needs longer than anybody waits for a leader, or a leader for others."""
-    monkeypatch.setattr("comitia.node.storage.durable_state.HANGS_S", 0.5)
+    monkeypatch.setattr("comitia.node.storage.durable_state.HANG_TIMEOUT_S", 0.5)
     monkeypatch.setattr("comitia.node.storage.wal.PART_BYTES", BYTES_A_S // 8)
 
     def slowly(fd: int) -> None:
@@ -128,7 +128,7 @@ def test_a_question_is_asked_again_although_something_is_always_arriving() -> No
     """It was lost while the asker was not linked yet, and clients never stopped writing."""
     protocol = load("viewstamped")
     node = protocol.make(1, (1, 2, 3))
-    links = SimpleNamespace(byzantine=False, arriving=lambda peer: True)
+    links = SimpleNamespace(byzantine=False, peer_is_sending=lambda peer: True)
     host = cast(
         Host,
         SimpleNamespace(
@@ -136,12 +136,12 @@ def test_a_question_is_asked_again_although_something_is_always_arriving() -> No
             node=node,
             protocol=protocol,
             links=links,
-            storage=SimpleNamespace(works=False),
+            storage=SimpleNamespace(in_long_write=False),
         ),
     )
-    assert timeout_extension.waits(host, "transfer", 1)
-    assert not timeout_extension.waits(host, "transfer", 4)
-    assert timeout_extension.waits(host, "silence", 4)
+    assert timeout_extension.should_postpone(host, "transfer", 1)
+    assert not timeout_extension.should_postpone(host, "transfer", 4)
+    assert timeout_extension.should_postpone(host, "silence", 4)
 
 
 @pytest.mark.slow
@@ -150,7 +150,7 @@ def test_a_leader_that_stops_in_the_middle_of_a_value_is_replaced(tmp_path: Path
         leader = await cluster.leader()
         others = [host for host in cluster.hosts.values() if host is not leader]
         leader.request(Propose(VALUE))
-        await eventually(lambda: all(host.links.arriving(leader.id) for host in others))
+        await eventually(lambda: all(host.links.peer_is_sending(leader.id) for host in others))
         relay.cut(leader.id)
         await eventually(
             lambda: {host.view.leader for host in others} in [{host.id} for host in others]
@@ -164,7 +164,7 @@ def test_a_leader_that_stops_in_the_middle_of_a_value_is_replaced(tmp_path: Path
 def test_a_peer_that_reads_for_long_is_not_dialled_anew(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.node.transport.peer_connection.SILENCE_S", 0.5)
+    monkeypatch.setattr("comitia.node.transport.peer_connection.SILENCE_TIMEOUT_S", 0.5)
     monkeypatch.setattr("comitia.node.transport.links.PING_S", 0.1)
 
     async def scene(cluster: Cluster, relay: PartitionProxy) -> None:
@@ -180,7 +180,7 @@ def test_a_node_that_was_held_up_itself_gives_up_no_link_for_that() -> None:
         outbound = OutboundConnection(cast(Any, None), 2)
         outbound._loop = cast(Any, SimpleNamespace(time=lambda: clock.now_s))
         outbound.transport = cast(Any, SimpleNamespace(abort=lambda: aborted.append(clock.now_s)))
-        outbound.heard_s = outbound._pinged_s = 0.0
+        outbound.last_received_s = outbound._pinged_s = 0.0
         for clock.now_s in (1, *range(20, 27)):
             outbound.ping(b"")
         assert aborted == [26]
@@ -226,9 +226,9 @@ def test_who_is_waited_for(
     node.leader_id = leader
     links = SimpleNamespace(
         byzantine=False,
-        arriving=arriving.__contains__,
-        taking=taking.__contains__,
-        writing=writing.__contains__,
+        peer_is_sending=arriving.__contains__,
+        peer_is_receiving=taking.__contains__,
+        peer_is_busy=writing.__contains__,
     )
     host = cast(
         Host,
@@ -237,37 +237,37 @@ def test_who_is_waited_for(
             node=node,
             protocol=PROTOCOL,
             links=links,
-            storage=SimpleNamespace(works=False),
+            storage=SimpleNamespace(in_long_write=False),
             view=PROTOCOL.view(node),
         ),
     )
-    assert timeout_extension.waits(host, "election") is waits
-    assert not timeout_extension.waits(host, "heartbeat")
+    assert timeout_extension.should_postpone(host, "election") is waits
+    assert not timeout_extension.should_postpone(host, "heartbeat")
     links.byzantine = True  # then nobody else is believed
-    assert not timeout_extension.waits(host, "election")
-    host.storage.works = True
-    assert timeout_extension.waits(host, "election")
+    assert not timeout_extension.should_postpone(host, "election")
+    host.storage.in_long_write = True
+    assert timeout_extension.should_postpone(host, "election")
 
 
 @pytest.mark.slow
 def test_a_peer_whose_loop_is_held_up_may_be_silent_until_it_goes_on_or_ends(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.node.transport.links.LATELY_S", 0)
-    monkeypatch.setattr("comitia.node.transport.links.HELD_UP_S", 3600)
+    monkeypatch.setattr("comitia.node.transport.links.RECENT_S", 0)
+    monkeypatch.setattr("comitia.node.transport.links.BLOCKED_LOOP_GRACE_S", 3600)
 
     async def scene(cluster: Cluster, relay: PartitionProxy) -> None:
         await cluster.linked()
         busy, links = cluster.hosts[1], cluster.hosts[2].links
-        go_on = busy._go_on
-        monkeypatch.setattr(busy, "_go_on", lambda: None)  # all members share this loop
-        busy.at_work()
-        await eventually(lambda: links.writing(1))
+        go_on = busy._on_loop_resumed
+        monkeypatch.setattr(busy, "_on_loop_resumed", lambda: None)  # all members share this loop
+        busy.report_busy()
+        await eventually(lambda: links.peer_is_busy(1))
         go_on()
-        await eventually(lambda: not links.writing(1))
-        busy.at_work()
-        await eventually(lambda: links.writing(1))
+        await eventually(lambda: not links.peer_is_busy(1))
+        busy.report_busy()
+        await eventually(lambda: links.peer_is_busy(1))
         await cluster.stop(1)
-        await eventually(lambda: not links.writing(1))
+        await eventually(lambda: not links.peer_is_busy(1))
 
     on_slow_lines(tmp_path, scene)

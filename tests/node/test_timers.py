@@ -153,4 +153,4 @@ def test_a_late_timer_shows_that_the_process_stood_still(
     due = timers.set("quorum", (300, 300))
     for moment in awake:
         loop.jump(moment)
-    assert timers.stood_still(due) is stood
+    assert timers.stalled_since(due) is stood

@@ -118,15 +118,15 @@ def test_who_was_removed_by_a_clock_that_was_ahead_is_added_again(tmp_path: Path
         await cluster.start(4)
         voters, book = frozenset({1, 2, 3}), leader.links.book
         tomorrow_ms = time.time_ns() // 1_000_000 + 86_400_000
-        book.learn([AddressEntry(4, cluster.addresses[4], stamp=tomorrow_ms, gone=True)])
+        book.merge([AddressEntry(4, cluster.addresses[4], stamp=tomorrow_ms, gone=True)])
         for _ in range(2):
             await leader.operations.reconfigure_with(
                 voters, frozenset({4}), {4: cluster.addresses[4]}
             )
             assert leader.view.learners == (4,)
             await leader.operations.reconfigure(voters, frozenset())
-            book.note([AddressEntry(4, cluster.addresses[4], gone=True)], now_ms=0)
-            assert book.place(4) is None
+            book.update([AddressEntry(4, cluster.addresses[4], gone=True)], now_ms=0)
+            assert book.entry(4) is None
         await cluster.stop_all()
 
     asyncio.run(life())
@@ -146,10 +146,10 @@ def test_a_certificate_is_named_before_and_after_it_ends_also_when_its_node_is_n
         report = other.report
 
         def told() -> PeerReport:
-            return replace(report(), certified_s=end_s)
+            return replace(report(), certificate_expiry_s=end_s)
 
         other.links.reporter = told
-        await eventually(lambda: leader.links.reports[other.id].certified_s == end_s)
+        await eventually(lambda: leader.links.reports[other.id].certificate_expiry_s == end_s)
         metrics = Metrics(leader).text().decode()
         assert f'comitia_certificate_end_seconds{{member="n{other.id}"}}' in metrics
         outlook = assess_health(

@@ -40,7 +40,7 @@ def left(protocol: str, directory: Path, voters: frozenset[int], learners: froze
         for id in learners:
             await cluster.start(id)
         for host in cluster.hosts.values():  # as they do in processes of their own
-            host.links.book.learn(
+            host.links.book.merge(
                 AddressEntry(id, at, stamp=1) for id, at in cluster.addresses.items()
             )
         if learners:

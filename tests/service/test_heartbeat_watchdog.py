@@ -29,14 +29,14 @@ MACHINE, LINKS = in_module("comitia.machines.any"), in_module("comitia.node.tran
 
 
 def signs_of_life(*turns, until_noticed=None):
-    """Return how often the watchdog calls `at_work` in each of `turns`.
+    """Return how often the watchdog calls `report_busy` in each of `turns`.
 
     The function `until_noticed` computes in one more turn, until the watchdog calls.  The kernel
     only samples the processor time behind the signal, so on a busy machine the signal may be late.
     """
     counts = []
 
-    def at_work():
+    def report_busy():
         counts[-1] += 1
 
     def long_turn():
@@ -45,7 +45,7 @@ def signs_of_life(*turns, until_noticed=None):
                 until_noticed(0.05)
 
     async def main():
-        with HeartbeatWatchdog(at_work).running():
+        with HeartbeatWatchdog(report_busy).running():
             for turn in (*turns, long_turn) if until_noticed else turns:
                 counts.append(0)
                 turn()

@@ -12,7 +12,7 @@ from comitia.node.flow_control import (
     MAX_COMMANDS,
     MAX_IN_FLIGHT_BYTES,
     MIN_IN_FLIGHT_BYTES,
-    WORK_S,
+    TARGET_WORK_S,
     FlowControl,
 )
 from comitia.service import input_scheduler
@@ -57,7 +57,7 @@ class Client(ClientConnection):
     def take(self, data):
         self.taken += data
         self.busy = True
-        self.intake.came(1, len(data))
+        self.intake.add_commands(1, len(data))
         self.member.in_flight.append((self, len(data)))
 
 
@@ -144,29 +144,29 @@ def test_input_that_needs_no_log_lets_the_loop_run_between_clients(monkeypatch):
 
 def test_the_limit_follows_the_cost_of_commands_in_both_directions():
     intake = FlowControl()
-    intake.worked(100_000, WORK_S)
+    intake.record_execution(100_000, TARGET_WORK_S)
     assert intake.limit == pytest.approx(100_000, abs=1)
-    intake.worked(10, 5.0)
+    intake.record_execution(10, 5.0)
     assert intake.limit == MIN_IN_FLIGHT_BYTES
     for _ in range(12):
-        intake.worked(intake.limit, intake.limit * 1e-10)
+        intake.record_execution(intake.limit, intake.limit * 1e-10)
     assert intake.limit == MAX_IN_FLIGHT_BYTES
 
 
 @pytest.mark.parametrize("size", [5000, 1 << 20])
 def test_one_large_value_does_not_admit_a_burst_of_expensive_commands(size):
     intake = FlowControl()
-    intake.worked(5000, WORK_S)
-    intake.worked(size, 0.0005)
+    intake.record_execution(5000, TARGET_WORK_S)
+    intake.record_execution(size, 0.0005)
     for _ in range(5):
-        intake.worked(30, 0.0005)
+        intake.record_execution(30, 0.0005)
     assert 5000 < intake.limit <= 10_000
 
 
 def test_very_many_small_commands_fill_a_member_that_does_not_know_their_cost_yet():
     async def scene():
         intake = FlowControl()
-        intake.came(MAX_COMMANDS + 1, 1000)
+        intake.add_commands(MAX_COMMANDS + 1, 1000)
         assert intake.full
         intake.answered(1, 0)
         assert not intake.full

@@ -36,7 +36,12 @@ class Registry:
         monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
         monkeypatch.setattr(PeriodicTimer, "start", lambda self: None)
         self.node: Any = PROTOCOL.make(id, (1, 2, 3))
-        self.now, self.applied, self.timed, self.known = 1_000_000, 0, True, LEVEL
+        self.now, self.applied, self.knows_cluster_time, self.common_level = (
+            1_000_000,
+            0,
+            True,
+            LEVEL,
+        )
         self.asked: deque[Change] = deque()
         self.values: dict[bytes, bytes] = {}
         self.behind: Failure | None = None
@@ -219,12 +224,12 @@ def test_a_register_holds_any_type_of_value(host: Registry) -> None:
 def test_containers_are_stored_once_all_members_know_them(host: Registry) -> None:
     service = host.service
     assert (service.usable, service.level) == (LEVEL, 0)
-    host.known = 0  # somebody comes back with an older version
+    host.common_level = 0  # somebody comes back with an older version
     assert service.usable == 0
-    host.known = LEVEL
+    host.common_level = LEVEL
     host.call("HSET h f 1")
     host.turn()
-    host.known = 0  # nobody was heard of yet: but what is stored tells
+    host.common_level = 0  # nobody was heard of yet: but what is stored tells
     assert (service.usable, service.level) == (1, 1)
     # Another member finds it in what it stores.
     registers = CasPaxosRegisters()

@@ -27,7 +27,7 @@ def rule(clients: FlowControl, monkeypatch: pytest.MonkeyPatch) -> ClientPolling
 def test_turns_end_although_clients_are_awaited_that(
     clients: FlowControl, rule: ClientPolling, more: int
 ) -> None:
-    clients.came(1000, 0)
+    clients.add_commands(1000, 0)
     clients.waiting = 0
     clients.answered(1000, 0)
     assert not rule.continues(False)  # nobody was answered in this turn
@@ -35,31 +35,31 @@ def test_turns_end_although_clients_are_awaited_that(
     while rule.continues(heard):
         heard = False
         reads += 1
-        clients.came(more, 0)
+        clients.add_commands(more, 0)
     assert reads == (PASSES if more else SILENCE)
 
 
 def test_slow_passes_do_not_hold_back_a_turn_and_its_heartbeats(
     clients: FlowControl, rule: ClientPolling, monkeypatch
 ) -> None:
-    clients.came(1000, 0)
+    clients.add_commands(1000, 0)
     clients.waiting = 0
     clients.answered(1000, 0)
     assert rule.continues(True)
     monkeypatch.setattr(polling, "time", SimpleNamespace(monotonic=lambda: float("inf")))
-    clients.came(1, 0)
+    clients.add_commands(1, 0)
     assert not rule.continues(False)
 
 
 def test_a_turn_goes_on_once_all_who_were_answered_have_asked_again(
     clients: FlowControl, rule: ClientPolling
 ) -> None:
-    clients.came(3, 0)
+    clients.add_commands(3, 0)
     clients.waiting = 0
     clients.answered(3, 0)
-    clients.came(2, 0)
+    clients.add_commands(2, 0)
     assert rule.continues(True)
-    clients.came(1, 0)
+    clients.add_commands(1, 0)
     assert not rule.continues(False)
 
 
@@ -82,7 +82,7 @@ def test_a_member_pauses_only_for_many_writers_that_came_back_the_last_time(
         clients.waiting = clients.awaited = 0
         clients.answered(answered, 0)
         rule.wrote = wrote
-        clients.came(coming, 0)
+        clients.add_commands(coming, 0)
         heard = True
         while rule.continues(heard):
             heard = False

@@ -141,7 +141,7 @@ class CouchCluster:
             )
             made = registry.server_factory(protocols.load("raft"), timeout_ms=self.timeout_ms)
             member = self.running[id] = ServerMember(config, *made)
-            member.host.restarts = False
+            member.host.can_restart = False
             self.listener(id).machine.in_process = self.in_process
         await asyncio.gather(*(member.open() for member in self.running.values()))
         for member in self.running.values() if password else ():

@@ -35,7 +35,7 @@ class FakeHost:
     """Implements `HostAPI`; the test runs its turns one at a time."""
 
     cluster_name = "demo"
-    memories = ()
+    memory_reports = ()
     has_reserve = True
 
     def __init__(
@@ -55,11 +55,11 @@ class FakeHost:
         return View("member", 1, self.cluster.leader, 0, 0, voters=members)
 
     @property
-    def known(self) -> int:
+    def common_level(self) -> int:
         return min(self.cluster.knows.values())
 
     def reports_below(self, level: int) -> bool:
-        return self.known < level
+        return self.common_level < level
 
     @property
     def reachable(self) -> set[NodeId]:

@@ -86,7 +86,7 @@ class SqlCluster:
             )
             made = registry.server_factory(protocols.load("raft"), timeout_ms=50_000)
             self.running[id] = ServerMember(config, *made)
-            self.running[id].host.restarts = False
+            self.running[id].host.can_restart = False
             self.listener(id).machine.in_process = self.in_process
         await asyncio.gather(*(self.running[id].open() for id in ids))
         if served:

@@ -39,7 +39,7 @@ class RecordingHost:
     def request_checkpoint(self) -> None:
         self.checkpoint_requests += 1
 
-    def at_work(self) -> None:
+    def report_busy(self) -> None:
         self.notifications += 1
 
     def delays_others(self) -> bool:

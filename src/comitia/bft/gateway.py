@@ -106,7 +106,7 @@ class Gateway:
         self.client, self._replicas = client, replicas
         self._replica_set = ReplicaSet(members)
         self.intake = FlowControl(timeout_ms)
-        self.intake.give_up = self._fail_timed_out
+        self.intake.expire_overdue = self._fail_timed_out
         self._waiting: deque[PendingBatch] = deque()
         self._in_flight: PendingBatch | None = None
         self._send: Callable[[], None] = lambda: None
@@ -137,7 +137,7 @@ class Gateway:
         if not self._waiting or not self._waiting[-1].has_room(size):
             self._waiting.append(PendingBatch(_now_ms(), self.intake.size))
         self._waiting[-1].add(commands, size, done)
-        self.intake.came(len(commands), size)
+        self.intake.add_commands(len(commands), size)
         self._wake()
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
@@ -146,7 +146,7 @@ class Gateway:
         The replicas execute them without consensus (PBFT's read-only optimisation).
         """
         self._reads.add(commands, size, done, _now_ms(), self.intake.size)
-        self.intake.came(len(commands), size)
+        self.intake.add_commands(len(commands), size)
         self._wake()
 
     def sync(self, done: ReplyCallback) -> None:

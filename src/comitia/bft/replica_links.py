@@ -18,7 +18,7 @@ from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring, KeysError, name_of
 from comitia.node.transport import frames
 from comitia.node.transport.address_book import AddressBook, AddressEntry
-from comitia.node.transport.links import PeerLinks, runs_already
+from comitia.node.transport.links import PeerLinks, duplicate_process_advice
 from comitia.node.transport.peer_status import PeerReport
 from comitia.protocols.pbft import PROTOCOL, Ed25519
 from comitia.protocols.pbft.keys import signed
@@ -109,7 +109,7 @@ class ReplicaLinks:
         """Return whether the replicas refuse this gateway because another running gateway uses the
         same signing key.
         """
-        return self._refusal == runs_already(self._ring.id)
+        return self._refusal == duplicate_process_advice(self._ring.id)
 
     @property
     def objection(self) -> str:
@@ -139,10 +139,10 @@ class ReplicaLinks:
         """
         self._ring.learn({each.id: each.certificate for each in newcomers})
         came = [AddressEntry(each.id, Address.parse(each.at)) for each in newcomers]
-        left = [place for place in self.links.book.places if place.id not in members]
+        left = [place for place in self.links.book.entries if place.id not in members]
         self._members = tuple(members)
         log.info("members", of=", ".join(map(name_of, members)))
-        self.links.book.note([*came, *(replace(place, gone=True) for place in left)], wall_ms())
+        self.links.book.update([*came, *(replace(place, gone=True) for place in left)], wall_ms())
 
     def _on_report(self, src: NodeId, report: PeerReport) -> None:
         self.gateway.on_clock(src, report.now_ms)

@@ -183,7 +183,7 @@ class SimulatedCluster:
                 return f"n{id} does not serve"
             if leader is None or host.view.leader != leader:
                 return f"n{id} does not follow the leader" if leader else "nobody leads"
-            if disk := host.storage.stuck or host.storage.low:
+            if disk := host.storage.stuck or host.storage.space_warning:
                 return f"the disk of n{id} takes no writes: {disk}"
             if self.checks_members and host.repair.damaged:
                 return f"n{id} is not repaired: {host.repair.damaged}"
@@ -444,7 +444,7 @@ class SimulatedCluster:
 
     def _limit_log(self, host: Host) -> None:
         host.compaction.log_bytes = self.hardware.log_bytes
-        host.compaction.room = self.hardware.log_memory_bytes
+        host.compaction.memory_budget = self.hardware.log_memory_bytes
 
     async def replace_failed(self) -> None:
         """Replace the members that refuse to run on their damaged data."""

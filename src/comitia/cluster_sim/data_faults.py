@@ -16,7 +16,7 @@ from comitia.frontends.registry import FRONTENDS, PRIMARY
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.multiplexer import Multiplexer
 from comitia.node.storage import datadir
-from comitia.node.storage.wal_segment import FIRST, Framing, read_header
+from comitia.node.storage.wal_segment import FIRST_FRAME_OFFSET, Framing, read_header
 from comitia.service.replicated import ReplicatedService
 
 CHECKSUMMED = re.compile(
@@ -137,10 +137,14 @@ class DataInjection(Injection):
 def _before_last_frame(segment: bytes) -> range:
     """Return the offsets of all frames but the last, whose damage looks like a torn write."""
     header = read_header(Path(), segment, len(segment))
-    framing, last, end = Framing(header.identity, header.segment), FIRST, FIRST
+    framing, last, end = (
+        Framing(header.identity, header.segment),
+        FIRST_FRAME_OFFSET,
+        FIRST_FRAME_OFFSET,
+    )
     while (frame := framing.read(segment, end)) is not None:
         last, end = end, frame[1]
-    return range(FIRST, last) or range(SECTOR_BYTES)
+    return range(FIRST_FRAME_OFFSET, last) or range(SECTOR_BYTES)
 
 
 def _damaged(data: bytes, span: range, rng: Random) -> bytes:

@@ -80,7 +80,7 @@ class Monitor:
         elif now_s - self._paused_s.get(id, now_s) > PAUSE_MS / 1000:
             return False  # it will notice this pause
         host = member.server.host
-        return host.view.leader is not None and host.no_writes is None
+        return host.view.leader is not None and host.write_refusal is None
 
     def _check_lease_losses(self) -> None:
         """An owner that keeps trying keeps its lease, unless the cluster served a whole term."""

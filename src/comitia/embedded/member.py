@@ -328,8 +328,8 @@ class EmbeddedMember:
             config, PROTOCOL, self._service, operated=self._operated, segment_bytes=SEGMENT_BYTES
         )
         host = self._host = member.host
-        host.compaction.log_bytes, host.compaction.early = LOG_BYTES, False
-        host.storage.paces_threads = False
+        host.compaction.log_bytes, host.compaction.allows_early = LOG_BYTES, False
+        host.storage.tunes_switch_interval = False
         return member
 
     async def _start(self, member: ClusterMember, listen: socket.socket | None) -> None:
@@ -395,12 +395,12 @@ class EmbeddedMember:
         taken, begun = 0, False
         while host.snapshot_slot < slot and self._loop.time() < until_s:
             if not host.compaction.running:
-                if begun and host.compaction.taken == taken:
+                if begun and host.compaction.snapshot_count == taken:
                     break  # the snapshot failed, which has been logged
                 if begun:  # the log must begin with it, which takes a step
                     until_s = min(until_s, self._loop.time() + STEP_S)
                 if not begun:
-                    taken, begun = host.compaction.taken, True
+                    taken, begun = host.compaction.snapshot_count, True
                     host.compaction.begin()
             await asyncio.sleep(0.002)
         warning.cancel()
@@ -455,7 +455,7 @@ class EmbeddedMember:
         level, now_s, now_ms, count = service.usable, self._loop.time(), 0, 0
         waiting: list[PendingCall] = []
         damaged = self._damaged
-        if self._serving and service.host.timed:
+        if self._serving and service.host.knows_cluster_time:
             now_ms = service.host.now_ms()
         while calls and not service.intake.full:
             call = calls.popleft()
@@ -536,7 +536,7 @@ class EmbeddedMember:
             return (host and host.waiting) or "the member has not started yet"
         if self._damaged:
             return DAMAGED
-        if full := host.storage.stuck or host.storage.low:
+        if full := host.storage.stuck or host.storage.space_warning:
             return full
         if host.view.voters == (host.id,):
             return "the member did not come to it in time"

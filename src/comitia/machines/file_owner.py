@@ -63,7 +63,7 @@ class FileHost(Protocol):
         The member then takes checkpoints more often, if they are small.
         """
 
-    def at_work(self) -> None:
+    def report_busy(self) -> None:
         """Tell the peers that this member is alive, while `apply` or `read` waits for the disk."""
 
     def delays_others(self) -> bool:

@@ -24,8 +24,8 @@ class HostControls(NamedTuple):
     pause_delivery: Callable[[bool], None]
     """Stops or resumes the delivery of decided values; any thread may call it."""
     request_checkpoint: Callable[[], None]
-    at_work: Callable[[], None]
-    """Calls `NodeState.at_work`; it does nothing outside the event loop's thread."""
+    report_busy: Callable[[], None]
+    """Calls `NodeState.report_busy`; it does nothing outside the event loop's thread."""
     report_damage: Callable[[str, str], None] | None = None
     """Takes a service and the evidence that its data are wrong; any thread may call it.  Without
     it, damage is a reason to `fail`.
@@ -85,6 +85,10 @@ class ApplicationFiles:
         return bytes
 
 
-def whole_digest(of_memory: bytes, of_files: bytes) -> bytes:
+def whole_digest(memory_digest: bytes, files_digest: bytes) -> bytes:
     """Combine the results of `Application.digest` and `ApplicationFiles.digest`."""
-    return blake2b(of_memory + of_files, digest_size=32).digest() if of_files else of_memory
+    return (
+        blake2b(memory_digest + files_digest, digest_size=32).digest()
+        if files_digest
+        else memory_digest
+    )

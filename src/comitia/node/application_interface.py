@@ -234,7 +234,7 @@ class HostAPI(Protocol):
         """Return the last slot given to `Application.apply` or covered by the restored state."""
 
     @property
-    def known(self) -> int:
+    def common_level(self) -> int:
         """Return the highest feature level (version of the replicated commands and data) that all
         members support, according to their latest status reports.
         """
@@ -253,7 +253,7 @@ class HostAPI(Protocol):
         """Return how many other voters have last reported too little space for `service`."""
 
     @property
-    def memories(self) -> Sequence[MemoryReport]:
+    def memory_reports(self) -> Sequence[MemoryReport]:
         """Return the memory limits and storage quotas that the other members have last reported."""
 
     @property
@@ -300,7 +300,7 @@ class HostAPI(Protocol):
         """Return cluster time, in ms since 1970: the same on all members, whatever their clocks."""
 
     @property
-    def timed(self) -> bool:
+    def knows_cluster_time(self) -> bool:
         """Return whether this member knows cluster time, the clock that all members share.
 
         Until it does, `now_ms` is only a local estimate, which must not be used to timestamp

@@ -33,17 +33,17 @@ def assemble(
     protocol: Protocol,
     cluster: str,
     directory: Path,
-    places: Collection[AddressEntry],
+    addresses: Collection[AddressEntry],
     application: Application,
     founders: Collection[NodeId] | None = None,
-    ring: PeerCredentials | None = None,
+    credentials: PeerCredentials | None = None,
     segment_bytes: int = SEGMENT_BYTES,
 ) -> Host:
     """Build the `Host` that runs `node`, with its data in `directory`.
 
-    `places` are the members' addresses.  `founders` are the configured initial members; if they are
-    given, members check each other's disk identities, to detect lost or outdated disks.  `ring`
-    holds the credentials, if any, with which members authenticate each other by TLS.
+    `addresses` are the members' addresses.  `founders` are the configured initial members; if they
+    are given, members check each other's disk identities, to detect lost or outdated disks.
+    `credentials` are those, if any, with which members authenticate each other by TLS.
     `segment_bytes` is the size of each file of the write-ahead log.
 
     Raises DirectoryLocked, AddressBookError, SnapshotError, LawBroken, OSError.
@@ -51,23 +51,23 @@ def assemble(
     if (reason := slow_checksums()) is not None:
         log.warning("every write, message and snapshot is slow", reason=reason)
     identity = Identity(cluster, node.id, protocol.name, protocol.codec.version)
-    with contextlib.ExitStack() as opened:
+    with contextlib.ExitStack() as cleanup:
         storage = Storage(directory, identity, StableCodec(type(node)), segment_bytes)
-        opened.callback(storage.close)
+        cleanup.callback(storage.close)
         close_to_others(directory, application.files.directories)
         if founders is not None:
             forget_old_number(directory, node.id)
-        book = AddressBook(directory / datadir.ADDRESS_BOOK, places)
+        book = AddressBook(directory / datadir.ADDRESS_BOOK, addresses)
         gate = None
         if founders is not None:
-            proved = ring is not None and ring.byzantine
-            liars = (
+            signed = credentials is not None and credentials.byzantine
+            max_faulty = (
                 protocol.byzantine.max_faulty(len(founders))
                 if protocol.byzantine is not None
                 else 0
             )
-            gate = AdmissionGate(directory, identity, founders, proved, liars)
-        links = PeerLinks(identity, book, gate, ring)
+            gate = AdmissionGate(directory, identity, founders, signed, max_faulty)
+        links = PeerLinks(identity, book, gate, credentials)
         host = Host(node, protocol, storage, links, application, directory)
-        opened.pop_all()
+        cleanup.pop_all()
     return host

@@ -26,7 +26,7 @@ from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
 from comitia.system.periodic import PeriodicTimer
 
-BOOT = Path("/proc/sys/kernel/random/boot_id")
+BOOT_ID_PATH = Path("/proc/sys/kernel/random/boot_id")
 SAVE_THRESHOLD_MS = 20
 """Cluster time is saved again when it differs this much from what the file would yield."""
 
@@ -84,7 +84,7 @@ def _boot_id() -> str:
     if seams.simulator is not None:
         return seams.simulator.boot_id()
     try:
-        return BOOT.read_text().strip()
+        return BOOT_ID_PATH.read_text().strip()
     except OSError:
         return ""
 
@@ -101,7 +101,7 @@ class Clocks:
         """This machine's wall clock."""
         self.known = asyncio.Event()
         """Set once this member knows cluster time."""
-        self._boot = _boot_id()
+        self._boot_id = _boot_id()
         self.clock = ClusterClock(host.id, kept=self._read())
         self._timer = PeriodicTimer(lambda: REPORT_INTERVAL_MS / 1000, self._check)
 
@@ -112,7 +112,7 @@ class Clocks:
         elapsed = elapsed_ms()
         if self.clock.known:
             return self.clock.now(elapsed)
-        return max(self._seen(), self.clock.counted(elapsed) or self.wall_ms())
+        return max(self._application_time_ms(), self.clock.counted(elapsed) or self.wall_ms())
 
     def errors(self) -> dict[NodeId, int]:
         """Return, for each member, how many ms its wall clock is ahead of cluster time (the clock
@@ -140,15 +140,15 @@ class Clocks:
         share) to disk.
         """
         if self._timer.stop() and self.clock.known:
-            self._keep()
+            self._save()
 
-    def heard(self, peer: NodeId, report: PeerReport) -> None:
+    def on_report(self, peer: NodeId, report: PeerReport) -> None:
         """Update cluster time, the clock that all members share, from the times in the status
         `report` of `peer`.
         """
-        time_ms = report.time_ms if self._trusting else 0
-        self._become(self.clock.heard(peer, elapsed_ms(), report.now_ms, time_ms))
-        self._without_leader()
+        time_ms = report.time_ms if self._trusts_peers else 0
+        self._set_clock(self.clock.heard(peer, elapsed_ms(), report.now_ms, time_ms))
+        self._begin_if_leaderless()
 
     def begin(self) -> None:
         """Initialize cluster time, the clock that all members share, unless it is known already.
@@ -161,10 +161,12 @@ class Clocks:
             return
         elapsed = elapsed_ms()
         voters = self._host.view.voters
-        self._become(self.clock.begun(elapsed, self.wall_ms(), voters, self._seen()))
+        self._set_clock(
+            self.clock.begun(elapsed, self.wall_ms(), voters, self._application_time_ms())
+        )
 
     @property
-    def _trusting(self) -> bool:
+    def _trusts_peers(self) -> bool:
         """Whether this member adopts the cluster time (the shared clock) that its peers report.
 
         This is false if members may be Byzantine.  In that case each member computes the initial
@@ -172,7 +174,7 @@ class Clocks:
         """
         return not self._host.links.byzantine
 
-    def _without_leader(self) -> None:
+    def _begin_if_leaderless(self) -> None:
         """Initialize cluster time, the clock that all members share, in a protocol without a
         trusted leader.
 
@@ -180,62 +182,62 @@ class Clocks:
         `ClusterClock.first` decides whether this member should do so now.
         """
         host = self._host
-        led = isinstance(host.node, Replica) and self._trusting
-        if self.clock.known or led or host.waiting is not None:
+        has_trusted_leader = isinstance(host.node, Replica) and self._trusts_peers
+        if self.clock.known or has_trusted_leader or host.waiting is not None:
             return
-        voters, silent = host.view.voters, host.links.connected if self._trusting else ()
-        if self.clock.first(elapsed_ms(), voters, silent, alone=not self._trusting):
+        voters, silent = host.view.voters, host.links.connected if self._trusts_peers else ()
+        if self.clock.first(elapsed_ms(), voters, silent, alone=not self._trusts_peers):
             self.begin()
 
     def _check(self) -> None:
         elapsed = elapsed_ms()
         if self.clock.known:
-            clock = self.clock.reached(elapsed, self._seen())
-            self._become(clock.looked(elapsed, self.wall_ms(), self._host.view.voters))
-            self._keep()
+            clock = self.clock.reached(elapsed, self._application_time_ms())
+            self._set_clock(clock.looked(elapsed, self.wall_ms(), self._host.view.voters))
+            self._save()
         else:
-            self._without_leader()
+            self._begin_if_leaderless()
 
-    def _become(self, clock: ClusterClock) -> None:
+    def _set_clock(self, clock: ClusterClock) -> None:
         self.clock = clock
         if clock.known and not self.known.is_set():
             self.known.set()
-            self._keep()  # before its first use: the process may be killed at once
+            self._save()  # before its first use: the process may be killed at once
             log.info("time", time_ms=self.now_ms(), clock_ahead_ms=self.errors()[clock.id])
             self._host.links.send_report()
             self._host.wake()
 
-    def _seen(self) -> int:
+    def _application_time_ms(self) -> int:
         """Return the latest timestamp in the application's state, in ms; 0 if the application keeps
         no time.
         """
-        seen: int = getattr(self._host.application, "time_ms", 0)  # absent if it needs no time
-        return seen
+        time_ms: int = getattr(self._host.application, "time_ms", 0)  # absent if it needs no time
+        return time_ms
 
     # The file from which a restarted process continues.
 
     def _read(self) -> tuple[int, int]:
         try:
-            kept = _decode(self._path.read_bytes())
+            saved = _decode(self._path.read_bytes())
         except (OSError, msgspec.MsgspecError):
             return 0, 0  # there is no file, or a crash of the machine damaged it
-        same = kept.boot == self._boot != "" and kept.elapsed_ms <= elapsed_ms()
-        return (kept.time_ms, kept.elapsed_ms) if same else (0, 0)
+        same_boot = saved.boot == self._boot_id != "" and saved.elapsed_ms <= elapsed_ms()
+        return (saved.time_ms, saved.elapsed_ms) if same_boot else (0, 0)
 
-    def _keep(self) -> None:
+    def _save(self) -> None:
         elapsed = elapsed_ms()
         now = self.clock.now(elapsed)
-        if not self._boot or abs(now - self.clock.counted(elapsed)) < SAVE_THRESHOLD_MS:
+        if not self._boot_id or abs(now - self.clock.counted(elapsed)) < SAVE_THRESHOLD_MS:
             return
-        kept = _encode(SavedTime(self._boot, elapsed, now))
+        encoded = _encode(SavedTime(self._boot_id, elapsed, now))
         try:
-            self.io_thread.run_blocking(lambda: self._write(kept))
+            self.io_thread.run_blocking(lambda: self._write(encoded))
         except OSError as error:  # the disk may be full: the next check tries again
             log.debug("time not kept", error=str(error))
         else:
             self.clock = replace(self.clock, kept=(now, elapsed))
 
-    def _write(self, kept: bytes) -> None:
-        making = self._path.with_name(f"{datadir.CLOCK}.making")
-        making.write_bytes(kept)
-        making.rename(self._path)
+    def _write(self, encoded: bytes) -> None:
+        temporary = self._path.with_name(f"{datadir.CLOCK}.making")
+        temporary.write_bytes(encoded)
+        temporary.rename(self._path)

@@ -47,22 +47,22 @@ class Delivery(NodeState):
     """Set when the node must start again, and so restore its state in a thread: a snapshot is too
     large for the loop, or a tentatively executed value was not decided.
     """
-    restarts: bool
+    can_restart: bool
     """Whether the owner of the host restarts the node when `restart_needed` is set."""
-    _snapshots: Path
-    _encoded: tuple[Message | None, bytes]
+    _snapshot_dir: Path
+    _last_encoded: tuple[Message | None, bytes]
 
-    def _hear(self, src: NodeId, message: Message) -> None:
+    def _enqueue_message(self, src: NodeId, message: Message) -> None:
         raise NotImplementedError
 
     def post(self, to: NodeId, message: Message) -> None:
         """Send `message` to the node `to`; a message to this node itself is queued as its input."""
         if to == self.id:
-            self._hear(to, message)
+            self._enqueue_message(to, message)
             return
-        if message != self._encoded[0]:  # a message to several peers is encoded once
-            self._encoded = (message, self.protocol.codec.encode(message))
-        self.links.send(to, frames.MESSAGE, self._encoded[1])
+        if message != self._last_encoded[0]:  # a message to several peers is encoded once
+            self._last_encoded = (message, self.protocol.codec.encode(message))
+        self.links.send(to, frames.MESSAGE, self._last_encoded[1])
 
     def post_snapshot(self, to: NodeId, message: Message, slot: Slot) -> None:
         """Send the snapshot file of `slot` to the peer `to`, together with the protocol's
@@ -70,7 +70,7 @@ class Delivery(NodeState):
 
         If that file is a checkpoint, take a complete snapshot for the protocol's next attempt.
         """
-        if self.repair.doubt or not self.application.may_send_snapshot(to):
+        if self.repair.copy_refusal or not self.application.may_send_snapshot(to):
             return  # the protocol asks again
         try:
             try:
@@ -104,7 +104,7 @@ class Delivery(NodeState):
         cannot restart.  It also does nothing while a caller of `settled` waits for the earlier
         speculation to end.
         """
-        if self.restarts and not self._settle_waiters:
+        if self.can_restart and not self._settle_waiters:
             self.application.execute_tentatively(slot, value, vote)
 
     def roll_back(self) -> None:
@@ -129,22 +129,22 @@ class Delivery(NodeState):
         """
         log.info("installing snapshot", slot=slot)
         self.compaction.abandon()
-        size = snapshots.snapshot_path(self._snapshots, slot).stat().st_size
-        repairs = self.repair.record.replacement == slot
-        if self.restarts and (repairs or size > RESTORED_BYTES):
+        size = snapshots.snapshot_path(self._snapshot_dir, slot).stat().st_size
+        is_repair = self.repair.record.replacement == slot
+        if self.can_restart and (is_repair or size > RESTORED_BYTES):
             mark("snapshot.installed-by-restart")
             self.restart()
         else:
             self._restore(slot)
             mark("snapshot.installed-in-place")
-            if repairs:
+            if is_repair:
                 self.repair.finish_in_place()
 
     def _restore(self, slot: Slot) -> None:
-        path = snapshots.snapshot_path(self._snapshots, slot)
+        path = snapshots.snapshot_path(self._snapshot_dir, slot)
         application, chunks = self.application, snapshots.read_chunks(path)
         if snapshots.is_checkpoint(path):
-            application.restore_checkpoint(chunks, snapshots.files_path(self._snapshots, slot))
+            application.restore_checkpoint(chunks, snapshots.files_path(self._snapshot_dir, slot))
         else:
             application.restore(chunks)
             if application.files.sizes:

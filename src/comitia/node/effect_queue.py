@@ -38,28 +38,28 @@ class EffectQueue(deque[Effect]):
         since_s = self._waiting_since_s
         return self.paused and since_s is not None and time.monotonic() > since_s + STUCK_S
 
-    def add(self, held: list[Effect]) -> None:
-        """Append the callbacks in `held`, which are (function, arguments) pairs.
+    def add(self, effects: list[Effect]) -> None:
+        """Append the callbacks in `effects`, which are (function, arguments) pairs.
 
         If the queue was empty, begin to run them at once.
         """
-        free = not self
-        self.extend(held)
-        if free:
-            self.work()
+        was_empty = not self
+        self.extend(effects)
+        if was_empty:
+            self.run_slice()
 
-    def work(self) -> None:
+    def run_slice(self) -> None:
         """Run queued callbacks in order until none is left or `SLICE_S` seconds have passed.
 
         At least one runs, unless the queue is empty or paused.
         """
-        until_s = time.monotonic() + SLICE_S
+        deadline_s = time.monotonic() + SLICE_S
         if not self.paused:
             self._waiting_since_s = None
         elif self and self._waiting_since_s is None:
             self._waiting_since_s = time.monotonic()
         while self and not self.paused:
-            act, arguments = self.popleft()
-            act(*arguments)
-            if self and time.monotonic() > until_s:
+            callback, arguments = self.popleft()
+            callback(*arguments)
+            if self and time.monotonic() > deadline_s:
                 return

@@ -14,11 +14,12 @@ from comitia.node.config import TIMEOUT_MS
 
 MAX_IN_FLIGHT_BYTES, MAX_COMMANDS = 16 << 20, 30_000
 """The hard limits on the bytes and the commands in flight, however cheap they are."""
-MIN_IN_FLIGHT_BYTES, WORK_S = 4 << 10, 0.05
-"""The limit is what the member has recently executed in `WORK_S`, but at least this many bytes.
+MIN_IN_FLIGHT_BYTES, TARGET_WORK_S = 4 << 10, 0.05
+"""The limit is what the member has recently executed in `TARGET_WORK_S`, but at least this many
+bytes.
 
 A batch can hold all of it.  The leader executes the batch, and then the followers do; the leader
-hears nothing during both, so twice `WORK_S` must stay well below the election timeout.
+hears nothing during both, so twice `TARGET_WORK_S` must stay well below the election timeout.
 """
 INITIAL_IN_FLIGHT_BYTES = 128 << 10
 """The limit until the member has measured how fast it executes commands."""
@@ -38,23 +39,24 @@ class FlowControl:
         """Whether a limit is exceeded, so that front ends must stop reading commands."""
         self.limit = MAX_IN_FLIGHT_BYTES
         """The bytes of commands that may be in flight, at their recent cost."""
-        self._worked, self._worked_s = 0.0, 0.0  # recent bytes, and the time of their execution
+        # Recent bytes, and the time of their execution.
+        self._executed_bytes, self._execution_s = 0.0, 0.0
         self.commands = self.size = 0
         """The number of commands in flight, and their approximate bytes."""
         self.total = 0
         """The number of commands answered since the start."""
-        self.give_up: Callable[[], None] = lambda: None
+        self.expire_overdue: Callable[[], None] = lambda: None
         """Called periodically while commands are in flight, to time out the overdue ones."""
-        self._resume: list[Callable[[], None]] = []
+        self._resume_callbacks: list[Callable[[], None]] = []
         self.ticking = False
-        """Whether a call of `give_up` is scheduled."""
+        """Whether a call of `expire_overdue` is scheduled."""
         self.throttled = False
         """Whether the leader must not propose, so that the log stays within its memory."""
-        self.for_others = False
+        self.peers_waiting = False
         """Whether other members wait for decisions; the leader then must not delay them to batch.
         """
 
-    def came(self, commands: int, size: int) -> None:
+    def add_commands(self, commands: int, size: int) -> None:
         """Add newly arrived client commands to those in flight; start backpressure if a limit is
         exceeded.
 
@@ -85,7 +87,7 @@ class FlowControl:
 
         They count toward the backpressure limit until the front end calls `release`.
         """
-        self.came(0, size)
+        self.add_commands(0, size)
 
     def release(self, size: int) -> None:
         """Subtract `size` from the bytes in flight.
@@ -95,28 +97,33 @@ class FlowControl:
         self.size -= size
         if self.full and self.size <= self.limit and self.commands <= MAX_COMMANDS:
             self.full = False
-            for resume in self._resume:
+            for resume in self._resume_callbacks:
                 resume()
 
-    def worked(self, size: int, took_s: float) -> None:
-        """Record that commands of `size` bytes took `took_s` seconds to execute and answer.
+    def record_execution(self, size: int, duration_s: float) -> None:
+        """Record that commands of `size` bytes took `duration_s` seconds to execute and answer.
 
-        From the measured throughput, set the limit on bytes in flight to about `WORK_S` seconds of
-        work.  Large values say little about the cost of the small commands that may follow.  So the
-        limit at most doubles in one step, as in TCP's slow start, and bytes beyond it do not count.
+        From the measured throughput, set the limit on bytes in flight to about `TARGET_WORK_S`
+        seconds of work.  Large values say little about the cost of the small commands that may
+        follow.  So the limit at most doubles in one step, as in TCP's slow start, and bytes beyond
+        it do not count.
         """
-        self._worked += min(size, self.limit)
-        self._worked_s += took_s
-        if self._worked_s >= WORK_S / 4 or self._worked >= self.limit:
-            worked_s = max(self._worked_s, 1e-6)
-            limit = min(int(self._worked * WORK_S / worked_s), 2 * self.limit)
+        self._executed_bytes += min(size, self.limit)
+        self._execution_s += duration_s
+        if self._execution_s >= TARGET_WORK_S / 4 or self._executed_bytes >= self.limit:
+            execution_s = max(self._execution_s, 1e-6)
+            limit = min(int(self._executed_bytes * TARGET_WORK_S / execution_s), 2 * self.limit)
             self.limit = min(max(limit, MIN_IN_FLIGHT_BYTES), MAX_IN_FLIGHT_BYTES)
-            weight = min(1 / 2, WORK_S / 8 / worked_s)  # a single slow command is soon forgotten
-            self._worked, self._worked_s = self._worked * weight, worked_s * weight
+            # A single slow command is soon forgotten.
+            weight = min(1 / 2, TARGET_WORK_S / 8 / execution_s)
+            self._executed_bytes, self._execution_s = (
+                self._executed_bytes * weight,
+                execution_s * weight,
+            )
 
     def on_room(self, resume: Callable[[], None]) -> None:
         """Register `resume`, to be called whenever backpressure ends (`full` becomes False)."""
-        self._resume.append(resume)
+        self._resume_callbacks.append(resume)
 
     # Timeouts.
 
@@ -126,6 +133,6 @@ class FlowControl:
 
     def _on_tick(self) -> None:
         self.ticking = False
-        self.give_up()
+        self.expire_overdue()
         if self.commands and not self.ticking:
             self._tick_later()

@@ -43,7 +43,7 @@ from comitia.node.step_trace import StepRecorder
 from comitia.node.storage import datadir, snapshots
 from comitia.node.storage.compaction import Compaction
 from comitia.node.storage.disk_skew import DiskSkewDetector, skew_advice
-from comitia.node.storage.durable_state import GONE, Storage
+from comitia.node.storage.durable_state import FILE_REMOVED, Storage
 from comitia.node.storage.file_checks import FileChecks
 from comitia.node.storage.file_snapshots import FileSnapshots
 from comitia.node.storage.identity import OutdatedDisk
@@ -68,6 +68,7 @@ BACKLOG = 1000
 """With more effects than this waiting to run, the node takes no new input."""
 PAUSED_BACKLOG = 200_000
 """The same limit while the application has paused delivery."""
+CLOSE_POLL_S = 0.005
 
 Input = tuple[Callable[..., None], tuple[Any, ...]]
 
@@ -98,56 +99,57 @@ class Host(Delivery):
         self.storage, self.links, self.application = storage, links, application
         self._codec = StableCodec(type(node))
         self._loop = asyncio.get_running_loop()  # each lookup costs a system call
-        self.timers = Timers(self._on_due)
-        self._snapshots = directory / datadir.SNAPSHOTS
+        self.timers = Timers(self._on_timer_due)
+        self._snapshot_dir = directory / datadir.SNAPSHOTS
         self.transfers = SnapshotTransfers(
             links,
-            self._snapshots,
+            self._snapshot_dir,
             self._on_snapshot,
-            self._expected,
-            self._here,
-            self._needless,
-            self._describes,
+            self._expected_digest,
+            self._last_covered_slot,
+            self._on_snapshot_declined,
+            self._describes_slot,
         )
         self.repair = StateRepair(self, directory)
-        self.compaction = Compaction(self, self._snapshots)
-        self.file_snapshots = FileSnapshots(self, self._snapshots)
+        self.compaction = Compaction(self, self._snapshot_dir)
+        self.file_snapshots = FileSnapshots(self, self._snapshot_dir)
         self.file_checks = FileChecks(self, directory)
         self._paused_at_bytes = 0  # the size of the log when the application last paused delivery
         self.clocks = Clocks(self, directory)
-        self._restoring = IOThread("restoring")
+        self._restore_thread = IOThread("restoring")
         self._inbox: list[Input] = []
-        self._pressing = False  # some input in the inbox needs a turn at once
-        self._scheduled = self._turning = False
-        self._resting = False  # no turn is useful until the disk has finished its write
+        self._has_urgent_input = False  # some input in the inbox needs a turn at once
+        self._turn_scheduled = self._in_turn = False
+        self._awaiting_disk = False  # no turn is useful until the disk has finished its write
         self._closing = False
         self.backlog = EffectQueue()
-        self._holding: deque[Turn] = deque()  # unreleased turns with outputs for the application
+        # Unreleased turns with outputs for the application.
+        self._unreleased_turns: deque[Turn] = deque()
         self.restart_needed = asyncio.Event()
-        self.restarts = False
-        self.listens = False
+        self.can_restart = False
+        self.listening = False
         """Whether the node has read its data and is reachable; it may still wait for some peers."""
         self._settle_waiters = 0  # the number of callers in `settled`
-        self._open = False  # the node has taken steps, but its turn has not ended yet
+        self._turn_unfinished = False  # the node has taken steps, but its turn has not ended yet
         self.operations = AdminOperations(self)
         self.handover = LeaderHandover(self)
         self._postponed: dict[str, tuple[float, float]] = {}
         """For each delayed timer (see `timeout_extension.py`): its new and its original due time.
         """
-        self._encoded: tuple[Message | None, bytes] = (None, b"")
+        self._last_encoded: tuple[Message | None, bytes] = (None, b"")
         self._snapshot_slot: Slot = 0
         self._leader: NodeId | None = None
-        self._refusing: str | None = None
-        self._begun = self._caught_up = False
+        self._last_write_refusal: str | None = None
+        self._started = self._caught_up = False
         self._last_slot_at_start: Slot | None = None  # the end of the log when this process started
-        self._skew: DiskSkewDetector | None = None
+        self._skew_detector: DiskSkewDetector | None = None
         self._ahead_of: tuple[NodeId, ...] = ()  # a majority with older copies of their disks
-        self.links.on_keys = self._on_keys
+        self.links.on_keys_changed = self._on_keys_changed
         self.applied: Slot = 0
-        self.turns = self.leader_changes = self.shed = 0
+        self.turns = self.leader_changes = self.shed_messages = 0
         self.certificates: Certificates | None = None
         self.recorder: StepRecorder | None = None
-        self.served: dict[str, Address | None] = {}
+        self.client_addresses: dict[str, Address | None] = {}
         self.passwords: Callable[[], tuple[bytes, ...]] = tuple
         self.on_settled: Callable[[], None] = lambda: None
         self.failure: asyncio.Future[None] = self._loop.create_future()
@@ -163,16 +165,16 @@ class Host(Delivery):
             self._fail_soon,
             self._pause_delivery,
             self.file_snapshots.request_checkpoint,
-            self._at_work_in_loop,
+            self._report_busy_in_loop,
             self.repair.report,
             self.file_snapshots.suggest_checkpoint,
         )
-        self.application.files.open(self._snapshots.parent, controls)
+        self.application.files.open(self._snapshot_dir.parent, controls)
         # In a thread: meanwhile, clients and operators can learn why they wait.
-        await self._restoring.run_async(self._load)
-        self.storage.on_space = self._on_space
+        await self._restore_thread.run_async(self._load)
+        self.storage.on_writability_change = self._on_writability_change
         self.storage.on_failure = self.fail
-        self.storage.on_works = self.links.send_report
+        self.storage.on_long_write = self.links.send_report
         self.storage.watch(self._snapshot_files)
         self.on_settled()
         log.info("starting", node=self.id, torn=self.storage.wal.torn, applied=self.applied)
@@ -181,18 +183,18 @@ class Host(Delivery):
         self.links.level = lambda: self.application.level
         gate = self.links.gate
         if gate is not None:
-            gate.start(self.storage.mark, self.storage.values is None)
+            gate.start(self.storage.mark, new_log=self.storage.values is None)
             gate.on_outdated = self._on_outdated
-            gate.on_succeeded = self._on_succeeded
-            if gate.successor and not self.restarts:
+            gate.on_superseded = self._on_superseded
+            if gate.successor and not self.can_restart:
                 raise OutdatedDisk(gate.waiting)
             if isinstance(self.node, Replica) and self.protocol.byzantine is None:
                 decided, view = self.node.decided_slot, self.view
                 self._last_slot_at_start = max(decided, view.last)
-                known = dict(gate.known_before)
-                self._skew = DiskSkewDetector(self.id, decided, view.voters, known)
+                known_disks = dict(gate.disks_at_start)
+                self._skew_detector = DiskSkewDetector(self.id, decided, view.voters, known_disks)
         await self.links.start(listen, self)
-        self.listens = True
+        self.listening = True
         if gate is not None:
             if gate.waiting is not None:
                 log.info("waiting", node=self.id, reason=gate.waiting)
@@ -200,8 +202,8 @@ class Host(Delivery):
             if gate.rejoins and self.storage.values is None and isinstance(self.node, Replica):
                 self.node.forgotten = True
         if self.recorder is not None:
-            self.recorder.start(self.node, self.storage.values is None)
-        self._begun = True
+            self.recorder.start(self.node, empty_disk=self.storage.values is None)
+        self._started = True
         self.compaction.start()
         self.file_checks.start()
         self.handover.start()
@@ -213,12 +215,12 @@ class Host(Delivery):
         values = self.storage.recover()
         if values is not None:
             self._codec.restore(self.node, values)
-        self._snapshot_slot = self.compaction.durable = self.snapshot_slot
+        self._snapshot_slot = self.compaction.durable_slot = self.snapshot_slot
         self.repair.load(self._snapshot_slot)
-        snapshots.tidy(self._snapshots, self._snapshot_slot)
+        snapshots.tidy(self._snapshot_dir, self._snapshot_slot)
         if self._snapshot_slot:
             self._restore(self._snapshot_slot)
-            if snapshots.has_directory(self._snapshots, self._snapshot_slot):
+            if snapshots.has_directory(self._snapshot_dir, self._snapshot_slot):
                 self.compaction.with_directory.add(self._snapshot_slot)
 
     def _fail_soon(self, error: BaseException) -> None:
@@ -232,12 +234,12 @@ class Host(Delivery):
         if not paused and not self._closing:
             self._loop.call_soon_threadsafe(self.wake)
 
-    def _at_work_in_loop(self) -> None:
+    def _report_busy_in_loop(self) -> None:
         with contextlib.suppress(RuntimeError):  # another thread has no running loop
             if asyncio.get_running_loop() is self._loop:
-                self.at_work()
+                self.report_busy()
 
-    def _overwhelmed(self) -> bool:
+    def _backlog_is_full(self) -> bool:
         """Return whether so many effects wait that the node must take no further input.
 
         During a pause the node goes on while the log fits into memory, or a slow SQL statement
@@ -245,20 +247,23 @@ class Host(Delivery):
         """
         if not self.backlog.paused:
             return len(self.backlog) > BACKLOG
-        grown = self.storage.written_bytes - self._paused_at_bytes
-        grown = max(grown, self.backlog.value_bytes // 2)  # one pause may follow the other
-        return len(self.backlog) > PAUSED_BACKLOG or grown > self.compaction.room / 4
+        growth_bytes = self.storage.written_bytes - self._paused_at_bytes
+        # One pause may follow the other.
+        growth_bytes = max(growth_bytes, self.backlog.value_bytes // 2)
+        return (
+            len(self.backlog) > PAUSED_BACKLOG or growth_bytes > self.compaction.memory_budget / 4
+        )
 
     def _snapshot_files(self) -> list[Path]:
-        slot = self.compaction.durable
-        return [snapshots.snapshot_path(self._snapshots, slot)] if slot else []
+        slot = self.compaction.durable_slot
+        return [snapshots.snapshot_path(self._snapshot_dir, slot)] if slot else []
 
     def _on_report(self, peer: NodeId, report: PeerReport) -> None:
-        self.clocks.heard(peer, report)
-        if self._begun:
-            self._refuse_writes()
-        if self._skew is not None and not self.failure.done():
-            self._check_disk_skew(self._skew, peer, report)
+        self.clocks.on_report(peer, report)
+        if self._started:
+            self._update_write_refusal()
+        if self._skew_detector is not None and not self.failure.done():
+            self._check_disk_skew(self._skew_detector, peer, report)
         self.compaction.laggards.heard(
             peer, report.committed, self.applied, self._loop.time(), cut=self.snapshot_slot
         )
@@ -272,23 +277,23 @@ class Host(Delivery):
         gate = self.links.gate
         if self.id in report.ahead_of and self.view.committed <= (self._last_slot_at_start or 0):
             self.fail(OutdatedDisk(skew_advice(peer, report.ahead_of)))
-        elif lost := skew.heard(peer, report):
+        elif outdated_peers := skew.on_report(peer, report):
             assert gate is not None
-            gate.forget_lives()
-            self._ahead_of = lost
+            gate.freeze_peer_records()
+            self._ahead_of = outdated_peers
             self.links.send_report()
-            self.fail(OutdatedDisk(skew_advice(self.id, lost)))
+            self.fail(OutdatedDisk(skew_advice(self.id, outdated_peers)))
 
     def _on_outdated(self, reason: str) -> None:
         self.fail(OutdatedDisk(reason))
 
-    def _on_succeeded(self) -> None:
+    def _on_superseded(self) -> None:
         """Stop serving, because another cluster has taken over this one's data."""
         gate = self.links.gate
         assert gate is not None
-        if not self.restarts:
+        if not self.can_restart:
             self.fail(OutdatedDisk(gate.waiting))
-        elif self._begun:
+        elif self._started:
             self.restart_needed.set()
         else:
             gate.admitted.clear()
@@ -314,19 +319,19 @@ class Host(Delivery):
                 self.storage.commit(self.storage.values, lambda: None)
             elif not self.backlog or self.backlog.paused:
                 break
-            self.backlog.work()
-            await asyncio.sleep(0.005)
+            self.backlog.run_slice()
+            await asyncio.sleep(CLOSE_POLL_S)
         await self.links.close()
         self.backlog.clear()  # a restart delivers these effects again
         self.application.files.close()
         self.repair.closed = True
         gate_threads = () if self.links.gate is None else (self.links.gate.io_thread,)
         self.storage.close(
-            self._restoring,
+            self._restore_thread,
             self.repair.io_thread,
             self.compaction.io_thread,
-            self.transfers.files,
-            self.transfers.checking,
+            self.transfers.io_thread,
+            self.transfers.verify_thread,
             self.links.book.io_thread,
             self.clocks.io_thread,
             *gate_threads,
@@ -336,8 +341,8 @@ class Host(Delivery):
 
     def wake(self) -> None:
         """Schedule the processing of the queued input for the next iteration of the event loop."""
-        if not (self._scheduled or self._resting):
-            self._scheduled = True
+        if not (self._turn_scheduled or self._awaiting_disk):
+            self._turn_scheduled = True
             self._loop.call_soon(self._guarded_turn)
 
     def request(self, request: Request) -> None:
@@ -346,11 +351,11 @@ class Host(Delivery):
         If the disk is nearly full, proposals are refused.  The exception is essential ones, such as
         lease renewals, for which the log keeps space in reserve.
         """
-        reason = self.storage.low
+        reason = self.storage.space_warning
         if reason is None or not isinstance(request, Propose) or self._may_use_reserve(request):
-            self._enter(self.node.on_request, request)
+            self._enqueue(self.node.on_request, request)
         else:  # the remaining room in the log is for elections, heartbeats, reads and renewals
-            self._enter(self._refuse, request, reason)
+            self._enqueue(self._refuse, request, reason)
 
     def _may_use_reserve(self, request: Propose) -> bool:
         return self.has_reserve and self.application.may_use_reserve(request.value)
@@ -361,39 +366,39 @@ class Host(Delivery):
     def send_application(self, to: NodeId, payload: bytes) -> None:
         """Send `payload` to the application on member `to`; it may be lost."""
         self.links.send(to, frames.APPLICATION, payload)
-        if not self._turning:  # every turn ends with a flush
+        if not self._in_turn:  # every turn ends with a flush
             self.wake()
 
     # Input.
 
-    def _enter(self, step: Callable[..., None], *arguments: Any, presses: bool = True) -> None:
+    def _enqueue(self, step: Callable[..., None], *arguments: Any, urgent: bool = True) -> None:
         """Queue the call `step(*arguments)` for the next batch of input that the node processes.
 
-        If `presses` is true, schedule the processing of that batch right away.  Otherwise the call
+        If `urgent` is true, schedule the processing of that batch right away.  Otherwise the call
         waits until other input triggers a batch.
         """
         self._inbox.append((step, arguments))
         if len(self._inbox) == INBOX:
-            self.links.pause(True)
-        if presses:
-            self._pressing = True
-            if not self._turning:
+            self.links.pause(paused=True)
+        if urgent:
+            self._has_urgent_input = True
+            if not self._in_turn:
                 self.wake()
 
-    def _hear(self, src: NodeId, message: Message) -> None:
-        waits = isinstance(self.node, Replica) and self.node.may_wait(message)
-        self._enter(self.node.on_message, src, message, presses=not waits)
+    def _enqueue_message(self, src: NodeId, message: Message) -> None:
+        may_wait = isinstance(self.node, Replica) and self.node.may_wait(message)
+        self._enqueue(self.node.on_message, src, message, urgent=not may_wait)
 
     def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
         """Handle a frame from the peer `src`.  Raises FrameError."""
-        if self._closing or not self._begun:
+        if self._closing or not self._started:
             return  # lost, as messages may be
         if kind == frames.MESSAGE:
             try:
                 message = self.protocol.codec.decode(payload)
             except DecodeError as error:
                 raise FrameError(str(error)) from error
-            self._hear(src, message)
+            self._enqueue_message(src, message)
         elif kind == frames.APPLICATION:
             self.application.application_message(src, payload)
             self.wake()
@@ -415,68 +420,68 @@ class Host(Delivery):
         self.links.send_report()  # other members use it to judge which of them reach each other
         self.wake()
 
-    def _on_keys(self) -> None:
+    def _on_keys_changed(self) -> None:
         """Pass the clients' public keys to the node, after the keyring has changed."""
-        ring = self.links.keyring
-        assert isinstance(ring, Keyring)
-        self.request(Clients(ring.keys_of([id for id in ring.certificates if id < 0])))
+        keyring = self.links.keyring
+        assert isinstance(keyring, Keyring)
+        self.request(Clients(keyring.keys_of([id for id in keyring.certificates if id < 0])))
 
-    def _on_due(self, timer: str) -> None:
-        self._enter(self._fire, timer)
+    def _on_timer_due(self, timer: str) -> None:
+        self._enqueue(self._fire_timer, timer)
 
-    def _fire(self, timer: str, turn: Turn) -> None:
+    def _fire_timer(self, timer: str, turn: Turn) -> None:
         due_s = self.timers.take(timer)
         if due_s is None:
             return
-        again_s, first_s = self._postponed.get(timer, (0.0, 0.0))
-        if again_s != due_s:  # the node has set it again since
-            first_s = due_s
-        if timeout_extension.waits(self, timer, due_s - first_s):
-            again_ms = timeout_extension.AGAIN_MS
+        postponed_to_s, first_due_s = self._postponed.get(timer, (0.0, 0.0))
+        if postponed_to_s != due_s:  # the node has set it again since
+            first_due_s = due_s
+        if timeout_extension.should_postpone(self, timer, due_s - first_due_s):
+            delay_ms = timeout_extension.POSTPONE_MS
         elif (
             timer in self.protocol.failure_timers
-            and again_s != due_s
-            and self._may_have_missed(due_s)
+            and postponed_to_s != due_s
+            and self._may_have_stalled(due_s)
         ):
-            again_ms = timeout_extension.FINAL_READ_MS
+            delay_ms = timeout_extension.FINAL_READ_MS
         else:
             self.node.on_timer(timer, turn)
             return
-        self._postponed[timer] = self.timers.set(timer, again_ms), first_s
+        self._postponed[timer] = self.timers.set(timer, delay_ms), first_due_s
 
-    def _may_have_missed(self, due_s: float) -> bool:
+    def _may_have_stalled(self, due_s: float) -> bool:
         """Return whether this process may have been stalled at or after the time `due_s`.
 
         If so, messages from peers may be waiting unread.  On a leader, a stall shows as a late
         heartbeat timer.  A follower has no such frequent timer, so on a follower the result is
         always True.
         """
-        return self._leader != self.id or self.timers.stood_still(due_s)
+        return self._leader != self.id or self.timers.stalled_since(due_s)
 
-    def _expected(self, src: NodeId, message: bytes) -> bytes | None:
+    def _expected_digest(self, src: NodeId, message: bytes) -> bytes | None:
         try:
             decoded = self.protocol.codec.decode(message)
         except DecodeError:
             return None
         return self.node.expected(src, decoded) if isinstance(self.node, Replica) else b""
 
-    def _describes(self, message: bytes, slot: Slot) -> bool:
+    def _describes_slot(self, message: bytes, slot: Slot) -> bool:
         if isinstance(self.node, Replica):
-            with contextlib.suppress(DecodeError):  # `_expected` refuses such a message
+            with contextlib.suppress(DecodeError):  # `_expected_digest` refuses such a message
                 return self.node.describes(self.protocol.codec.decode(message), slot)
         return True
 
-    def _here(self) -> Slot:
+    def _last_covered_slot(self) -> Slot:
         return max(self.applied, self.snapshot_slot)
 
-    def _needless(self, src: NodeId, message: bytes) -> None:
+    def _on_snapshot_declined(self, src: NodeId, message: bytes) -> None:
         """Pass the node the protocol `message` that came with a declined snapshot offer from the
         peer `src`.
 
         This node does not need the snapshot itself, but may still have to answer the message.
         """
         with contextlib.suppress(DecodeError):
-            self._hear(src, self.protocol.codec.decode(message))
+            self._enqueue_message(src, self.protocol.codec.decode(message))
 
     def _on_snapshot(self, src: NodeId, message: bytes, slot: Slot, digest: bytes) -> None:
         try:
@@ -484,9 +489,11 @@ class Host(Delivery):
         except DecodeError as error:
             log.error("snapshot ignored", node=src, slot=slot, error=str(error))
             return
-        self._enter(self._offer, src, decoded, slot, digest)
+        self._enqueue(self._offer_snapshot, src, decoded, slot, digest)
 
-    def _offer(self, src: NodeId, message: Message, slot: Slot, digest: bytes, turn: Turn) -> None:
+    def _offer_snapshot(
+        self, src: NodeId, message: Message, slot: Slot, digest: bytes, turn: Turn
+    ) -> None:
         if not self.transfers.holds(src, slot):
             return  # a newer offer has replaced it
         turn.offered = src, slot
@@ -496,41 +503,48 @@ class Host(Delivery):
     # The turn.
 
     def _guarded_turn(self) -> None:
-        self._scheduled = False
-        if self._closing or not self._begun or self.failure.done() or self.restart_needed.is_set():
+        self._turn_scheduled = False
+        if (
+            self._closing
+            or not self._started
+            or self.failure.done()
+            or self.restart_needed.is_set()
+        ):
             return  # after a failed step, the node's state is unreliable
-        self._turning = True
+        self._in_turn = True
         try:
             self._turn()
         except Exception as error:
             self.fail(error)
             raise
         finally:
-            self._turning = False
+            self._in_turn = False
 
     def _turn(self) -> None:
         self.turns += 1
         storage, application = self.storage, self.application
         if self.backlog:
-            self.backlog.work()
+            self.backlog.run_slice()
             if not self.backlog.paused:
                 self.wake()
-            if self._overwhelmed():  # peers and clients wait; the loop's other work runs
+            if self._backlog_is_full():  # peers and clients wait; the loop's other work runs
                 application.after_turn()
                 self.links.flush()
                 return
-        heard = bool(self._inbox) and not storage.busy
-        if heard:
+        had_input = bool(self._inbox) and not storage.busy
+        if had_input:
             # Peers come first: decisions from their answers need not wait for the disk to write new
             # requests.
             # `on_turn` announces the leader's decisions.  It can wait for the clients' next
             # commands, which then share the message.
             intake = application.intake
-            follows = self._leader != self.id and self._leader is not None
-            self._round(ends=follows or intake.for_others or not intake.commands)
+            is_follower = self._leader != self.id and self._leader is not None
+            self._process_inbox(
+                ends_turn=is_follower or intake.peers_waiting or not intake.commands
+            )
             application.after_turn()
             self.links.flush()
-        if application.awaits_clients(heard):
+        if application.awaits_clients(had_input):
             self.wake()
             return
         if not storage.busy or storage.stuck is not None:
@@ -538,34 +552,36 @@ class Host(Delivery):
             for request in application.requests():
                 self.request(request)
         if storage.stuck is not None:
-            self._shed(storage.stuck)
-        again = not storage.busy and (self._pressing or self._open or storage.rewriting)
-        if again:
-            self._round()
-        if again or not heard:
-            self._resting = storage.busy and storage.stuck is None  # its write wakes us
+            self._shed_load(storage.stuck)
+        has_more_work = not storage.busy and (
+            self._has_urgent_input or self._turn_unfinished or storage.rewriting
+        )
+        if has_more_work:
+            self._process_inbox()
+        if has_more_work or not had_input:
+            self._awaiting_disk = storage.busy and storage.stuck is None  # its write wakes us
             application.after_turn()
-            self._resting = False
+            self._awaiting_disk = False
         self.links.flush()
-        self.compaction.consider()
+        self.compaction.begin_if_due()
         if self.file_snapshots.active:
             self.file_snapshots.consider()
-        if self._pressing and not storage.busy:
+        if self._has_urgent_input and not storage.busy:
             self.wake()
 
-    def _round(self, ends: bool = True) -> None:
-        inbox, self._inbox, self._pressing = self._inbox, [], False
+    def _process_inbox(self, ends_turn: bool = True) -> None:
+        inbox, self._inbox, self._has_urgent_input = self._inbox, [], False
         if len(inbox) >= INBOX:
-            self.links.pause(False)
-        self._open = not ends
-        if ends:
+            self.links.pause(paused=False)
+        self._turn_unfinished = not ends_turn
+        if ends_turn:
             inbox.append((self.node.on_turn, ()))
         turn = Turn(self)
         for step, arguments in inbox:
             turn.step()
             step(*arguments, turn)
             if self.recorder is not None:
-                self.recorder.stepped(self.node)
+                self.recorder.record_step(self.node)
         if (slot := self.snapshot_slot) != self._snapshot_slot:
             self._snapshot_slot = slot
             turn.hold(self.compaction.done, slot)
@@ -580,41 +596,41 @@ class Host(Delivery):
 
     def _commit(self, turn: Turn) -> None:
         if self.recorder is not None:
-            self.recorder.taken()
-        if turn.holds:
-            self._holding.append(turn)
+            self.recorder.record_batch()
+        if turn.has_effects:
+            self._unreleased_turns.append(turn)
         self.storage.commit(self._codec.values(self.node), lambda: self._release(turn))
-        if self._holding:  # the sync is slow, and has not ended yet
+        if self._unreleased_turns:  # the sync is slow, and has not ended yet
             self._release_early()
             if self.backlog:
                 self.wake()
 
     def _release_early(self) -> None:
         """Release the deliveries and answers that need not wait for the disk, in their order."""
-        holding = self._holding
-        while holding and not (self.failure.done() or self.restart_needed.is_set()):
-            holding[0].release_early()
-            if holding[0].holds:
+        unreleased = self._unreleased_turns
+        while unreleased and not (self.failure.done() or self.restart_needed.is_set()):
+            unreleased[0].release_early()
+            if unreleased[0].has_effects:
                 return
-            holding.popleft()
+            unreleased.popleft()
 
     def _release(self, turn: Turn) -> None:
         if self.failure.done() or self.restart_needed.is_set():
             return  # it is on disk, and will be delivered again
         try:
             if self.recorder is not None:
-                self.recorder.released()
+                self.recorder.record_release()
             turn.release()
-            if self._holding and self._holding[0] is turn:
-                self._holding.popleft()
+            if self._unreleased_turns and self._unreleased_turns[0] is turn:
+                self._unreleased_turns.popleft()
                 self._release_early()
         except Exception as error:
             self.fail(error)
             raise
-        if not self._turning or self.backlog:
+        if not self._in_turn or self.backlog:
             self.wake()  # released by the disk's thread: its consequences come next
 
-    def _shed(self, reason: str) -> None:
+    def _shed_load(self, reason: str) -> None:
         """Shed load while the disk is stuck: drop the queued messages of peers, and refuse the
         queued requests with `reason`.
 
@@ -622,14 +638,14 @@ class Host(Delivery):
         and `Clients` requests (which give the node the clients' public keys).
         """
         inbox, self._inbox = self._inbox, []
-        self.links.pause(False)
+        self.links.pause(paused=False)
         for step, arguments in inbox:
-            if step in (self._fire, self.node.on_start) or isinstance(arguments[0], Clients):
+            if step in (self._fire_timer, self.node.on_start) or isinstance(arguments[0], Clients):
                 self._inbox.append((step, arguments))
             elif step == self.node.on_request:
                 self.refused(arguments[0], reason)
             else:
-                self.shed += 1
+                self.shed_messages += 1
 
     def _note_leader(self) -> None:
         leader = self.node.leader if isinstance(self.node, Replica) else None
@@ -639,25 +655,25 @@ class Host(Delivery):
             self.leader_changes += leader is not None
             self._leader = leader
             log.info("leader", leader=leader, epoch=self.view.epoch)
-            self._refuse_writes()
+            self._update_write_refusal()
 
-    def _on_space(self) -> None:
-        reason = self.storage.stuck or self.storage.low
+    def _on_writability_change(self) -> None:
+        reason = self.storage.stuck or self.storage.space_warning
         if reason is None:
             log.info("the disk takes writes again")
         else:
             log.error(
                 "the disk takes no writes", reason=reason, mute=self.storage.stuck is not None
             )
-            if reason.endswith(GONE):
+            if reason.endswith(FILE_REMOVED):
                 self.file_checks.request()
-        self._refuse_writes()
+        self._update_write_refusal()
         self.links.send_report()
         self.wake()
 
-    def _refuse_writes(self) -> None:
-        if (reason := self.no_writes) != self._refusing:
-            self._refusing = reason
+    def _update_write_refusal(self) -> None:
+        if (reason := self.write_refusal) != self._last_write_refusal:
+            self._last_write_refusal = reason
             self.application.write_refused(reason)
 
     def fail(self, error: BaseException) -> None:

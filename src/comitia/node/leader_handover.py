@@ -41,11 +41,13 @@ hits all members has reached it by then.
 """
 SLOW_CHECKS = 20
 """A leader hands over after this many checks in a row have found its disk slow under writes."""
-SLOWER, SLOWER_MS = 4.0, 5.0
-"""A leader hands over only to a disk that is `SLOWER` times as fast, and `SLOWER_MS` faster."""
-TRY_S = 15.0
-LEAVE_S = 1.0
+MIN_SPEEDUP, MIN_GAIN_MS = 4.0, 5.0
+"""A leader hands over only to a disk that is `MIN_SPEEDUP` times as fast, and `MIN_GAIN_MS` faster.
+"""
+TRANSFER_TIMEOUT_S = 15.0
+LEAVE_TIMEOUT_S = 1.0
 """How long a stopping leader tries to hand over; the other members may be stopping, too."""
+LEAVE_POLL_S = 0.005
 
 log = Logger("comitia.host")
 
@@ -56,10 +58,10 @@ class LeaderHandover:
     def __init__(self, host: Delivery) -> None:
         self._host = host
         self._task: asyncio.Task[None] | None = None
-        self._full = self._slow = 0  # checks in a row
-        self._healthier: dict[NodeId, int] = {}  # the same, for each voter that serves more
-        self._syncs = 0
-        self._committed: deque[int] = deque([0], maxlen=3)  # the results of the last checks
+        self._full_checks = self._slow_checks = 0  # checks in a row
+        self._healthier_checks: dict[NodeId, int] = {}  # the same, for each voter that serves more
+        self._sync_count = 0
+        self._recent_commits: deque[int] = deque([0], maxlen=3)  # the results of the last checks
         self.count = 0
         """How often this member has handed over because of its disk or its services."""
 
@@ -84,14 +86,14 @@ class LeaderHandover:
             return
         if host.failure.done() or host.restart_needed.is_set():
             return  # the node takes no steps any more
-        if not (disks := self._better_disks()):
+        if not (candidates := self._candidate_sync_ms()):
             return
-        to = self._best(disks)
+        to = self._best_candidate(candidates)
         with contextlib.suppress(OperationRefused, TimeoutError):
-            async with asyncio.timeout(LEAVE_S):
+            async with asyncio.timeout(LEAVE_TIMEOUT_S):
                 await host.operations.transfer(to)
                 while host.view.leader in (None, host.id) and to in host.links.connected:
-                    await asyncio.sleep(0.005)
+                    await asyncio.sleep(LEAVE_POLL_S)
 
     async def _watch(self) -> None:
         behind = True
@@ -100,14 +102,14 @@ class LeaderHandover:
             if behind and self._host.caught_up:
                 behind = False
                 log.info("caught up", node=self._host.id, applied=self._host.applied)
-            if (found := self.check()) is not None:
-                await self._hand_over(*found)
+            if (handover := self.check()) is not None:
+                await self._hand_over(*handover)
 
     async def _hand_over(self, to: NodeId, reason: str) -> None:
         log.warning("handing over", to=to, reason=reason)
-        self._full = self._slow = 0
+        self._full_checks = self._slow_checks = 0
         try:
-            async with asyncio.timeout(TRY_S):
+            async with asyncio.timeout(TRANSFER_TIMEOUT_S):
                 await self._host.operations.transfer(to)
         except (OperationRefused, TimeoutError) as error:
             log.warning("not handed over", to=to, reason=str(error) or "no answer in time")
@@ -121,42 +123,54 @@ class LeaderHandover:
         """
         host = self._host
         storage, view = host.storage, host.view
-        self._committed.append(view.committed)
-        syncs, self._syncs = self._syncs, storage.syncs.count
-        healthier, self._healthier = self._healthier, {}
+        self._recent_commits.append(view.committed)
+        previous_syncs, self._sync_count = self._sync_count, storage.syncs.count
+        healthier, self._healthier_checks = self._healthier_checks, {}
         if view.leader != host.id or storage.stuck is not None:  # a stuck node cannot transfer
-            self._full = self._slow = 0
+            self._full_checks = self._slow_checks = 0
             return None
-        disks = self._better_disks()
-        if host.repair.damaged and disks:
-            return self._best(disks), "its data are damaged"
-        self._full = self._full + 1 if storage.low is not None else 0
-        if storage.low is not None and self._full >= FULL_CHECKS and disks:
-            return self._best(disks), storage.low
-        own = math.inf if host.backlog.stuck else len(host.application.unavailable)
-        lacking = {id: len(host.unavailable_at(id)) for id in disks}
-        self._healthier = {id: healthier.get(id, 0) + 1 for id in disks if lacking[id] < own}
-        if proven := {id: disks[id] for id, n in self._healthier.items() if n >= IMPAIRED_CHECKS}:
-            self._healthier = {}
-            what = "the log" if host.backlog.stuck else ", ".join(host.application.unavailable)
-            return self._best(proven), f"it does not apply the commands of {what}"
-        disks = {id: sync_ms for id, sync_ms in disks.items() if sync_ms and lacking[id] <= own}
+        candidates = self._candidate_sync_ms()
+        if host.repair.damaged and candidates:
+            return self._best_candidate(candidates), "its data are damaged"
+        self._full_checks = self._full_checks + 1 if storage.space_warning is not None else 0
+        if storage.space_warning is not None and self._full_checks >= FULL_CHECKS and candidates:
+            return self._best_candidate(candidates), storage.space_warning
+        unavailable_here = math.inf if host.backlog.stuck else len(host.application.unavailable)
+        unavailable = {id: len(host.unavailable_at(id)) for id in candidates}
+        self._healthier_checks = {
+            id: healthier.get(id, 0) + 1 for id in candidates if unavailable[id] < unavailable_here
+        }
+        if ready := {
+            id: candidates[id]
+            for id, checks in self._healthier_checks.items()
+            if checks >= IMPAIRED_CHECKS
+        }:
+            self._healthier_checks = {}
+            services = "the log" if host.backlog.stuck else ", ".join(host.application.unavailable)
+            return self._best_candidate(ready), f"it does not apply the commands of {services}"
+        candidates = {
+            id: sync_ms
+            for id, sync_ms in candidates.items()
+            if sync_ms and unavailable[id] <= unavailable_here
+        }
         own_ms = host.sync_ms
-        to = min(disks, key=lambda id: (disks[id], id), default=host.id)
-        fastest_ms = disks.get(to, own_ms)
-        slow = own_ms > SLOWER * fastest_ms and own_ms - fastest_ms > SLOWER_MS
-        if not slow or syncs == self._syncs or host.compaction.running:
-            self._slow = 0
+        to = min(candidates, key=lambda id: (candidates[id], id), default=host.id)
+        fastest_ms = candidates.get(to, own_ms)
+        slow = own_ms > MIN_SPEEDUP * fastest_ms and own_ms - fastest_ms > MIN_GAIN_MS
+        if not slow or previous_syncs == self._sync_count or host.compaction.running:
+            self._slow_checks = 0
             return None
-        self._slow += 1
-        if self._slow < SLOW_CHECKS:
+        self._slow_checks += 1
+        if self._slow_checks < SLOW_CHECKS:
             return None
         return to, f"syncs take {own_ms:.1f} ms here and {fastest_ms:.1f} ms there"
 
-    def _best(self, disks: dict[NodeId, float]) -> NodeId:
-        return min(disks, key=lambda id: (len(self._host.unavailable_at(id)), disks[id], id))
+    def _best_candidate(self, candidates: dict[NodeId, float]) -> NodeId:
+        return min(
+            candidates, key=lambda id: (len(self._host.unavailable_at(id)), candidates[id], id)
+        )
 
-    def _better_disks(self) -> dict[NodeId, float]:
+    def _candidate_sync_ms(self) -> dict[NodeId, float]:
         """Return the fsync latency in ms of each voter that could take over: it is connected,
         accepts writes and has kept up with the log.
         """
@@ -177,4 +191,4 @@ class LeaderHandover:
         This member samples its own commit index at each periodic `check`.  A peer keeps up if it
         has committed at least as much as this member had two samples ago.
         """
-        return report.committed >= self._committed[0]
+        return report.committed >= self._recent_commits[0]

@@ -30,12 +30,12 @@ from comitia.system.addresses import Address
 
 SYNCS = 20
 """The speed of a disk is measured over this many syncs."""
-SETTLED_S = 5.0
+SETTLE_TIMEOUT_S = 5.0
 """How long `settled` waits for tentatively executed values to be decided."""
 POLL_S = 0.002
 ELECTION_BYTES = 512 << 10
 """The last free bytes of the write-ahead log on a full disk, reserved for the protocol."""
-AT_WORK_S = 0.05
+BUSY_REPORT_INTERVAL_S = 0.05
 """How often a node sends its peers a sign of life while its application blocks the loop."""
 
 
@@ -62,15 +62,15 @@ class NodeState:
     on_settled: Callable[[], None]
     """Called after the state was loaded or a snapshot taken, when the live objects are long-lived.
     """
-    served: dict[str, Address | None]
+    client_addresses: dict[str, Address | None]
     """The addresses for clients on other machines, by the name of the front end."""
     certificates: Certificates | None
     """The certificates that prove this node's identity, if its connections are encrypted."""
     passwords: Callable[[], tuple[bytes, ...]]
     """Returns the fingerprints of this node's client passwords; see `password_consistency.py`."""
-    _at_work_s = 0.0  # until when peers need no new report: see `at_work`
-    _held_up = False  # `at_work` was called in this turn of the loop
-    _begun: bool
+    _next_busy_report_s = 0.0  # until when peers need no new report: see `report_busy`
+    _loop_blocked = False  # `report_busy` was called in this turn of the loop
+    _started: bool
     _caught_up: bool
     _settle_waiters: int  # the number of callers in `settled`
     _last_slot_at_start: Slot | None  # the end of the log when this process started
@@ -91,7 +91,7 @@ class NodeState:
     @property
     def waiting(self) -> str | None:
         """Return why the node does not participate in its cluster yet; None once it does."""
-        if self._begun:
+        if self._started:
             return None
         gate = self.links.gate
         return (gate and gate.waiting) or "the state is being restored"
@@ -107,11 +107,11 @@ class NodeState:
             return True  # registers are read from a quorum, whatever this member has missed
         links, leader = self.links, self.view.leader
         if leader == self.id or leader in links.connected:
-            heard = [links.reports[id] for id in links.connected if id in links.reports]
-            slots = sorted([report.committed for report in heard], reverse=True)
-            lies = self.protocol.byzantine
-            liars = 0 if lies is None else lies.max_faulty(len(self.view.voters))
-            self._caught_up = self.applied >= (slots[liars] if len(slots) > liars else 0)
+            reports = [links.reports[id] for id in links.connected if id in links.reports]
+            slots = sorted([report.committed for report in reports], reverse=True)
+            byzantine = self.protocol.byzantine
+            max_faulty = 0 if byzantine is None else byzantine.max_faulty(len(self.view.voters))
+            self._caught_up = self.applied >= (slots[max_faulty] if len(slots) > max_faulty else 0)
         return self._caught_up
 
     def report(self) -> PeerReport:
@@ -122,48 +122,50 @@ class NodeState:
         if self.links.gate is not None:
             admission, view = self.links.gate.admission, self.view
             admission.mark = self.storage.mark
-            if self._begun:
+            if self._started:
                 admission.members = frozenset((*view.voters, *view.learners))
             introduction = admission.introduction()
         return PeerReport(
-            introduction,
-            self.clocks.wall_ms(),
-            self.sync_ms,
-            self.storage.stuck or self.storage.low,
-            self.view.committed,
-            self.now_ms() if self.timed else 0,
-            tuple(self.links.connected),
-            self.application.supported_level,
-            self.served.get("redis"),
-            0.0 if self.certificates is None else self.certificates.end_s,
-            self.storage.works or time.monotonic() < self._at_work_s,
-            tuple((name, at) for name, at in self.served.items() if at and name != "redis"),
-            self.passwords(),
-            self._last_slot_at_start,
-            self._ahead_of,
-            self._held_up,
-            self.application.memory,
+            introduction=introduction,
+            now_ms=self.clocks.wall_ms(),
+            sync_ms=self.sync_ms,
+            disk=self.storage.stuck or self.storage.space_warning,
+            committed=self.view.committed,
+            time_ms=self.now_ms() if self.knows_cluster_time else 0,
+            linked=tuple(self.links.connected),
+            supported_level=self.application.supported_level,
+            served=self.client_addresses.get("redis"),
+            certificate_expiry_s=0.0 if self.certificates is None else self.certificates.expiry_s,
+            busy=self.storage.in_long_write or time.monotonic() < self._next_busy_report_s,
+            service_addresses=tuple(
+                (name, at) for name, at in self.client_addresses.items() if at and name != "redis"
+            ),
+            passwords=self.passwords(),
+            last_slot_at_start=self._last_slot_at_start,
+            ahead_of=self._ahead_of,
+            loop_blocked=self._loop_blocked,
+            memory=self.application.memory,
             damaged=tuple(self.repair.damaged),
             unavailable=tuple(self.application.unavailable),
             stuck=self.backlog.stuck,
             stalled=tuple(self.application.stalled.values()),
         )
 
-    def at_work(self) -> None:
+    def report_busy(self) -> None:
         """Notify the peers that this node is busy but alive, so that they extend their timeouts.
 
         Call this every few milliseconds while the application blocks the event loop;
         `comitia.service.heartbeat_watchdog` does so for Python code.
         """
-        if not self._held_up:
-            self._held_up, self._at_work_s = True, 0.0
-            asyncio.get_running_loop().call_soon(self._go_on)
-        if (now_s := time.monotonic()) >= self._at_work_s:
-            self._at_work_s = now_s + AT_WORK_S
+        if not self._loop_blocked:
+            self._loop_blocked, self._next_busy_report_s = True, 0.0
+            asyncio.get_running_loop().call_soon(self._on_loop_resumed)
+        if (now_s := time.monotonic()) >= self._next_busy_report_s:
+            self._next_busy_report_s = now_s + BUSY_REPORT_INTERVAL_S
             self.links.send_report()
 
-    def _go_on(self) -> None:
-        self._held_up = False
+    def _on_loop_resumed(self) -> None:
+        self._loop_blocked = False
         self.links.send_report()
 
     @property
@@ -175,20 +177,20 @@ class NodeState:
         return syncs.percentile_ms(90, newest=100) or 0.0 if syncs.count >= SYNCS else 0.0
 
     @property
-    def known(self) -> int:
+    def common_level(self) -> int:
         """Return the highest feature level (version of the replicated commands and data) that all
         members support, according to their latest status reports.
         """
         view, reports = self.view, self.links.reports
         others = {*view.voters, *view.learners} - {self.id}
-        told = [reports[id].knows if id in reports else 0 for id in others]
-        return min([self.application.supported_level, *told])
+        levels = [reports[id].supported_level if id in reports else 0 for id in others]
+        return min([self.application.supported_level, *levels])
 
     def reports_below(self, level: int) -> bool:
         """Return whether a member has reported that it does not support the feature `level`."""
         view, reports = self.view, self.links.reports
         members = (*view.voters, *view.learners)
-        return any(reports[id].knows < level for id in members if id in reports)
+        return any(reports[id].supported_level < level for id in members if id in reports)
 
     def members_without(self, library: str) -> list[NodeId]:
         """Return the other members that have reported that `library` is not installed."""
@@ -209,11 +211,11 @@ class NodeState:
         return report is not None and (report.stuck or bool(report.unavailable))
 
     @property
-    def memories(self) -> list[MemoryReport]:
+    def memory_reports(self) -> list[MemoryReport]:
         """Return the memory limits and storage quotas that the other members have last reported."""
         view, reports = self.view, self.links.reports
-        told = [reports[id].memory for id in (*view.voters, *view.learners) if id in reports]
-        return [each for each in told if each is not None]
+        memories = [reports[id].memory for id in (*view.voters, *view.learners) if id in reports]
+        return [each for each in memories if each is not None]
 
     def voters_with_low_disk(self, service: str) -> int:
         """Return how many other voters have last reported too little space for `service`."""
@@ -231,10 +233,12 @@ class NodeState:
         """Return (id, peer address, certificate) for each voter that has a signing key, as
         in PBFT.
         """
-        ring, book = self.links.keyring, self.links.book
-        known = ring.certificates if isinstance(ring, Keyring) else {}
-        places = [(id, book.place(id)) for id in self.view.voters if id in known]
-        return tuple((id, str(place.peer), known[id]) for id, place in places if place is not None)
+        keyring, book = self.links.keyring, self.links.book
+        certificates = keyring.certificates if isinstance(keyring, Keyring) else {}
+        entries = [(id, book.entry(id)) for id in self.view.voters if id in certificates]
+        return tuple(
+            (id, str(entry.peer), certificates[id]) for id, entry in entries if entry is not None
+        )
 
     @property
     def reachable(self) -> list[NodeId]:
@@ -246,28 +250,28 @@ class NodeState:
         """Return a counter that grows each time a peer connects to this node, for instance after
         the peer has restarted.
         """
-        return self.links.arrivals
+        return self.links.inbound_count
 
     @property
     def round_trip_ms(self) -> float:
         """Return the shortest round-trip time to any peer, in ms; 0 if none has been measured."""
         return min(self.links.rtt_ms.values(), default=0.0)
 
-    def served_by(self, door: str) -> dict[NodeId, Address | None]:
+    def served_by(self, service: str) -> dict[NodeId, Address | None]:
         """Return, by node id, the address at which each node serves clients of the front end named
-        `door`.
+        `service`.
 
         The result covers this node and all reachable peers.
         """
-        told = {id: self.links.reports[id] for id in self.reachable}
-        doors = {
-            id: report.served if door == "redis" else dict(report.doors).get(door)
-            for id, report in told.items()
+        reports = {id: self.links.reports[id] for id in self.reachable}
+        addresses = {
+            id: report.served if service == "redis" else dict(report.service_addresses).get(service)
+            for id, report in reports.items()
         }
-        return dict(sorted((doors | {self.id: self.served.get(door)}).items()))
+        return dict(sorted((addresses | {self.id: self.client_addresses.get(service)}).items()))
 
     @property
-    def timed(self) -> bool:
+    def knows_cluster_time(self) -> bool:
         """Return whether this member knows cluster time, the clock that all members share.
 
         Until it does, `now_ms` is only a local estimate.
@@ -286,10 +290,10 @@ class NodeState:
         Until the node has begun to participate in its cluster, the summary names no leader.
         """
         view = self.protocol.view(self.node)
-        return view if self._begun else replace(view, leader=None)
+        return view if self._started else replace(view, leader=None)
 
     @property
-    def no_writes(self) -> str | None:
+    def write_refusal(self) -> str | None:
         """Return why this member refuses clients' writes (a stuck or full disk); None if it accepts
         them.
 
@@ -297,12 +301,12 @@ class NodeState:
         refuses them only if the leader's disk is full too.
         """
         storage = self.storage
-        if storage.stuck or not storage.low:
+        if storage.stuck or not storage.space_warning:
             return storage.stuck
         if not isinstance(self.node, Replica) or self.node.leader == self.id:
-            return storage.low
+            return storage.space_warning
         report = self.links.reports.get(self.node.leader or 0)
-        return storage.low if report is not None and report.disk else None
+        return storage.space_warning if report is not None and report.disk else None
 
     @property
     def has_reserve(self) -> bool:
@@ -328,7 +332,7 @@ class NodeState:
         """
         self._settle_waiters += 1
         try:
-            async with asyncio.timeout(SETTLED_S):
+            async with asyncio.timeout(SETTLE_TIMEOUT_S):
                 while self.application.ahead:
                     await asyncio.sleep(POLL_S)
         except TimeoutError:

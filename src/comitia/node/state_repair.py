@@ -20,21 +20,22 @@ import shutil
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from comitia.kernel import Compact, NodeId, Slot
+from comitia import kernel
+from comitia.kernel import Compact, NodeId, Request, Slot
+from comitia.node.application_interface import Application
 from comitia.node.clocks import wall_ms
 from comitia.node.content_report import Damage
 from comitia.node.storage import damage_record, datadir, snapshots
 from comitia.node.storage.damage_record import DamageRecord
+from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.system.fsync import sync_directory
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
-
-if TYPE_CHECKING:
-    from comitia.node.delivery import Delivery
 
 KEPT_COPIES = 5
 """A member keeps the wrong copies of this many repairs, so that they cannot fill its disk."""
@@ -43,10 +44,56 @@ POLL_S = 0.05
 log = Logger("comitia.contents")
 
 
+class LogCompaction(Protocol):
+    """What a repair needs from `Compaction`."""
+
+    durable_slot: Slot
+
+    @property
+    def running(self) -> bool:
+        """Whether a snapshot is being taken."""
+
+    def abandon(self) -> None:
+        """Cancel the snapshot in progress."""
+
+
+class RepairOwner(Protocol):
+    """What `StateRepair` needs from the `Host` that owns it."""
+
+    id: NodeId
+    protocol: kernel.Protocol
+    links: PeerLinks
+    transfers: SnapshotTransfers
+    application: Application
+    applied: Slot
+    can_restart: bool
+
+    @property
+    def compaction(self) -> LogCompaction:
+        """The object that takes the node's snapshots."""
+
+    @property
+    def reachable(self) -> list[NodeId]:
+        """The other nodes that are connected and have sent a status report."""
+
+    @property
+    def snapshot_slot(self) -> Slot:
+        """The last slot that the node has compacted into a snapshot."""
+
+    def request(self, request: Request) -> None:
+        """Queue `request` for the node."""
+
+    def restart(self) -> None:
+        """Have the node started again."""
+
+    def wake(self) -> None:
+        """Ask the host to process its pending input soon."""
+
+
 class StateRepair:
     """A host's record of damage, and the steps of a repair that concern its disk."""
 
-    def __init__(self, host: Delivery, directory: Path) -> None:
+    def __init__(self, host: RepairOwner, directory: Path) -> None:
         self._host, self.directory = host, directory
         self._loop = asyncio.get_running_loop()
         self.record = self._saved = DamageRecord()
@@ -69,7 +116,7 @@ class StateRepair:
         return self.record.damaged
 
     @property
-    def doubt(self) -> str | None:
+    def copy_refusal(self) -> str | None:
         """Why this member's state must not be copied; None if it may."""
         if self.damaged:
             return f"this member's data of {', '.join(self.damaged)} are damaged"
@@ -88,19 +135,22 @@ class StateRepair:
 
     def report(self, service: str, reason: str, where: tuple[str, ...] = ()) -> None:
         """Take `service` out of use until it is repaired.  Any thread may call this."""
-        running = None
+        running_loop = None
         with contextlib.suppress(RuntimeError):  # another thread has no running loop
-            running = asyncio.get_running_loop()
+            running_loop = asyncio.get_running_loop()
         if self.closed or service in self.damaged:
             return
-        if running is not self._loop:
+        if running_loop is not self._loop:
             self._loop.call_soon_threadsafe(self.report, service, reason, where)
             return
         log.error("data damaged", service=service, reason=reason)
         now_ms = wall_ms()
-        kept = f"{datadir.DAMAGED}/{service}-{now_ms}"
+        quarantine = f"{datadir.DAMAGED}/{service}-{now_ms}"
         self.update(
-            damaged={**self.damaged, service: Damage(service, reason, now_ms, where, 0, kept)}
+            damaged={
+                **self.damaged,
+                service: Damage(service, reason, now_ms, where, kept=quarantine),
+            }
         )
         self._host.transfers.stop_sending()
         self.on_change()
@@ -120,8 +170,8 @@ class StateRepair:
     async def check_file(self) -> None:
         """Raise SnapshotError or OSError unless a start would read the record as it was saved."""
         saved = self._saved
-        found = await self.io_thread.run_async(partial(damage_record.read, self.directory))
-        if saved is self._saved and saved not in (found, _UNKNOWN):
+        on_disk = await self.io_thread.run_async(partial(damage_record.read, self.directory))
+        if saved is self._saved and saved not in (on_disk, _UNKNOWN):
             raise snapshots.SnapshotError(f"{self.directory / datadir.DAMAGE}: missing or changed")
 
     def load(self, snapshot_slot: Slot) -> None:
@@ -129,19 +179,19 @@ class StateRepair:
         record = damage_record.read(self.directory)
         if record.replacement:
             committed = record.replacement == snapshot_slot
-            record = self._set_aside(record) if committed else replace(record, replacement=0)
+            record = self._quarantine(record) if committed else replace(record, replacement=0)
             damage_record.write(self.directory, record)
         self.record = self._saved = record
         shutil.rmtree(self.directory / datadir.REPAIR, ignore_errors=True)
 
-    def _set_aside(self, record: DamageRecord) -> DamageRecord:
+    def _quarantine(self, record: DamageRecord) -> DamageRecord:
         """Move the files of the damaged services away, and return the record without damage."""
         for name, service in self._host.application.files.services.items():
             if service in record.damaged and (self.directory / name).exists():
-                kept = self.make_kept_directory(record.damaged[service])
-                if not (kept / name).exists():  # otherwise it was moved before a crash
-                    (self.directory / name).rename(kept / name)
-                    sync_directory(kept)
+                quarantine = self.make_quarantine_directory(record.damaged[service])
+                if not (quarantine / name).exists():  # otherwise it was moved before a crash
+                    (self.directory / name).rename(quarantine / name)
+                    sync_directory(quarantine)
         repaired = [*record.repaired]
         for damage in record.damaged.values():
             log.warning("data repaired", service=damage.service, kept=damage.kept)
@@ -151,13 +201,13 @@ class StateRepair:
                 shutil.rmtree(self.directory / datadir.DAMAGED / name, ignore_errors=True)
         return DamageRecord(source=record.source, repaired=tuple(repaired[-KEPT_COPIES:]))
 
-    def make_kept_directory(self, damage: Damage) -> Path:
+    def make_quarantine_directory(self, damage: Damage) -> Path:
         """Create and return the directory for the wrong copy.  This blocks, and raises OSError."""
-        kept = self.directory / damage.kept
-        kept.mkdir(parents=True, exist_ok=True)
-        sync_directory(kept.parent)
+        quarantine = self.directory / damage.kept
+        quarantine.mkdir(parents=True, exist_ok=True)
+        sync_directory(quarantine.parent)
         sync_directory(self.directory)
-        return kept
+        return quarantine
 
     def note_install(self, src: NodeId, slot: Slot) -> None:
         """Record that the protocol installs a snapshot of `src`, because this member lags."""
@@ -168,7 +218,7 @@ class StateRepair:
 
     def finish_in_place(self) -> None:
         """End the damage in a host that cannot restart; its state must have been replaced."""
-        record = self._set_aside(self.record)
+        record = self._quarantine(self.record)
         self.record = record
         self.update()
         self.on_change()
@@ -191,7 +241,7 @@ class StateRepair:
         host.compaction.abandon()
         self.io_thread.run_blocking(move)
         self.update(replacement=slot, source=0)
-        while host.compaction.durable < slot:
+        while host.compaction.durable_slot < slot:
             self.update()
             if self._saved == self.record:
                 host.request(Compact(slot))
@@ -200,15 +250,15 @@ class StateRepair:
             if self.record.replacement == slot:
                 self.update(replacement=0)
             raise snapshots.SnapshotError("a newer snapshot has overtaken the repair")
-        if host.restarts:
+        if host.can_restart:
             host.restart()
             return
         assert self.replay is not None
         host.application.restore(snapshots.read_chunks(snapshots.snapshot_path(directory, slot)))
         host.application.snapshot_stored(slot)
-        for later, value in self.replay:
-            if later > slot:
-                host.application.apply(later, value)
+        for replayed_slot, value in self.replay:
+            if replayed_slot > slot:
+                host.application.apply(replayed_slot, value)
         self.finish_in_place()
         host.wake()
 

@@ -87,33 +87,37 @@ class StepRecorder:
 
     def __init__(self, folder: Path, protocol: Protocol, founders: tuple[NodeId, ...]) -> None:
         self._folder, self._protocol, self._founders = folder, protocol, founders
-        self._names = {name for each in protocol.specifications for name in each.watch}
-        self._last: Attributes = {}
+        self._watched = {name for each in protocol.specifications for name in each.watch}
+        self._last_attributes: Attributes = {}
         self._steps: list[Attributes] = []
-        self._fresh = True
+        self._is_first_step = True
 
-    def start(self, node: Node, new: bool) -> None:
+    def start(self, node: Node, empty_disk: bool) -> None:
         """Create a new trace file, whose first record is the state of `node` as restored from disk.
 
-        `new` says that the disk was empty.  Raises OSError.
+        `empty_disk` says that the disk was empty.  Raises OSError.
         """
         self._folder.mkdir(parents=True, exist_ok=True)
-        self._path = self._folder / _name(node.id, len(_files(self._folder, node.id)) + 1)
+        self._path = self._folder / _file_name(
+            node.id, len(_trace_files(self._folder, node.id)) + 1
+        )
         self._path.touch(0o600, exist_ok=False)  # it holds the values of clients
-        self._write(self._protocol.name, Start(node.id, self._founders, new, self._changes(node)))
+        self._write(
+            self._protocol.name, Start(node.id, self._founders, empty_disk, self._changes(node))
+        )
 
-    def stepped(self, node: Node) -> None:
+    def record_step(self, node: Node) -> None:
         """Record the step (handler call) that `node` has just taken, as the attributes that
         changed.
 
         A step that changes nothing is not recorded.  The exception is the first step after a start,
         which is always recorded, so that the trace shows the state recovered from disk.
         """
-        if (changes := self._changes(node)) or self._fresh:
+        if (changes := self._changes(node)) or self._is_first_step:
             self._steps.append(changes)
-        self._fresh = False
+        self._is_first_step = False
 
-    def taken(self) -> None:
+    def record_batch(self) -> None:
         """Append the steps recorded since the last call to the trace file, as one batch.
 
         Call this before their state goes to the write-ahead log.  Raises OSError.
@@ -121,16 +125,16 @@ class StepRecorder:
         steps, self._steps = self._steps, []
         self._write(Taken(time.time_ns(), steps))
 
-    def released(self) -> None:
+    def record_release(self) -> None:
         """Record that the oldest pending batch of steps is now durable.  Raises OSError."""
         self._write(Released(time.time_ns()))
 
     def _changes(self, node: Node) -> Attributes:
-        last, now = self._last, attributes_of(node)
-        self._last = {name: now[name] for name in self._names or now}
+        last, current = self._last_attributes, attributes_of(node)
+        self._last_attributes = {name: current[name] for name in self._watched or current}
         return {
-            name: _change(last.get(name), value)
-            for name, value in self._last.items()
+            name: _diff(last.get(name), value)
+            for name, value in self._last_attributes.items()
             if name not in last or last[name] is not value
         }
 
@@ -139,28 +143,28 @@ class StepRecorder:
             file.write(b"".join(map(pickle.dumps, records)))
 
 
-def _change(old: Any, new: Any) -> Any:
+def _diff(old: Any, new: Any) -> Any:
     if isinstance(new, Log):
-        kept = new.first - 1
+        last_shared = new.first - 1
         if isinstance(old, Log) and old.first <= new.first:
-            kept = new.shared_until(old)
-        return LogChange(new.first, kept, new.slice(kept + 1, new.last))
+            last_shared = new.shared_until(old)
+        return LogChange(new.first, last_shared, new.slice(last_shared + 1, new.last))
     if isinstance(new, Table):
         return TableChange(*new.difference(old if isinstance(old, Table) else Table()))
     return new
 
 
-def _changed(old: Any, change: Any) -> Any:
+def _apply_diff(old: Any, change: Any) -> Any:
     if isinstance(change, LogChange):
-        kept = old.slice(change.first, change.kept) if change.kept >= change.first else ()
-        return Log((*kept, *change.new), change.first)
+        shared = old.slice(change.first, change.kept) if change.kept >= change.first else ()
+        return Log((*shared, *change.new), change.first)
     if isinstance(change, TableChange):
         return (old if isinstance(old, Table) else Table()).apply(change.gone, change.new)
     return change
 
 
-def _after(attributes: Attributes, step: Attributes) -> Attributes:
-    return attributes | {name: _changed(attributes.get(name), new) for name, new in step.items()}
+def _apply_step(attributes: Attributes, step: Attributes) -> Attributes:
+    return attributes | {name: _apply_diff(attributes.get(name), new) for name, new in step.items()}
 
 
 class TracedStep(NamedTuple):
@@ -180,10 +184,10 @@ class TraceReader:
     def __init__(self, folder: Path) -> None:
         """Find the trace files in `folder`.  Raises TraceError if there are none."""
         self._folder = folder
-        self._paths = [path for path in _files(folder, "*") if path.stat().st_size]
+        self._paths = [path for path in _trace_files(folder, "*") if path.stat().st_size]
         if not self._paths:
             raise TraceError(f"{folder} holds no steps: start the nodes with --trace {folder}")
-        self.protocol = str(next(_records(self._paths[0]), ""))
+        self.protocol = str(next(_read_records(self._paths[0]), ""))
         """The name of the protocol that the nodes ran."""
 
     def nodes(self, protocol: Protocol) -> dict[NodeId, Node]:
@@ -196,7 +200,7 @@ class TraceReader:
             raise TraceError(f"the nodes ran {self.protocol}, and not {protocol.name}")
         starts: dict[NodeId, Start] = {}
         for path in self._paths:
-            match list(islice(_records(path), 2)):
+            match list(islice(_read_records(path), 2)):
                 case [protocol.name, Start() as start]:
                     pass
                 case _:
@@ -210,49 +214,59 @@ class TraceReader:
         founders = next(iter(starts.values())).founders
         if {*starts} != {*founders}:
             raise TraceError(
-                f"{self._folder} holds steps of {_names(starts)}, but the cluster was bootstrapped "
-                f"by {_names(founders)}: the steps of exactly these nodes are needed"
+                f"{self._folder} holds steps of {_format_ids(starts)}, but the cluster was "
+                f"bootstrapped by {_format_ids(founders)}: the steps of exactly these nodes "
+                "are needed"
             )
-        kind = type(protocol.make(founders[0], founders))
-        return {id: _node(kind, id, _after({}, starts[id].attributes)) for id in founders}
+        node_class = type(protocol.make(founders[0], founders))
+        return {
+            id: _build_node(node_class, id, _apply_step({}, starts[id].attributes))
+            for id in founders
+        }
 
-    def steps(self, first: Node) -> Iterator[TracedStep]:
+    def steps(self, initial: Node) -> Iterator[TracedStep]:
         """Yield, in order, the recorded steps (handler calls) of one node whose resulting state
         reached the disk.  Raises TraceError.
 
-        `first` is that node in its initial state, as the method `nodes` returns it.
+        `initial` is that node in its initial state, as the method `nodes` returns it.
         """
-        kind, id = type(first), first.id
+        node_class, id = type(initial), initial.id
         durable: Attributes = {}
-        waiting: deque[tuple[Path, Taken]] = deque()
+        unreleased: deque[tuple[Path, Taken]] = deque()
 
         def release(at_ns: int) -> Iterator[TracedStep]:
             nonlocal durable
-            path, turn = waiting.popleft()
+            path, turn = unreleased.popleft()
             for step in turn.steps:
-                durable = _after(durable, step)
-                yield TracedStep(at_ns, path, _node(kind, id, durable))
+                durable = _apply_step(durable, step)
+                yield TracedStep(at_ns, path, _build_node(node_class, id, durable))
 
-        for number, path in enumerate(_files(self._folder, id), 1):
-            if path.name != _name(id, number):
-                raise TraceError(f"{self._folder} has {path.name}, but no {_name(id, number)}")
-            for record in _records(path):
+        for number, path in enumerate(_trace_files(self._folder, id), 1):
+            if path.name != _file_name(id, number):
+                raise TraceError(f"{self._folder} has {path.name}, but no {_file_name(id, number)}")
+            for record in _read_records(path):
                 match record:
                     case Start():
-                        restored = _after({}, record.attributes)
-                        turns = [turn for _, turn in waiting]
-                        for turn in turns[: _survivors(kind, durable, turns, restored)]:
+                        restored = _apply_step({}, record.attributes)
+                        turns = [turn for _, turn in unreleased]
+                        for turn in turns[
+                            : _count_durable_turns(node_class, durable, turns, restored)
+                        ]:
                             yield from release(turn.at_ns)
-                        if record.new and durable and not _same(kind, durable, restored):
+                        if (
+                            record.new
+                            and durable
+                            and not _same_stable_state(node_class, durable, restored)
+                        ):
                             raise TraceError(
                                 f"n{id} begins {path.name} with an empty disk: it has lost its "
                                 f"data, or {self._folder} holds the steps of two clusters"
                             )
                         durable = restored
-                        waiting.clear()
+                        unreleased.clear()
                     case Taken():
-                        waiting.append((path, record))
-                    case Released() if waiting:
+                        unreleased.append((path, record))
+                    case Released() if unreleased:
                         yield from release(record.at_ns)
                     case str():
                         pass  # the name of the protocol
@@ -260,7 +274,9 @@ class TraceReader:
                         raise TraceError(f"{path} is damaged: a record is out of place")
 
 
-def _survivors(kind: type[Node], state: Attributes, turns: list[Taken], disk: Attributes) -> int:
+def _count_durable_turns(
+    node_class: type[Node], state: Attributes, turns: list[Taken], disk: Attributes
+) -> int:
     """Return how many batches of a node's steps reached the disk before a crash.
 
     `turns` are the batches that were being written at the crash, and `state` holds the node's
@@ -268,36 +284,36 @@ def _survivors(kind: type[Node], state: Attributes, turns: list[Taken], disk: At
     `disk`, the attributes that were restored after the crash.
     """
     for count, turn in enumerate(turns):
-        if _same(kind, state, disk):
+        if _same_stable_state(node_class, state, disk):
             return count
         for step in turn.steps:
-            state = _after(state, step)
-    return len(turns) if _same(kind, state, disk) else 0
+            state = _apply_step(state, step)
+    return len(turns) if _same_stable_state(node_class, state, disk) else 0
 
 
-def _same(kind: type[Node], state: Attributes, disk: Attributes) -> bool:
-    return all(state.get(name) == disk[name] for name in kind.stable if name in disk)
+def _same_stable_state(node_class: type[Node], state: Attributes, disk: Attributes) -> bool:
+    return all(state.get(name) == disk[name] for name in node_class.stable if name in disk)
 
 
-def _node(kind: type[Node], id: NodeId, attributes: Attributes) -> Node:
-    node = object.__new__(kind)
+def _build_node(node_class: type[Node], id: NodeId, attributes: Attributes) -> Node:
+    node = object.__new__(node_class)
     vars(node).update(attributes, id=id)
     return node
 
 
-def _names(ids: Iterable[NodeId]) -> str:
+def _format_ids(ids: Iterable[NodeId]) -> str:
     return ", ".join(f"n{id}" for id in sorted(ids))
 
 
-def _name(id: NodeId, start: int) -> str:
+def _file_name(id: NodeId, start: int) -> str:
     return f"n{id}-{start:04}.steps"
 
 
-def _files(folder: Path, id: NodeId | str) -> list[Path]:
+def _trace_files(folder: Path, id: NodeId | str) -> list[Path]:
     return sorted(folder.glob(f"n{id}-*.steps"))
 
 
-def _records(path: Path) -> Iterator[Any]:
+def _read_records(path: Path) -> Iterator[Any]:
     with path.open("rb") as file:
         while file.peek(1):
             try:
@@ -312,15 +328,15 @@ class _SafeUnpickler(pickle.Unpickler):
     """Unpickles only the types that nodes hold, so that a trace file cannot run code."""
 
     def find_class(self, module: str, name: str) -> Any:
-        found = getattr(sys.modules.get(module), name, None)
-        if found is None and (module, name) == ("immutables._map", "Map"):
+        resolved = getattr(sys.modules.get(module), name, None)
+        if resolved is None and (module, name) == ("immutables._map", "Map"):
             return Map  # the built-in protocols of 0.2 held these
         if (module, name) == ("msgspec._core", "_rebuild") or (
-            isinstance(found, type)
+            isinstance(resolved, type)
             and (
-                issubclass(found, Record | Enum | Log | Map | Table)
-                or found.__module__.startswith(("comitia.quorums.", "immutables."))
+                issubclass(resolved, Record | Enum | Log | Map | Table)
+                or resolved.__module__.startswith(("comitia.quorums.", "immutables."))
             )
         ):
-            return found
+            return resolved
         raise TraceError(f"{module}.{name} is no value of a known protocol")

@@ -2,7 +2,7 @@
 
 A heartbeat can be stuck behind a large message: 4 MiB take 0.34 s at 100 Mbit/s, which is longer
 than the election timeout.  A slow disk or a blocking application can delay it just as long; a node
-reports both to its peers as being busy (see `NodeState.at_work`).
+reports both to its peers as being busy (see `NodeState.report_busy`).
 
 So a follower postpones the `Protocol.failure_timers` while a message from the leader is
 still arriving, or the leader is busy.  A leader, or a node that knows no leader, postpones them
@@ -29,7 +29,7 @@ from comitia.kernel import Replica
 if TYPE_CHECKING:
     from comitia.node.node_state import NodeState
 
-AGAIN_MS: Final = 50, 150
+POSTPONE_MS: Final = 50, 150
 """The delay until a postponed timer is due again; random, so that members rarely time out together.
 """
 
@@ -39,7 +39,7 @@ MAX_RETRY_DELAY_S: Final = 3.0
 """The longest that a retransmission timer is postponed."""
 
 
-def waits(host: NodeState, timer: str, late_s: float = 0.0) -> bool:
+def should_postpone(host: NodeState, timer: str, late_s: float = 0.0) -> bool:
     """Return whether to postpone the expired `timer` instead of firing it.
 
     A failure-detection timer is postponed while this node's disk is slow, or while a peer is busy
@@ -50,13 +50,13 @@ def waits(host: NodeState, timer: str, late_s: float = 0.0) -> bool:
         return False
     if timer in host.protocol.retry_timers and late_s > MAX_RETRY_DELAY_S:
         return False
-    if host.storage.works:
+    if host.storage.in_long_write:
         return True  # messages of others wait as well
     if links.byzantine:
         return False  # a peer that sends byte by byte would never time out
     if node.leader not in (None, host.id):
-        return links.arriving(node.leader) or links.writing(node.leader)
+        return links.peer_is_sending(node.leader) or links.peer_is_busy(node.leader)
     return any(
-        links.arriving(peer) or links.taking(peer) or links.writing(peer)
+        links.peer_is_sending(peer) or links.peer_is_receiving(peer) or links.peer_is_busy(peer)
         for peer in host.view.voters
     )

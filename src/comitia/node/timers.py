@@ -14,11 +14,11 @@ from typing import Final
 
 from comitia.system import random
 
-LATE_S: Final = 0.005
+COALESCE_S: Final = 0.005
 """A timer may be this late, so that it wakes the process together with the next one."""
-STILL_S: Final = 0.02
+STALL_S: Final = 0.02
 """If a timer fires this much too late, the process was stalled."""
-FEW: Final = 8
+MAX_COALESCED_TIMERS: Final = 8
 """Wake-ups are merged only up to this many timers; a node with more is awake anyway."""
 ROUNDING_S: Final = 0.0001
 """The tolerance in comparisons of the loop's times, which are floats."""
@@ -40,36 +40,36 @@ class Timers:
         # know the time: for a moment less than 1 ms away, uvloop gives a plain one without `when`.
         self._handles: dict[str, tuple[float, asyncio.Handle]] = {}
         self._uniform = random.uniform
-        self._stood_s = -math.inf  # when the last stall of the process ended
+        self._last_stall_s = -math.inf  # when the last stall of the process ended
 
     def set(self, name: str, after_ms: tuple[int, int]) -> float:
         """Start or restart the timer `name`; return the event-loop time at which it expires.
 
         The delay is chosen at random from the range `after_ms`, which is (minimum, maximum).
         """
-        low, high = after_ms
-        wait_ms = low if low == high else math.ceil(self._uniform(low, high))
+        min_ms, max_ms = after_ms
+        wait_ms = min_ms if min_ms == max_ms else math.ceil(self._uniform(min_ms, max_ms))
         now = self._loop.time()
         due = now + wait_ms / 1000
         self._due[name] = due
-        known = self._handles.get(name)
+        scheduled = self._handles.get(name)
         # A handle that wakes too early finds the later time and sleeps again.  One that would wake
         # too late is replaced, and so is one that would soon wake the process for nothing.
-        if known is None or not now + low / 2000 <= known[0] <= due:
-            if known is not None:
+        if scheduled is None or not now + min_ms / 1000 / 2 <= scheduled[0] <= due:
+            if scheduled is not None:
                 self._handles.pop(name)[1].cancel()
-            if len(self._handles) <= FEW:
-                self._wake_together(due)
+            if len(self._handles) <= MAX_COALESCED_TIMERS:
+                self._coalesce(due)
             self._wake_at(due, name)
         return due
 
-    def _wake_together(self, due: float) -> None:
+    def _coalesce(self, due: float) -> None:
         """Coalesce timers, so that the event loop wakes only once, at the time `due`.
 
-        Timers that would expire up to `LATE_S` seconds earlier are delayed until then.
+        Timers that would expire up to `COALESCE_S` seconds earlier are delayed until then.
         """
-        for other, (wakes, handle) in [*self._handles.items()]:
-            if wakes < due <= self._due.get(other, 0.0) + LATE_S:
+        for other, (wake_time, handle) in [*self._handles.items()]:
+            if wake_time < due <= self._due.get(other, 0.0) + COALESCE_S:
                 handle.cancel()
                 self._wake_at(due, other)
 
@@ -82,8 +82,8 @@ class Timers:
 
     def _wake(self, name: str) -> None:
         now = self._loop.time()
-        if now > self._handles.pop(name)[0] + STILL_S:
-            self._stood_s = now
+        if now > self._handles.pop(name)[0] + STALL_S:
+            self._last_stall_s = now
         due = self._due.get(name)
         if due is None:
             return
@@ -100,11 +100,11 @@ class Timers:
         del self._due[name]
         return due
 
-    def stood_still(self, at: float) -> bool:
-        """Return whether the process has been stalled at any moment since `at`, a time on the event
-        loop's clock.
+    def stalled_since(self, since_s: float) -> bool:
+        """Return whether the process has been stalled at any moment since `since_s`, a time on the
+        event loop's clock.
         """
-        return max(self._stood_s, self._loop.time() - STILL_S) >= at - ROUNDING_S
+        return max(self._last_stall_s, self._loop.time() - STALL_S) >= since_s - ROUNDING_S
 
     def close(self) -> None:
         """Cancel all timers."""

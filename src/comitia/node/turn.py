@@ -45,13 +45,13 @@ class Turn(Out):
     It holds them back until the node's state changes from that batch are on disk.
     """
 
-    __slots__ = ("_early", "_held", "_host", "_messages", "_now", "offered")
+    __slots__ = ("_early_count", "_effects", "_host", "_messages", "_now", "offered")
 
     def __init__(self, host: Delivery) -> None:
         self._host = host
         self._messages: list[Effect] = []
-        self._held: list[Effect] = []
-        self._early = 0  # how many of the first in `_held` need not wait for the disk
+        self._effects: list[Effect] = []
+        self._early_count = 0  # how many of the first in `_effects` need not wait for the disk
         self._now: Micros = 0
         self.offered: tuple[NodeId, Slot] | None = None
         """The sender and the slot of the snapshot that came with the present message."""
@@ -85,7 +85,7 @@ class Turn(Out):
         assert self.offered is not None and self.offered[1] == slot, (self.offered, slot)
         self._host.transfers.accept(*self.offered)
         self._host.repair.note_install(*self.offered)
-        self._held.append((self._host.install, (slot,)))
+        self._effects.append((self._host.install, (slot,)))
 
     def set_timer(self, timer: str, after: tuple[int, int]) -> None:
         self._host.timers.set(timer, after)
@@ -98,46 +98,49 @@ class Turn(Out):
         return random.choice(options)  # other nodes must not be able to predict it
 
     def keep(self, slot: Slot) -> None:
-        self._held.append((self._host.compaction.keep, (slot,)))
+        self._effects.append((self._host.compaction.keep, (slot,)))
 
     def deliver(self, slot: Slot, value: bytes) -> None:
         self._host.backlog.value_bytes += len(value)
-        self._held.append((self._host.deliver, (slot, value)))
+        self._effects.append((self._host.deliver, (slot, value)))
 
     def deliver_early(self, slot: Slot, value: bytes) -> None:
-        if self._early == len(self._held) and self._host.application.applies_early:
-            self._early += 1
+        if self._early_count == len(self._effects) and self._host.application.applies_early:
+            self._early_count += 1
         self.deliver(slot, value)
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
-        self._held.append((self._host.execute_tentatively, (slot, value, vote)))
+        self._effects.append((self._host.execute_tentatively, (slot, value, vote)))
 
     def roll_back(self) -> None:
-        self._held.append((self._host.roll_back, ()))
+        self._effects.append((self._host.roll_back, ()))
 
     def answer(self, request: Request, result: object) -> None:
-        self._held.append((self._host.answered, (request, result)))
+        self._effects.append((self._host.answered, (request, result)))
 
     def answer_early(self, request: Request, result: object) -> None:
-        if self._early == len(self._held):
-            self._early += 1
-        self._held.append((self._host.answered, (request, result)))
+        if self._early_count == len(self._effects):
+            self._early_count += 1
+        self._effects.append((self._host.answered, (request, result)))
 
     def refuse(self, request: Request, reason: str) -> None:
-        self._held.append((self._host.refused, (request, reason)))
+        self._effects.append((self._host.refused, (request, reason)))
 
     @property
-    def holds(self) -> bool:
+    def has_effects(self) -> bool:
         """Whether this turn has outputs for the application that were not released early."""
-        return bool(self._held)
+        return bool(self._effects)
 
     def release_early(self) -> None:
         """Queue the early deliveries and answers for the application.  Call this only if no earlier
-        turn that is still unreleased `holds` any outputs.
+        turn that is still unreleased `has_effects`.
         """
-        if self._early:
-            early, self._held = self._held[: self._early], self._held[self._early :]
-            self._early = 0
+        if self._early_count:
+            early, self._effects = (
+                self._effects[: self._early_count],
+                self._effects[self._early_count :],
+            )
+            self._early_count = 0
             self._host.backlog.add(early)
 
     def release(self) -> None:
@@ -147,16 +150,16 @@ class Turn(Out):
         Messages are sent at once.  The other outputs, such as decided values, are queued for the
         application.
         """
-        for act, arguments in self._messages:
-            act(*arguments)
-        if self._held:
+        for callback, arguments in self._messages:
+            callback(*arguments)
+        if self._effects:
             if self._messages:
                 self._host.links.flush()
-            self._host.backlog.add(self._held)
+            self._host.backlog.add(self._effects)
 
-    def hold(self, act: Callable[..., None], *arguments: Any) -> None:
-        """Defer the call `act(*arguments)` until the node's current state is on disk.
+    def hold(self, callback: Callable[..., None], *arguments: Any) -> None:
+        """Defer the call `callback(*arguments)` until the node's current state is on disk.
 
         Deferred calls run in the order in which they were added.
         """
-        self._held.append((act, arguments))
+        self._effects.append((callback, arguments))

@@ -312,7 +312,7 @@ def verify_backup(backup: Backup) -> BackupSummary:
         digest = whole_digest(service.digest(), service.files.digest()())
         facts, files = service.machine.facts(), service.files.sizes
     if not backup.sealed:
-        backup.close_with(digest)
+        backup.write_seal(digest)
     assert backup.seal is not None
     if backup.seal.digest != digest:
         raise BackupFailed(

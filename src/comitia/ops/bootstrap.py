@@ -231,8 +231,8 @@ class Bootstrap:
                 host.failure.result()
             for damage in host.repair.damaged.values():
                 raise BootstrapError(damage.reason)
-            if host.storage.full or host.storage.low is not None:
-                raise BootstrapError(host.storage.stuck or host.storage.low)
+            if host.storage.full or host.storage.space_warning is not None:
+                raise BootstrapError(host.storage.stuck or host.storage.space_warning)
 
 
 def write_identities(

@@ -116,7 +116,7 @@ class BaseService(Application):
     def __init__(self, deadline_ms: int = TIMEOUT_MS) -> None:
         """A command that the cluster does not answer within `deadline_ms` times out."""
         super().__init__(FlowControl(deadline_ms))
-        self.intake.give_up = lambda: self.tick(self.host.now_ms())
+        self.intake.expire_overdue = lambda: self.tick(self.host.now_ms())
         self.polling = ClientPolling(self.intake)
         self.settings = Config()
         """The node's settings; the defaults until the member sets them, before it starts."""

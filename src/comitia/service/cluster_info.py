@@ -62,7 +62,7 @@ class ClusterInfo:
 
     def peer_address(self, id: NodeId) -> Address | None:
         """Return the address at which other members reach member `id`; None if it is unknown."""
-        addresses = self._host.links.book.place(id)
+        addresses = self._host.links.book.entry(id)
         return None if addresses is None else addresses.peer
 
     def client_addresses(self, frontend: str) -> Mapping[NodeId, Address | None]:
@@ -158,4 +158,4 @@ class ClusterInfo:
         Clients may present a certificate of the cluster's authority.
         """
         certificates = self._host.certificates
-        return None if certificates is None else certificates.asking(protocols)
+        return None if certificates is None else certificates.alpn_context(protocols)

@@ -2,7 +2,8 @@
 
 Some commands must be atomic however much data they touch, such as the deletion of a million keys.
 They need no special code: a timer of processor time interrupts the process with a signal, and the
-handler asks the peers to extend their timeouts (`Host.at_work`).  An idle process gets no signal.
+handler asks the peers to extend their timeouts (`Host.report_busy`).  An idle process gets no
+signal.
 
 Python runs the handler between any two bytecodes.  So the handler acts only if it has interrupted a
 state machine or a front end, because the protocol and the peer connections are then not running.
@@ -32,16 +33,16 @@ _APPLICATION = ("comitia.bft.", "comitia.frontends.", "comitia.machines.", "comi
 
 
 class HeartbeatWatchdog:
-    """Detects that a long computation is blocking the event loop, and meanwhile calls `at_work`
+    """Detects that a long computation is blocking the event loop, and meanwhile calls `report_busy`
     repeatedly from a signal handler.
     """
 
     def __init__(
-        self, at_work: Callable[[], None], guard: Callable[[FrameType], None] | None = None
+        self, report_busy: Callable[[], None], guard: Callable[[FrameType], None] | None = None
     ) -> None:
         """`guard` gets each interrupted frame of the application, and may raise into it."""
         self._guard = guard
-        self._at_work, self._loop = at_work, asyncio.get_running_loop()
+        self._report_busy, self._loop = report_busy, asyncio.get_running_loop()
         self._last_tick_s = time.thread_time()
         # the start of this pass, once a signal has hit it
         self._pass_started_s: float | None = None
@@ -68,7 +69,7 @@ class HeartbeatWatchdog:
             self._pass_started_s = previous_tick_s
             self._loop.call_soon(self._turn_ended)
         if LONG_S <= self._last_tick_s - self._pass_started_s < HUNG_S:
-            self._at_work()
+            self._report_busy()
         if self._guard is not None:
             self._guard(frame)
 

@@ -149,7 +149,7 @@ class LeaderlessBackend(BaseService):
         request, and pass the replies to `done`.
         """
         self._waiting.append(PendingCall(commands, size, done, self.host.now_ms()))
-        self.intake.came(len(commands), size)
+        self.intake.add_commands(len(commands), size)
         self.host.wake()
 
     read = write  # a read needs a quorum like any write
@@ -164,7 +164,7 @@ class LeaderlessBackend(BaseService):
 
     @property
     def usable(self) -> int:
-        return self.registers.usable(self.host.known)
+        return self.registers.usable(self.host.common_level)
 
     def facts(self) -> Mapping[str, str | int]:
         """Return status values by name: the member's ID, and the bytes and requests in flight."""
@@ -232,7 +232,10 @@ class LeaderlessBackend(BaseService):
         return requests
 
     def _has_room(self) -> bool:
-        return self.host.timed and len(self._in_flight) + len(self._timed_out) < MAX_REQUESTS
+        return (
+            self.host.knows_cluster_time
+            and len(self._in_flight) + len(self._timed_out) < MAX_REQUESTS
+        )
 
     def _next_request(self, call: PendingCall, now_ms: int) -> Request | None:
         """Translate the next command of `call` into a protocol request, and return it.  If the

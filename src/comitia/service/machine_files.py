@@ -25,7 +25,7 @@ class MemberFiles(NamedTuple):
     fail: Callable[[BaseException], None]
     pause_delivery: Callable[[bool], None]
     request_checkpoint: Callable[[], None]
-    at_work: Callable[[], None]
+    report_busy: Callable[[], None]
     report_damage: Callable[[str], None] = _raise_damage
     suggest_checkpoint: Callable[[], None] = lambda: None
     delays_others: Callable[[], bool] = lambda: False
@@ -46,7 +46,7 @@ def offline_files(directory: Path | str) -> MemberFiles:
         OFFLINE.fail,
         OFFLINE.pause_delivery,
         OFFLINE.request_checkpoint,
-        OFFLINE.at_work,
+        OFFLINE.report_busy,
     )
 
 
@@ -86,16 +86,16 @@ class MachineFiles(ApplicationFiles):
                 fail=fail,
                 pause_delivery=partial(self._pause, service),
                 request_checkpoint=controls.request_checkpoint,
-                at_work=partial(self._at_work, service),
+                report_busy=partial(self._report_busy, service),
                 report_damage=partial(self._report_damage, controls, name),
                 suggest_checkpoint=controls.suggest_checkpoint,
                 delays_others=partial(self.delays_others, service),
             )
             owner.open_files(files)
 
-    def _at_work(self, service: str) -> None:
+    def _report_busy(self, service: str) -> None:
         if service not in self._stalled:  # that one waits in a thread
-            self._controls.at_work()
+            self._controls.report_busy()
 
     def _report_damage(self, controls: HostControls, name: str, reason: str) -> None:
         if controls.report_damage is None:

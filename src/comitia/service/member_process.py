@@ -69,8 +69,8 @@ class ServerMember:
         self._passwords = PasswordFile(config.password_file, self.server.protect)
         if self.host.certificates is not None:
             self.server.encrypt(self.host.certificates.clients, config.tls_optional)
-        self.host.restarts = True
-        self.host.served = {name: config.advertised_service(name) for name in self.doors}
+        self.host.can_restart = True
+        self.host.client_addresses = {name: config.advertised_service(name) for name in self.doors}
         self.host.passwords = lambda: fingerprints(self._passwords.passwords)
         self.serves = False
         """Whether the member has opened its ports to clients."""
@@ -132,7 +132,7 @@ async def run(config: Config, protocol: KernelProtocol, make_server: Callable[[]
         member = ServerMember(config, protocol, make_server)
         member.host.on_settled = collector.freeze
         guard = RunawayGuard().check if protocol.byzantine is None else None  # PBFT cannot stall
-        with HeartbeatWatchdog(member.host.at_work, guard).running():
+        with HeartbeatWatchdog(member.host.report_busy, guard).running():
             await serve_until(member, stopped)
         del member
         if not stopped.is_set():

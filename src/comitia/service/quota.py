@@ -238,7 +238,7 @@ class QuotaManager:
         """
         used, baselines = self._used_machines, self._baseline.held
         self._counts_at_check = len(used), len(baselines)
-        members = [self.announce(), *self._service.host.memories]
+        members = [self.announce(), *self._service.host.memory_reports]
         self.memory = min(member.limit for member in members)
         served = {name.encode() for member in members for name in member.served}
         share = capacity(self.memory) // max(len(self._quotas.keys() & (served | used)), 1)

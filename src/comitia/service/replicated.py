@@ -285,7 +285,7 @@ class ReplicatedService(BaseService):
         if self._upgrading:
             self._raise_level(writes[-1])
         writes[-1].add(commands, size, done)
-        self.intake.came(len(commands), size)
+        self.intake.add_commands(len(commands), size)
 
     def write_behind(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> bool:
         """Queue `commands` like `write`, for a client that still waits for earlier writes; return
@@ -316,7 +316,7 @@ class ReplicatedService(BaseService):
         if not self._reads.awaited:
             self._reads.since_ms = self._begin_batch()
         self._reads.add(commands, size, done)
-        self.intake.came(len(commands), size)
+        self.intake.add_commands(len(commands), size)
 
     def sync(self, done: ReplyCallback) -> None:
         """Call `done` once this member's reads reflect every command decided before this call.
@@ -326,7 +326,7 @@ class ReplicatedService(BaseService):
         if not self._reads.awaited:
             self._reads.since_ms = self._begin_batch()
         self._reads.add_sync(done)
-        self.intake.came(1, 0)
+        self.intake.add_commands(1, 0)
 
     def withdraw(self, command: Command, instead: Command) -> bool:
         """Replace `command`, which is still queued, with the command `instead`; return whether it
@@ -367,7 +367,7 @@ class ReplicatedService(BaseService):
         level = self.machine.level
         if level >= self.machine.supported_level or not self.member:
             return level
-        return max(level, self.host.known)
+        return max(level, self.host.common_level)
 
     def _raise_level(self, pending: PendingBatch) -> None:
         """If all members now support a higher feature level (version of the command set) than the
@@ -376,7 +376,7 @@ class ReplicatedService(BaseService):
         if (usable := self.usable) > max(self.machine.level, pending.level):
             pending.level = usable
             pending.add([self.level_command(usable)], 0, ignore_replies)
-            self.intake.came(1, 0)
+            self.intake.add_commands(1, 0)
 
     def level_command(self, level: int) -> Command:
         """Return the command that raises the state machine's feature level to `level`."""
@@ -591,7 +591,7 @@ class ReplicatedService(BaseService):
 
     def _record_execution(self, timed: TimedBatch, replies: Sequence[Reply], reads: bool) -> None:
         self.stats.executed(timed, replies, reads)
-        self.intake.worked(timed.pending.size, timed.times[-1] - timed.times[0])
+        self.intake.record_execution(timed.pending.size, timed.times[-1] - timed.times[0])
 
     def application_message(self, src: NodeId, payload: bytes) -> None:
         """Handle a message from the service on member `src`.  It is a forwarded batch of commands,
@@ -717,7 +717,7 @@ class ReplicatedService(BaseService):
         if not self.member:
             return
         proposals = self._proposals
-        self.intake.for_others = proposals.for_others
+        self.intake.peers_waiting = proposals.for_others
         unblocked = self._writes_blocked and proposals.has_room
         misrouted = (
             proposals.batches and self._proposer != proposals.leader and not self._is_nonmember

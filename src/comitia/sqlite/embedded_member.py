@@ -45,7 +45,7 @@ async def serve(settings: MemberSettings) -> None:
     server.application.settings = config
     member = ClusterMember(config, protocol, server.application, operated=settings.operated)
     host, stopped = member.host, stop_signal_event()
-    host.restarts = True
+    host.can_restart = True
     peers = listening_socket("peer", config.peer) if config.members else None
     if settings.operated:
         member.serve_operators(listening_socket("http", config.http))

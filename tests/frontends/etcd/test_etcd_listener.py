@@ -448,9 +448,11 @@ def test_a_member_that_stops_lets_a_write_that_has_half_arrived_be_repeated(stag
 def test_a_renewal_that_arrives_with_a_put_succeeds_although_the_disk_is_full(stage, client):
     lease = client.call("LeaseGrant", TTL=600)["ID"]
     storage = stage.members[1].host.storage
-    until(lambda: storage._preparing is None, "a spare segment")
-    stage.inside(lambda: storage._prepared(OSError(errno.ENOSPC, "No space left on device")))
-    stage.inside(lambda: storage._retrying.cancel())
+    until(lambda: storage._spare_job is None, "a spare segment")
+    stage.inside(
+        lambda: storage._handle_spare_result(OSError(errno.ENOSPC, "No space left on device"))
+    )
+    stage.inside(lambda: storage._retry_timer.cancel())
     flush, client._flush = client._flush, lambda: None
     put = client.start("Put", key=b"a")
     renewal = client.open("LeaseKeepAlive").send(ID=lease)

@@ -28,7 +28,7 @@ def test_elections_members_and_disks_are_told_after_a_restart_too(
         await eventually(lambda: "voters n1, n2, n3" in texts(events))
         await eventually(lambda: any("leads" in text for text in texts(events)))
         full = property(lambda _: "no space left", lambda *_: None)  # whatever the storage measures
-        monkeypatch.setattr(type(host.storage), "low", full, raising=False)
+        monkeypatch.setattr(type(host.storage), "space_warning", full, raising=False)
         await eventually(lambda: "the disk takes no writes: no space left" in texts(events))
         monkeypatch.undo()
         await eventually(lambda: texts(events)[-1].startswith("no more: the disk"))

@@ -28,7 +28,7 @@ def test_a_node_that_waits_for_others_has_started_and_names_them(
         telling.check()
         assert b"READY=1" not in systemd.recv(4096)
         starting = [asyncio.create_task(host.start(cluster.sockets.pop(1)))]
-        await eventually(lambda: host.listens)
+        await eventually(lambda: host.listening)
         telling.check()
         told = systemd.recv(4096).decode()
         assert "READY=1" in told

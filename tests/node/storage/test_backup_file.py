@@ -39,7 +39,7 @@ class Copied:
         self.links = SimpleNamespace(identity=Identity("old", 1, "raft", 1), gate=None)
         self.view = View("leader", 2, 1, 5, 5, (1, 2, 3))
         self.storage, self.node = SimpleNamespace(written_bytes=0), PROTOCOL.make(1, (1, 2, 3))
-        self.repair = SimpleNamespace(doubt=None, damaged={}, record=DamageRecord())
+        self.repair = SimpleNamespace(copy_refusal=None, damaged={}, record=DamageRecord())
         self.compaction = Compaction(self, directory)  # type: ignore[arg-type]
 
     async def settled(self) -> None:
@@ -134,7 +134,7 @@ def test_a_state_that_differs_from_what_was_sealed_is_refused(tmp_path: Path) ->
     path.write_bytes(asyncio.run(Copied(tmp_path).all()))
     with Backup(path, sealed=False) as backup:
         assert list(backup.chunks())
-        backup.close_with(bytes(32))
+        backup.write_seal(bytes(32))
     assert "not the digest of the state" in dry_run(path, code=1)
 
 
@@ -242,11 +242,11 @@ def test_a_snapshot_that_finds_no_room_does_not_stand_in_the_way_of_a_copy(tmp_p
     (tmp_path / f"{host.applied:016x}.writing").mkdir()  # nothing can be written there
 
     async def scene() -> None:
-        host.compaction.consider()
+        host.compaction.begin_if_due()
         assert host.compaction.running
         await eventually(lambda: not host.compaction.running)
-        assert host.compaction.taken == 0
-        host.compaction.consider()
+        assert host.compaction.snapshot_count == 0
+        host.compaction.begin_if_due()
         assert not host.compaction.running, "the next try has time"
         assert await host.all()
 

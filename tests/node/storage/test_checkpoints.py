@@ -55,8 +55,10 @@ def fake_host(file_bytes: int = 0) -> SimpleNamespace:
     return SimpleNamespace(
         reachable=[2],
         links=SimpleNamespace(reports={2: SimpleNamespace(committed=0)}),
-        compaction=SimpleNamespace(may_begin=True, running=False, grown_bytes=0, kept_bytes=1000),
-        transfers=SimpleNamespace(files=SimpleNamespace(run_blocking=lambda work: work())),
+        compaction=SimpleNamespace(
+            may_begin=True, running=False, grown_bytes=0, max_retained_bytes=1000
+        ),
+        transfers=SimpleNamespace(io_thread=SimpleNamespace(run_blocking=lambda work: work())),
         application=SimpleNamespace(
             intake=SimpleNamespace(throttled=False), files=SimpleNamespace(sizes={"f": file_bytes})
         ),

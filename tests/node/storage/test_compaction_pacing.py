@@ -84,7 +84,7 @@ def test_work_without_a_chunk_yet_is_followed_by_the_usual_pause(
     ("size_mib", "grown_mib", "cost_s", "begun"),
     [
         (200, 40, 0, None),
-        (200, 70, 0, "brisk"),
+        (200, 70, 0, "prioritized"),
         (200, 70, 1000, None),
         (200, 310, 1000, "gentle"),
         (10, 60, 0, None),
@@ -103,8 +103,8 @@ def test_the_snapshot_of_a_large_state_comes_early_if_it_is_cheap(
     )
     seen = []
     cutting = compaction.Compaction(host, tmp_path)
-    cutting.begin = lambda brisk: seen.append("brisk" if brisk else "gentle")
-    cutting.taken, cutting._size = 1, size_mib << 20
-    cutting._plan(0, time.monotonic(), cost_s)
-    cutting.consider()
+    cutting.begin = lambda prioritized: seen.append("prioritized" if prioritized else "gentle")
+    cutting.snapshot_count, cutting._snapshot_bytes = 1, size_mib << 20
+    cutting._plan_next(0, time.monotonic(), cost_s)
+    cutting.begin_if_due()
     assert seen == ([begun] if begun else [])

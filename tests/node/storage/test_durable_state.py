@@ -248,12 +248,12 @@ def test_a_file_that_a_start_needs_is_missed_until_it_is_put_back(
             storage.commit((term, Log[bytes]().append([bytes([term]) * 6000])), lambda: None)
             await eventually(lambda: not storage.in_flight and storage.wal.spare.exists())
         assert storage.wal.segment > 1
-        assert storage.low is None
+        assert storage.space_warning is None
         (tmp_path / name).rename(tmp_path / "away")
-        await eventually(lambda: f"{tmp_path / name}" in str(storage.low))
-        assert "was removed while the node ran" in str(storage.low)
+        await eventually(lambda: f"{tmp_path / name}" in str(storage.space_warning))
+        assert "was removed while the node ran" in str(storage.space_warning)
         (tmp_path / "away").rename(tmp_path / name)
-        await eventually(lambda: storage.low is None)
+        await eventually(lambda: storage.space_warning is None)
         storage.close()
 
     asyncio.run(life())
@@ -311,7 +311,7 @@ def test_a_full_disk_holds_back_call_backs_and_goes_on_when_space_returns(
         storage.recover()
         storage.slow, storage._p90_s = slow, 1.0 if slow else 0.0001
         told: list[str | None] = []
-        storage.on_space = lambda: told.append(storage.stuck)
+        storage.on_writability_change = lambda: told.append(storage.stuck)
         done: list[int] = []
         values: Values = (0, Log[bytes]())
         for number in itertools.count():
@@ -353,12 +353,12 @@ def test_no_room_for_a_next_segment_is_told_while_this_one_still_takes_writes(
 
         monkeypatch.setattr(storage.wal, "prepare", no_room)
         storage._prepare_spare()
-        await eventually(lambda: storage.low is not None)
+        await eventually(lambda: storage.space_warning is not None)
         done: list[bool] = []
         storage.commit((1, Log[bytes]()), lambda: done.append(True))
         await eventually(lambda: done == [True])  # in the loop, or in a moment
         monkeypatch.setattr(storage.wal, "prepare", prepare)
-        await eventually(lambda: storage.low is None)
+        await eventually(lambda: storage.space_warning is None)
         storage.close()
 
     asyncio.run(life())
@@ -425,7 +425,7 @@ def test_a_failing_disk_stops_the_node_instead_of_being_tried_again(
 def test_a_disk_that_hangs_is_told_and_keeps_nobody_waiting(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.node.storage.durable_state.HANGS_S", 0.05)
+    monkeypatch.setattr("comitia.node.storage.durable_state.HANG_TIMEOUT_S", 0.05)
     monkeypatch.setattr("comitia.node.storage.durable_state.CLOSING_S", 0.05)
     answers = threading.Event()
 
@@ -436,7 +436,7 @@ def test_a_disk_that_hangs_is_told_and_keeps_nobody_waiting(
         storage = opened(tmp_path)
         storage.recover()
         told: list[str | None] = []
-        storage.on_space = lambda: told.append(storage.stuck)
+        storage.on_writability_change = lambda: told.append(storage.stuck)
         done: list[int] = []
         monkeypatch.setattr("comitia.node.storage.wal._sync", hanging)
         storage.commit((1, Log[bytes]()), lambda: done.append(1))

@@ -38,7 +38,9 @@ async def running(directory):
 
 async def compact(host):
     host.compaction.begin()
-    await eventually(lambda: host.compaction.durable == host.applied and not host.storage.rewriting)
+    await eventually(
+        lambda: host.compaction.durable_slot == host.applied and not host.storage.rewriting
+    )
 
 
 def flip(path, offset):
@@ -76,7 +78,7 @@ def test_a_damaged_file_is_written_again_and_the_node_restarts_with_all_data(tmp
 
 
 def test_background_checks_raise_no_alarm_during_compactions_and_find_damage(tmp_path, monkeypatch):
-    for name in ("RETRY_S", "INTERVAL_S", "REST_FACTOR"):
+    for name in ("RETRY_S", "INTERVAL_S", "PAUSE_FACTOR"):
         monkeypatch.setattr(file_checks, name, 0)
 
     async def scenario():

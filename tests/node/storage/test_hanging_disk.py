@@ -43,7 +43,7 @@ class Hanging:
 
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.node.storage.durable_state.HANGS_S", 0.3)
+    monkeypatch.setattr("comitia.node.storage.durable_state.HANG_TIMEOUT_S", 0.3)
 
 
 async def told_of(cluster: Cluster, host: Host) -> None:

@@ -116,8 +116,8 @@ def test_a_folder_stays_locked_while_a_thread_of_its_stopped_node_may_write_ther
         beside: IOThread = {
             "papers": host.links.gate.io_thread,
             "own snapshots": host.compaction.io_thread,
-            "received snapshots": host.transfers.files,
-            "whole snapshots": host.transfers.checking,
+            "received snapshots": host.transfers.io_thread,
+            "whole snapshots": host.transfers.verify_thread,
             "book": host.links.book.io_thread,
             "clock": host.clocks.io_thread,
         }[writer]

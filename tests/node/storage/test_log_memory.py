@@ -56,7 +56,7 @@ def play(directory: Path, scene: Callable[[Cluster, Host], Awaitable[None]]) -> 
         try:
             await cluster.start_all()
             leader = await cluster.leader()
-            leader.compaction.room = 20 * len(VALUES[0])
+            leader.compaction.memory_budget = 20 * len(VALUES[0])
             await scene(cluster, leader)
         finally:
             await cluster.stop_all()

@@ -201,13 +201,13 @@ def test_more_than_may_lie_say_that_a_member_had_another_disk(
 ) -> None:
     async def play() -> None:
         identity = Identity("one", 4, "pbft", 1)
-        gate = AdmissionGate(tmp_path, identity, (1, 2, 3, 4), proved=True, liars=1)
-        gate.start(0, new=True)
+        gate = AdmissionGate(tmp_path, identity, (1, 2, 3, 4), signed=True, max_faulty=1)
+        gate.start(0, new_log=True)
         for peer, disk in enumerate(told, 1):
             assert not gate.admitted.is_set()
             assert "empty disk" in str(gate.waiting)
             known = ((4, Disk(disk)),) if disk else ()
-            assert gate.heard(peer, Introduction(Disk(b"%d" % peer), known=known)) is None
+            assert gate.check_peer(peer, Introduction(Disk(b"%d" % peer), known=known)) is None
         assert gate.admitted.is_set()
         assert gate.rejoins == lost
         gate.close()
@@ -218,7 +218,7 @@ def test_more_than_may_lie_say_that_a_member_had_another_disk(
 def test_a_member_ends_when_more_than_may_lie_know_it_with_another_disk(tmp_path: Path) -> None:
     async def play() -> None:
         gate = AdmissionGate(
-            tmp_path, Identity("one", 4, "pbft", 1), (1, 2, 3, 4), proved=True, liars=1
+            tmp_path, Identity("one", 4, "pbft", 1), (1, 2, 3, 4), signed=True, max_faulty=1
         )
         gate.start(5)
         told: list[str] = []
@@ -229,7 +229,7 @@ def test_a_member_ends_when_more_than_may_lie_know_it_with_another_disk(tmp_path
             (2, own, False),
             (3, Disk(b"x"), True),
         ):
-            gate.heard(peer, Introduction(Disk(b"%d" % peer), known=((4, disk),)))
+            gate.check_peer(peer, Introduction(Disk(b"%d" % peer), known=((4, disk),)))
             assert bool(told) == ends
         assert "move its data directory aside" in told[0]
         gate.close()

@@ -17,7 +17,7 @@ from comitia.node.assembly import assemble
 from comitia.node.host import Host
 from comitia.node.storage.identity import AdmissionGate
 from comitia.node.storage.snapshots import SnapshotWriter, identify, snapshot_path
-from comitia.node.storage.wal_segment import FIRST, Identity
+from comitia.node.storage.wal_segment import FIRST_FRAME_OFFSET, Identity
 from comitia.node.tls import keyring
 from comitia.node.transport import frames
 from comitia.node.transport.address_book import Address, AddressBook, AddressEntry
@@ -26,7 +26,7 @@ from comitia.protocols.raft import PROTOCOL
 from comitia.protocols.raft.messages import InstallSnapshot
 from comitia.system.io_thread import IOJob, IOThread
 
-SEGMENT = FIRST + 1000
+SEGMENT = FIRST_FRAME_OFFSET + 1000
 WHO = Identity("test", 1, "raft", 1)
 
 
@@ -86,7 +86,9 @@ class Life:
 
     async def log_starts_at(self, slot: int) -> None:
         host = self.host
-        await eventually(lambda: host.compaction.durable == slot and not host.storage.rewriting)
+        await eventually(
+            lambda: host.compaction.durable_slot == slot and not host.storage.rewriting
+        )
 
     async def check(self, copy: Path) -> None:
         """Stop, and start a node on each of the disks that could have been left."""
@@ -144,7 +146,8 @@ def test_the_snapshot_that_the_log_starts_with_outlives_later_ones_that_are_not_
         await life.start()
         await life.take_snapshot()
         await life.log_starts_at(life.host.applied)
-        life.host.compaction._is_needed = lambda: True  # a member lags, so the log is not cut
+        # A member lags, so the log is not cut.
+        life.host.compaction._laggard_needs_log = lambda: True
         for _ in range(3):
             await life.write(1)
             await life.take_snapshot()
@@ -180,7 +183,7 @@ def restarted(disk: Disk) -> Path:
 
 def meeting(disk: Disk) -> tuple[AdmissionGate, admission.Introduction]:
     """Return the gate of n1, and what n2 of its cluster says when they first meet."""
-    gate = AdmissionGate(disk.directory, WHO, (1, 2), proved=True)
+    gate = AdmissionGate(disk.directory, WHO, (1, 2), signed=True)
     gate.admission.members = frozenset({1, 2})
     return gate, admission.Introduction(admission.Disk(b"2"), gate.admission.identity.cluster)
 
@@ -188,8 +191,8 @@ def meeting(disk: Disk) -> tuple[AdmissionGate, admission.Introduction]:
 def test_a_node_remembers_the_disk_of_a_peer_that_it_has_admitted(disk: Disk) -> None:
     async def play() -> None:
         gate, introduction = meeting(disk)
-        assert gate.heard(2, introduction) is None
-        assert 2 in dict(AdmissionGate(restarted(disk), WHO, (1, 2), proved=True).known_before)
+        assert gate.check_peer(2, introduction) is None
+        assert 2 in dict(AdmissionGate(restarted(disk), WHO, (1, 2), signed=True).disks_at_start)
 
     asyncio.run(play())
 
@@ -198,20 +201,20 @@ def test_a_node_refuses_a_peer_whose_disk_it_cannot_write_down(disk: Disk) -> No
     async def play() -> None:
         gate, introduction = meeting(disk)
         disk.refuses = lambda call: BROKEN if call == "fsync" else 0
-        assert "Input/output error" in str(gate.heard(2, introduction))
+        assert "Input/output error" in str(gate.check_peer(2, introduction))
 
     asyncio.run(play())
 
 
 def test_a_node_remembers_that_its_cluster_was_given_up(disk: Disk) -> None:
-    AdmissionGate(disk.directory, WHO, (1, 2)).heard_of_successor(2, "rescued")
+    AdmissionGate(disk.directory, WHO, (1, 2)).on_successor_claim(2, "rescued")
     assert AdmissionGate(restarted(disk), WHO, (1, 2)).successor == "rescued"
 
 
 def test_a_node_remembers_the_addresses_of_its_peers(disk: Disk) -> None:
     book = AddressBook(disk.directory / "book", ())
-    book.note([AddressEntry(2, Address("127.0.0.1", 7002))], now_ms=5)
-    assert AddressBook(restarted(disk) / "book", ()).places == book.places != ()
+    book.update([AddressEntry(2, Address("127.0.0.1", 7002))], now_ms=5)
+    assert AddressBook(restarted(disk) / "book", ()).entries == book.entries != ()
 
 
 def test_the_keys_that_a_cluster_made_for_itself_stay_the_same(disk: Disk) -> None:

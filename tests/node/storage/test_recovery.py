@@ -17,7 +17,7 @@ from comitia.kernel.stable_state import StableCodec, Values
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.wal import Wal
 from comitia.node.storage.wal_rewrite import parts, read_state
-from comitia.node.storage.wal_segment import CHANGE, FIRST, STOP, Identity
+from comitia.node.storage.wal_segment import CHANGE, FIRST_FRAME_OFFSET, STOP, Identity
 
 
 class Keeper(Node):
@@ -30,7 +30,7 @@ class Keeper(Node):
 
 CODEC = StableCodec(Keeper)
 WHO = Identity("demo", 1, "keeper", 1)
-SEGMENT = FIRST + 1500
+SEGMENT = FIRST_FRAME_OFFSET + 1500
 NEW: Values = (0, Log[bytes](), Table[bytes, int](), Log[int]())
 
 
@@ -42,11 +42,11 @@ class Inline(Storage):
     """Makes the next segment at once instead of beside the loop, so that a seed gives one run."""
 
     def _prepare_spare(self) -> None:
-        self._spare_for = self.wal.segment
+        self._spare_for_segment = self.wal.segment
         try:
             self.wal.prepare()
         except OSError as error:
-            self._prepared(error)
+            self._handle_spare_result(error)
 
 
 class Machine:

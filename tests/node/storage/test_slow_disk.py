@@ -17,7 +17,7 @@ def test_requests_that_wait_for_the_disk_cause_no_turns_until_it_has_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("comitia.node.storage.durable_state.WINDOW", 1)
-    monkeypatch.setattr("comitia.node.storage.durable_state.HANGS_S", 600)
+    monkeypatch.setattr("comitia.node.storage.durable_state.HANG_TIMEOUT_S", 600)
 
     async def scene() -> None:
         cluster, written = Cluster(tmp_path), threading.Event()

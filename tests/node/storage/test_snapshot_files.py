@@ -79,7 +79,7 @@ def test_what_a_crash_left_half_made_is_tidied_and_older_ones_are_forgotten(
     assert list(tmp_path.iterdir()) == [kept]
     write(tmp_path, 7, [b"z"])
     write(tmp_path, 9, [b"y"])
-    forget_before(tmp_path, 9, but=(5,))
+    forget_before(tmp_path, 9, keep=(5,))
     assert sorted(tmp_path.iterdir()) == [kept, later]
     forget_before(tmp_path, 9)
     assert list(tmp_path.iterdir()) == [later]

@@ -10,10 +10,17 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from comitia.node.storage.wal import Wal, identity_in
-from comitia.node.storage.wal_segment import CHANGE, FIRST, STOP, CorruptLog, Identity, Item
+from comitia.node.storage.wal_segment import (
+    CHANGE,
+    FIRST_FRAME_OFFSET,
+    STOP,
+    CorruptLog,
+    Identity,
+    Item,
+)
 
 WHO = Identity("demo", 1, "raft", 1)
-SMALL = FIRST + 512
+SMALL = FIRST_FRAME_OFFSET + 512
 
 Batch = list[Item]
 batches = st.lists(st.tuples(st.integers(1, 5), st.binary(max_size=200)), min_size=1, max_size=3)
@@ -60,22 +67,22 @@ def test_a_bit_flip_at_every_offset_is_refused_or_drops_only_the_last_frame(
     tmp_path: Path,
 ) -> None:
     frames = [change(1), change(2), change(3)]
-    ends = written(tmp_path, frames, FIRST + 128)
+    ends = written(tmp_path, frames, FIRST_FRAME_OFFSET + 128)
     path = tmp_path / f"{1:016x}.wal"
     whole = path.read_bytes()
-    header_ends = len(whole[:FIRST].rstrip(b"\0"))
-    for offset in [*range(header_ends), *range(FIRST, ends[-1])]:
+    header_ends = len(whole[:FIRST_FRAME_OFFSET].rstrip(b"\0"))
+    for offset in [*range(header_ends), *range(FIRST_FRAME_OFFSET, ends[-1])]:
         broken = bytearray(whole)
         broken[offset] ^= 1 << offset % 8
         path.write_bytes(broken)
         if offset >= ends[1]:
-            wal, found = opened(tmp_path, size=FIRST + 128)
+            wal, found = opened(tmp_path, size=FIRST_FRAME_OFFSET + 128)
             wal.close()
             assert found == frames[:2]
             continue
         with pytest.raises(CorruptLog) as refused:
-            opened(tmp_path, size=FIRST + 128)
-        starts = [0, FIRST, *ends]
+            opened(tmp_path, size=FIRST_FRAME_OFFSET + 128)
+        starts = [0, FIRST_FRAME_OFFSET, *ends]
         assert refused.value.offset == max(start for start in starts if start <= offset)
         assert str(path) in str(refused.value)
 
@@ -83,31 +90,35 @@ def test_a_bit_flip_at_every_offset_is_refused_or_drops_only_the_last_frame(
 def test_a_file_cut_at_any_offset_is_refused_since_its_end_may_have_been_acknowledged(
     tmp_path: Path,
 ) -> None:
-    written(tmp_path, [change(1), change(2)], FIRST + 128)
+    written(tmp_path, [change(1), change(2)], FIRST_FRAME_OFFSET + 128)
     path = tmp_path / f"{1:016x}.wal"
     whole = path.read_bytes()
     # Every length, but of the header's 4 KiB of zeros only some.
-    for length in [*range(100), *range(100, FIRST, 61), *range(FIRST, len(whole))]:
+    for length in [
+        *range(100),
+        *range(100, FIRST_FRAME_OFFSET, 61),
+        *range(FIRST_FRAME_OFFSET, len(whole)),
+    ]:
         path.write_bytes(whole[:length])
         with pytest.raises(CorruptLog, match="end"):
-            opened(tmp_path, size=FIRST + 128)
+            opened(tmp_path, size=FIRST_FRAME_OFFSET + 128)
 
 
 @pytest.mark.parametrize("left", [b"\0", b"\xff", b"stale"])
 def test_a_frame_torn_at_any_offset_is_dropped_and_the_log_goes_on(
     tmp_path: Path, left: bytes
 ) -> None:
-    ends = written(tmp_path, [change(1), change(2, 40)], FIRST + 256)
+    ends = written(tmp_path, [change(1), change(2, 40)], FIRST_FRAME_OFFSET + 256)
     path = tmp_path / f"{1:016x}.wal"
     whole = path.read_bytes()
     for cut in range(ends[0], ends[1]):
         filler = (left * len(whole))[: len(whole) - cut]
         path.write_bytes(whole[:cut] + filler)
-        wal, found = opened(tmp_path, size=FIRST + 256)
+        wal, found = opened(tmp_path, size=FIRST_FRAME_OFFSET + 256)
         assert found == [change(1)]
         wal.append(change(3))
         wal.close()
-        wal, found = opened(tmp_path, size=FIRST + 256)
+        wal, found = opened(tmp_path, size=FIRST_FRAME_OFFSET + 256)
         assert found == [change(1), change(3)]
         wal.close()
 
@@ -116,11 +127,11 @@ def test_damage_in_an_older_segment_is_refused_even_at_its_end(tmp_path: Path) -
     written(tmp_path, [change(n, 300) for n in range(4)])
     path = tmp_path / f"{2:016x}.wal"
     data = bytearray(path.read_bytes())
-    data[FIRST:] = bytes(len(data) - FIRST)
+    data[FIRST_FRAME_OFFSET:] = bytes(len(data) - FIRST_FRAME_OFFSET)
     path.write_bytes(data)
     with pytest.raises(CorruptLog, match="damaged") as refused:
         opened(tmp_path)
-    assert (refused.value.path, refused.value.offset) == (path, FIRST)
+    assert (refused.value.path, refused.value.offset) == (path, FIRST_FRAME_OFFSET)
 
 
 def test_a_frame_that_the_disk_put_in_the_place_of_another_is_refused(tmp_path: Path) -> None:
@@ -199,7 +210,7 @@ def test_no_zeros_are_written_ahead_of_large_frames(
 def test_a_clean_end_can_be_marked_however_full_the_segment_and_the_disk_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for size in range(SMALL - FIRST - 60, SMALL - FIRST):
+    for size in range(SMALL - FIRST_FRAME_OFFSET - 60, SMALL - FIRST_FRAME_OFFSET):
         directory = tmp_path / f"{size}"
         wal, _ = opened(directory)
         wal.append([(CHANGE, bytes(size))])

@@ -39,7 +39,7 @@ def test_an_authority_is_made_once_and_remembers_the_hosts_of_its_nodes(tmp_path
     certified(tmp_path, [1, 2])
     before = (tmp_path / "ca.crt").read_text()
     authority = CertificateAuthority(tmp_path)
-    assert authority.known == dict.fromkeys(
+    assert authority.certified_hosts == dict.fromkeys(
         (1, 2), ("localhost", "127.0.0.1", "::1", "db.example", "10.0.0.1")
     )
     assert (tmp_path / "ca.crt").read_text() == before
@@ -64,15 +64,15 @@ def test_one_that_ends_soon_or_ended_is_told_and_a_new_one_is_taken_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     own = Certificates(certified(tmp_path, [1]) / "n1", {1})
-    assert own.warning is own.trouble is None
+    assert own.warning is own.expiry_error is None
     now_s = time.time()
     monkeypatch.setattr(certificates.time, "time", lambda: now_s + 20 * DAY_S)
-    assert own.trouble is None
+    assert own.expiry_error is None
     assert (
         own.warning is not None and "ends on" in own.warning and "comitia tls init" in own.warning
     )
     monkeypatch.setattr(certificates.time, "time", lambda: now_s + 31 * DAY_S)
-    assert own.trouble is not None and "ended on" in own.trouble
+    assert own.expiry_error is not None and "ended on" in own.expiry_error
     certified(tmp_path, [1], days=300)
     own.renew()
     assert own.warning is None
@@ -84,7 +84,7 @@ def test_files_that_do_not_fit_leave_the_certificate_before_them_in_use(tmp_path
     own = Certificates(certified(tmp_path, [1, 2]) / "n1", {1})
     shutil.copy(tmp_path / "n2" / "tls.crt", tmp_path / "n1" / "tls.crt")
     own.renew()
-    assert own.trouble is None
+    assert own.expiry_error is None
     assert own.warning is not None and own.warning.endswith("the one before is still used")
 
 
@@ -249,7 +249,7 @@ def test_a_node_that_has_served_with_such_an_authority_goes_on_and_says_so(tmp_p
     folder = signed(tmp_path, authority="basicConstraints = critical, CA:TRUE")
     (tmp_path / "identity").touch()
     own = Certificates(folder, {1}, data=tmp_path)
-    assert own.trouble is None
+    assert own.expiry_error is None
     assert "Python 3.13" in str(own.warning)
 
 

@@ -186,8 +186,8 @@ def test_what_a_proved_peer_says_of_others_is_not_believed(tmp_path: Path) -> No
     generate(tmp_path / "keys", [1, 2])
     member = links(tmp_path, 1, Keyring(tmp_path / "keys", 1), 7101)
     here, there = Address("127.0.0.1", 7102), Address("127.0.0.1", 9)
-    member.book.learn([AddressEntry(3, there, stamp=1)])
-    member._learn(
+    member.book.merge([AddressEntry(3, there, stamp=1)])
+    member._merge_addresses(
         2,
         [
             AddressEntry(2, here, stamp=9),
@@ -195,7 +195,7 @@ def test_what_a_proved_peer_says_of_others_is_not_believed(tmp_path: Path) -> No
             AddressEntry(1, here, stamp=9),
         ],
     )
-    assert {place.id: place.peer.port for place in member.book.places} == {1: 7101, 2: 7102, 3: 9}
+    assert {place.id: place.peer.port for place in member.book.entries} == {1: 7101, 2: 7102, 3: 9}
 
 
 def test_a_key_that_was_renewed_lets_in_and_the_old_one_does_not_any_more(tmp_path: Path) -> None:

@@ -63,10 +63,10 @@ def test_who_opens_connections_and_says_nothing_keeps_nobody_out(tmp_path: Path)
 
     async def life() -> None:
         listen = bound()
-        opened = TlsListener(listen, Echo, own.clients, most=lambda: 3)
+        opened = TlsListener(listen, Echo, own.clients, max_pending=lambda: 3)
         silent = [socket.create_connection(listen.getsockname()) for _ in range(20)]
         assert await echoed(listen.getsockname()[1], client_context(tmp_path)) == b"hello"
-        assert len(opened._waiting) <= 3
+        assert len(opened._handshakes) <= 3
         for each in silent[:17]:
             each.settimeout(20)
             assert await asyncio.to_thread(each.recv, 1) == b""
@@ -96,7 +96,7 @@ def test_many_who_come_at_once_take_one_turn_each_and_the_last_goes_first(
 
     async def life() -> None:
         listen = bound()
-        opened = TlsListener(listen, Echo, own.clients, optional, most=lambda: 100)
+        opened = TlsListener(listen, Echo, own.clients, optional, max_pending=lambda: 100)
         clients = [hello(listen.getsockname()) for _ in range(50)]
         answered: list[list[int]] = []  # of each turn: who was
         waiting = dict(enumerate(clients))

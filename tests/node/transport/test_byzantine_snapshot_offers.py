@@ -21,7 +21,7 @@ from comitia.node.transport.snapshot_transfer import (
     Chunk,
     Offer,
     SnapshotTransfers,
-    _chunk,
+    _decode_chunk,
     _encode,
 )
 
@@ -85,7 +85,7 @@ class Network:
     def links_of(self, id: int) -> Any:
         def send(to: int, kind: int, payload: bytes) -> bool:
             if kind == frames.CHUNK:
-                chunk = _chunk(payload)
+                chunk = _decode_chunk(payload)
                 self.sent[id].append(chunk.offset)
                 payload = _encode(self.lie(chunk) if id == 2 else chunk)
             hear = self.members[to].on_frame
@@ -172,7 +172,7 @@ def test_a_snapshot_that_could_not_be_read_is_sent_when_it_can(
     async def play() -> None:
         network = network_in(tmp_path, arrived)
         with monkeypatch.context() as patch:
-            patch.setattr("comitia.node.transport.snapshot_transfer._tree_of", fail)
+            patch.setattr("comitia.node.transport.snapshot_transfer._build_tree", fail)
             network.members[3].send(1, b"state", 7)
             await until(failed.is_set)
             await asyncio.sleep(0.05)
@@ -192,8 +192,8 @@ def test_who_needed_no_snapshot_is_sent_the_next_that_it_needs(tmp_path: Path) -
 
     async def play() -> None:
         network = network_in(tmp_path, arrived)
-        wanted = network.members[1]._expected
-        network.members[1]._expected = lambda src, message: (
+        wanted = network.members[1]._expected_digest
+        network.members[1]._expected_digest = lambda src, message: (
             None if message == b"old" else wanted(src, message)
         )
         shutil.copy(snapshot_path(tmp_path / "3", 7), snapshot_path(tmp_path / "3", 9))
@@ -235,8 +235,8 @@ def test_a_snapshot_is_declined_at_once_when_the_receiver_has_come_as_far(tmp_pa
             wire,
             tmp_path,
             lambda *_: None,
-            here=lambda: here,
-            needless=lambda src, message: told.append((src, message)),
+            last_covered_slot=lambda: here,
+            on_declined=lambda src, message: told.append((src, message)),
         )
         old, new = SnapshotId(6, 1000, 1), SnapshotId(7, 1000, 2)
         transfers.on_frame(2, frames.OFFER, _encode(Offer(old, b"old")))

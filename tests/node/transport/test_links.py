@@ -147,7 +147,7 @@ def test_a_node_of_another_cluster_is_told_why_it_is_refused(tmp_path: Path) -> 
 def test_a_peer_is_dialled_again_after_any_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    dialled, failed = PeerLinks._dialled, set()
+    dialled, failed = PeerLinks._run_connection, set()
 
     async def fails_at_first(links: PeerLinks, peer: NodeId, address: Address) -> bool:
         if (links, peer) not in failed:
@@ -155,7 +155,7 @@ def test_a_peer_is_dialled_again_after_any_error(
             raise MemoryError
         return await dialled(links, peer, address)
 
-    monkeypatch.setattr(PeerLinks, "_dialled", fails_at_first)
+    monkeypatch.setattr(PeerLinks, "_run_connection", fails_at_first)
     play(tmp_path, lambda cluster: cluster.propose([b"served"]))
     assert len(failed) == 6
 
@@ -246,7 +246,7 @@ def test_what_a_peer_does_not_take_is_dropped_and_counted(
             one.links.flush()
             await asyncio.sleep(0)
         assert one.links.dropped[2] > 50
-        assert one.links._outbound[2].queued() < 2 << 20
+        assert one.links._outbound[2].buffered_bytes() < 2 << 20
         two.links.pause(False)
         await eventually(lambda: len(cluster.ledger(2).messages) >= 10)
 
@@ -260,27 +260,27 @@ def place(id: NodeId, port: int, stamp: int = 0) -> AddressEntry:
 def test_address_books_come_to_agree_and_are_found_again(tmp_path: Path) -> None:
     one = AddressBook(tmp_path / "one", [place(1, 1), place(2, 2)])
     two = AddressBook(tmp_path / "two", [place(1, 1), place(3, 3)])
-    one.learn([place(2, 22, stamp=5)])
+    one.merge([place(2, 22, stamp=5)])
     for _ in range(2):
-        one.learn(two.places)
-        two.learn(one.places)
-    assert one.places == two.places == (place(1, 1), place(2, 22, 5), place(3, 3))
+        one.merge(two.entries)
+        two.merge(one.entries)
+    assert one.entries == two.entries == (place(1, 1), place(2, 22, 5), place(3, 3))
     again = AddressBook(tmp_path / "two", [place(2, 2)])
-    assert again.places == two.places, "what was said later outweighs the configuration"
-    again.learn([replace(place(3, 3, 9), gone=True)])
-    assert again.place(3) is None
+    assert again.entries == two.entries, "what was said later outweighs the configuration"
+    again.merge([replace(place(3, 3, 9), gone=True)])
+    assert again.entry(3) is None
 
 
 def test_who_adds_a_node_does_not_hide_where_its_operator_reaches_it(tmp_path: Path) -> None:
     at, http = Address("10.0.0.4", 7104), Address("10.0.0.4", 7204)
     new, leader = AddressBook(tmp_path / "new", []), AddressBook(tmp_path / "leader", [])
-    new.learn([AddressEntry(4, at, http, stamp=1)])  # it says so when it starts, to nobody yet
-    leader.learn([AddressEntry(4, at, stamp=2)])  # `members add` knows no more
-    new.learn(leader.places)
-    leader.learn(new.places)
-    assert leader.places == new.places == (AddressEntry(4, at, http, stamp=2),)
-    leader.learn([AddressEntry(4, at, stamp=2)])
-    assert leader.places == new.places
+    new.merge([AddressEntry(4, at, http, stamp=1)])  # it says so when it starts, to nobody yet
+    leader.merge([AddressEntry(4, at, stamp=2)])  # `members add` knows no more
+    new.merge(leader.entries)
+    leader.merge(new.entries)
+    assert leader.entries == new.entries == (AddressEntry(4, at, http, stamp=2),)
+    leader.merge([AddressEntry(4, at, stamp=2)])
+    assert leader.entries == new.entries
 
 
 @pytest.mark.parametrize("byzantine", [False, True])
@@ -293,24 +293,24 @@ def test_a_new_member_supplies_its_http_address_although_its_entry_is_older(
     added = AddressEntry(4, Address(host, 7104), stamp=2)
     links = PeerLinks(ME, AddressBook(tmp_path / "book", [added]))
     links.byzantine, links.closed = byzantine, True  # closed, so that it dials nobody
-    links._learn(3, [replace(own, http=Address("10.0.0.3", 7203))])
-    assert links.book.place(4) == added
-    links._learn(4, [own])
-    assert links.book.place(4) == replace(added, http=own.http)
-    links._learn(4, [replace(own, http=None)])
-    assert links.book.place(4) == replace(added, http=own.http)
+    links._merge_addresses(3, [replace(own, http=Address("10.0.0.3", 7203))])
+    assert links.book.entry(4) == added
+    links._merge_addresses(4, [own])
+    assert links.book.entry(4) == replace(added, http=own.http)
+    links._merge_addresses(4, [replace(own, http=None)])
+    assert links.book.entry(4) == replace(added, http=own.http)
 
 
 def test_a_member_that_is_added_again_corrects_its_former_http_address(tmp_path: Path) -> None:
     former = AddressEntry(2, Address("10.0.0.2", 7102), Address("10.0.0.2", 7202))
     own = replace(former, http=Address("10.0.0.2", 8202))
     node, leader = AddressBook(tmp_path / "node", [own]), AddressBook(tmp_path / "leader", [])
-    leader.note([replace(former, gone=True)], now_ms=1000)
+    leader.update([replace(former, gone=True)], now_ms=1000)
     announce(node, own, now_ms=2000)
-    leader.note([AddressEntry(2, own.peer)], now_ms=3000)  # `members add`
-    node.learn(leader.places, sender=1)
-    leader.learn(node.places, sender=2)
-    assert leader.place(2) == node.place(2) == replace(own, stamp=3000)
+    leader.update([AddressEntry(2, own.peer)], now_ms=3000)  # `members add`
+    node.merge(leader.entries, sender=1)
+    leader.merge(node.entries, sender=2)
+    assert leader.entry(2) == node.entry(2) == replace(own, stamp=3000)
 
 
 def test_who_was_removed_and_has_moved_tells_where_it_is_once_it_is_added_again(
@@ -322,16 +322,17 @@ def test_who_was_removed_and_has_moved_tells_where_it_is_once_it_is_added_again(
         AddressBook(tmp_path / "node", [own]),
         AddressBook(tmp_path / "leader", [place(2, 7102)]),
     )
-    leader.note([replace(own, gone=True)], now_ms=1000)
-    node.learn(leader.places)
+    leader.update([replace(own, gone=True)], now_ms=1000)
+    node.merge(leader.entries)
     node = AddressBook(tmp_path / "node", [moved])
     announce(node, moved, now_ms=2000)
-    leader.learn(node.places)
-    assert leader.place(2) is node.place(2) is None
-    leader.note([AddressEntry(2, moved.peer)], now_ms=1)  # `members add`, by a clock that is behind
-    node.learn(leader.places)
-    leader.learn(node.places)
-    assert leader.place(2) == node.place(2) == replace(moved, stamp=1001)
+    leader.merge(node.entries)
+    assert leader.entry(2) is node.entry(2) is None
+    # `members add`, by a clock that is behind.
+    leader.update([AddressEntry(2, moved.peer)], now_ms=1)
+    node.merge(leader.entries)
+    leader.merge(node.entries)
+    assert leader.entry(2) == node.entry(2) == replace(moved, stamp=1001)
 
 
 def test_members_find_each_other_in_the_configuration_after_all_were_replaced_and_moved(
@@ -351,8 +352,8 @@ def test_members_find_each_other_in_the_configuration_after_all_were_replaced_an
         if port == 7100:
             for book in books.values():
                 for other in books.values():
-                    book.learn(other.places)
-            books[1].learn(
+                    book.merge(other.entries)
+            books[1].merge(
                 [AddressEntry(5, Address("10.0.0.2", 7100), stamp=9000)]
             )  # by `members add`
     for listed, book in books.items():
@@ -380,8 +381,8 @@ def test_links_close_although_somebody_dials_in_at_that_very_moment(tmp_path: Pa
         nobody = AddressEntry(2, Address("127.0.0.1", 1))
         links = PeerLinks(ME, AddressBook(tmp_path / "book", [nobody]))
         await links.start(Address("127.0.0.1", 0), Deaf())
-        await eventually(lambda: 2 in links._nudges)
-        links._nudges[2].set()
+        await eventually(lambda: 2 in links._redial_events)
+        links._redial_events[2].set()
         await asyncio.sleep(0)
         async with asyncio.timeout(5):
             await links.close()

@@ -70,7 +70,7 @@ class AdminOperations:
         book = self._host.links.book
         if self._host.links.keyring is not None:
             self._host.links.keyring.renew()  # a new member's key may have just arrived
-        before = {place.id: place for place in book.places}
+        before = {place.id: place for place in book.entries}
         self._check_addresses(newcomers)
         try:
             await self._reach(newcomers, before)
@@ -78,9 +78,9 @@ class AdminOperations:
             await self.reconfigure(voters, learners)
         except OperationRefused:
             # Their new addresses may be wrong: restore the earlier ones.
-            said = {place.id: place for place in book.places if place.id in newcomers}
+            said = {place.id: place for place in book.entries if place.id in newcomers}
             old = {id: before.get(id, replace(place, gone=True)) for id, place in said.items()}
-            book.note([old[id] for id in said if old[id] != said[id]], wall_ms())
+            book.update([old[id] for id in said if old[id] != said[id]], wall_ms())
             raise
 
     def _check_addresses(self, newcomers: Mapping[NodeId, Address | None]) -> None:
@@ -93,7 +93,7 @@ class AdminOperations:
         up = {host.id, *host.links.connected}
         taken = {
             place.peer.numeric: place.id
-            for place in host.links.book.places
+            for place in host.links.book.entries
             if place.id in up and not place.gone
         }
         for id, address in newcomers.items():
@@ -123,13 +123,13 @@ class AdminOperations:
                 address = known.peer
             links.refusals.pop(id, None)
             if known is None or known.gone or known.peer != address:
-                book.note([AddressEntry(id, address)], wall_ms())
+                book.update([AddressEntry(id, address)], wall_ms())
         deadline_s = time.monotonic() + REACH_S
         while missing := [id for id in newcomers if id not in links.connected]:
             refused = [links.refusals[id] for id in missing if id in links.refusals]
             if refused or time.monotonic() > deadline_s:
                 tried = ", ".join(
-                    f"n{id} at {place.peer}" for id in missing if (place := book.place(id))
+                    f"n{id} at {place.peer}" for id in missing if (place := book.entry(id))
                 )
                 raise OperationRefused(
                     refused[0]

@@ -111,7 +111,7 @@ class EventLog:
                 f"peer n{id}",
                 f"n{id} is not reached" if self._missed[id] > TOLERATED_MISSES else "",
             )
-        disk = host.storage.stuck or host.storage.low
+        disk = host.storage.stuck or host.storage.space_warning
         yield "disk", f"the disk takes no writes: {disk}" if disk else ""
         error_ms = host.clocks.error_ms
         ahead = "ahead" if error_ms > 0 else "behind"

@@ -72,9 +72,9 @@ def troubles_of(host: Host) -> Iterator[str]:
         yield "the node has stopped"
     if (reason := outside(host)) is not None:
         yield reason
-    if host.certificates is not None and (reason := host.certificates.trouble) is not None:
+    if host.certificates is not None and (reason := host.certificates.expiry_error) is not None:
         yield reason
-    if (reason := host.storage.stuck or host.storage.low) is not None:
+    if (reason := host.storage.stuck or host.storage.space_warning) is not None:
         yield f"the disk takes no writes: {reason}"
     if host.backlog.stuck:
         yield NOT_APPLYING
@@ -86,7 +86,7 @@ def full_disk(host: Host) -> NodeId | None:
 
     Only this member and its leader are considered.
     """
-    if host.no_writes is not None:
+    if host.write_refusal is not None:
         return host.id
     leader = host.view.leader
     report = host.links.reports.get(leader) if leader in host.links.connected else None
@@ -99,7 +99,7 @@ def outside(host: Host) -> str | None:
     The node may have been removed, its peers may refuse it, or it may still await admission.
     """
     links = host.links
-    if any(place.id == host.id and place.gone for place in links.book.places):
+    if any(place.id == host.id and place.gone for place in links.book.entries):
         return (
             f"n{host.id} was removed from the cluster: stop it; "
             f"to take it in again: comitia members add n{host.id}"
@@ -126,9 +126,9 @@ def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
     if report.introduction is not None and report.introduction.founding:
         yield f"n{id} waits for its cluster to be bootstrapped"
     if (
-        report.certified_s
-        and has_expired(report.certified_s)
-        and (reason := expiry_advice(report.certified_s))
+        report.certificate_expiry_s
+        and has_expired(report.certificate_expiry_s)
+        and (reason := expiry_advice(report.certificate_expiry_s))
     ):
         yield reason
     if report.disk is not None:

@@ -303,8 +303,8 @@ class AdminApi:
             reached = {id: places.get(id) for id in sorted(newcomers)}
             await self._host.operations.reconfigure_with(change.voters, change.learners, reached)
             removed = {*view.voters, *view.learners} - change.voters - change.learners
-            left = [place for id in sorted(removed) if (place := book.place(id)) is not None]
-            book.note([replace(place, gone=True) for place in left], wall_ms())
+            left = [place for id in sorted(removed) if (place := book.entry(id)) is not None]
+            book.update([replace(place, gone=True) for place in left], wall_ms())
 
         return await self._operation(request, act)
 
@@ -369,7 +369,7 @@ class AdminApi:
             pieces = backup_file.stream(self._host, confirm)
             head = await anext(pieces)
         except SnapshotBusy as error:
-            return error_response(409, str(error), again=not self._host.repair.doubt)
+            return error_response(409, str(error), again=not self._host.repair.copy_refusal)
         except TimeoutError:
             return error_response(504, "no quorum answers: a copy might lack what was acknowledged")
         return _BackupResponse(

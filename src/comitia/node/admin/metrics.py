@@ -68,7 +68,11 @@ class Metrics:
                 float(host.compaction.running),
             ),
             ("comitia_disk_full", "Whether the disk refuses writes", float(bool(storage.stuck))),
-            ("comitia_disk_low", "Whether there is room for no more log", float(bool(storage.low))),
+            (
+                "comitia_disk_low",
+                "Whether there is room for no more log",
+                float(bool(storage.space_warning)),
+            ),
             ("comitia_wal_used_bytes", "Size of the write-ahead log", storage.wal.used_bytes),
             ("comitia_sync_in_thread", "Whether a thread does the syncs", float(storage.slow)),
             ("comitia_peers_connected", "Peers that can be sent to", len(links.connected)),
@@ -92,8 +96,12 @@ class Metrics:
                 "Times this node led and handed over because of its disk or its services",
                 host.handover.count,
             ),
-            ("comitia_messages_shed", "Messages dropped while the disk was full", host.shed),
-            ("comitia_snapshots_taken", "Snapshots taken", snapshots.taken),
+            (
+                "comitia_messages_shed",
+                "Messages dropped while the disk was full",
+                host.shed_messages,
+            ),
+            ("comitia_snapshots_taken", "Snapshots taken", snapshots.snapshot_count),
             ("comitia_wal_written_bytes", "Bytes written to the log", storage.written_bytes),
             ("comitia_link_sent_frames", "Messages sent to peers", links.sent_frames),
             ("comitia_link_sent_bytes", "Payload sent to peers", links.sent_bytes),
@@ -232,9 +240,9 @@ class Metrics:
             "When a member's certificate ends, in seconds since 1970",
             labels=["member"],
         )
-        ends = {id: report.certified_s for id, report in links.reports.items()}
+        ends = {id: report.certificate_expiry_s for id, report in links.reports.items()}
         if self._host.certificates is not None:
-            ends[self._host.id] = self._host.certificates.end_s
+            ends[self._host.id] = self._host.certificates.expiry_s
         for member, end_s in ends.items():
             if end_s:
                 certificates.add_metric([f"n{member}"], end_s)
@@ -245,7 +253,7 @@ class Metrics:
         yield rtt
         dropped = CounterMetricFamily("comitia_peer_dropped", "Frames dropped", labels=["peer"])
         # Peers without dropped messages are included: Prometheus sees no increase in a first value.
-        others = {place.id for place in links.book.places if not place.gone} - {self._host.id}
+        others = {place.id for place in links.book.entries if not place.gone} - {self._host.id}
         for peer in sorted(others | {*links.dropped}):
             dropped.add_metric([f"n{peer}"], links.dropped[peer])
         yield dropped

@@ -28,13 +28,18 @@ def serves_nothing(host: Host) -> list[str]:
     A load balancer has one probe for all ports, so a single service must not fail it.
     """
     reporters = host.application.reporters
-    if host.served and not reporters:
+    if host.client_addresses and not reporters:
         return [f"n{host.id} has not opened its ports yet"]
-    reasons = {name: reporters[name].unavailable for name in host.served if name in reporters}
+    reasons = {
+        name: reporters[name].unavailable for name in host.client_addresses if name in reporters
+    }
     return [f"{name}: {why}" for name, why in reasons.items()] if all(reasons.values()) else []
 
 
 def unready_services(host: Host) -> dict[str, str | None]:
     """Return, for each service with a port, its own reason to send clients elsewhere, or None."""
     reporters = host.application.reporters
-    return {name: reporters[name].unready() if name in reporters else None for name in host.served}
+    return {
+        name: reporters[name].unready() if name in reporters else None
+        for name in host.client_addresses
+    }

@@ -154,18 +154,20 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
                 refused=links.refusals.get(place.id),
                 dropped=links.dropped[place.id],
                 committed=said.committed if (said := links.reports.get(place.id)) else None,
-                certificate=expiry_advice(said.certified_s) if said and said.certified_s else None,
+                certificate=expiry_advice(said.certificate_expiry_s)
+                if said and said.certificate_expiry_s
+                else None,
                 passwords=_passwords(host, place.id),
-                level=said.knows if said else None,
+                level=said.supported_level if said else None,
                 progressing=place.id in connected and _is_progressing(host, place.id),
                 unavailable=host.unavailable_at(place.id) if place.id in connected else (),
             )
-            for place in links.book.places
+            for place in links.book.entries
             if place.id != host.id and not place.gone
         ],
         sync_p50_ms=storage.syncs.percentile_ms(50),
         sync_p99_ms=storage.syncs.percentile_ms(99),
-        disk=storage.stuck or storage.low,
+        disk=storage.stuck or storage.space_warning,
         log_bytes=storage.wal.used_bytes,
         now_ms=host.clocks.wall_ms(),
         outside=outside(host),
@@ -173,7 +175,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         clocks={f"n{id}": error_ms for id, error_ms in host.clocks.errors().items()},
         files=resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         certificate=None if host.certificates is None else host.certificates.warning,
-        address=str(own.peer) if (own := links.book.place(host.id)) else "",
+        address=str(own.peer) if (own := links.book.entry(host.id)) else "",
         free=1 + max(host.id, *_numbers(host)),
         troubles={f"n{id}": reason for id, reason in members.troubles},
         quorum=view.quorum,
@@ -194,7 +196,7 @@ def _is_progressing(host: Host, peer: int) -> bool:
     """Return whether a snapshot for `peer` is being taken, sent, or restored there."""
     report = host.links.reports.get(peer)
     sending = host.transfers.is_sending(peer, within_s=10)
-    return sending or host.file_snapshots.is_taking_for(peer) or bool(report and report.writes)
+    return sending or host.file_snapshots.is_taking_for(peer) or bool(report and report.busy)
 
 
 def _passwords(host: Host, peer: int) -> str | None:
@@ -209,7 +211,7 @@ def _numbers(host: Host) -> set[int]:
     """Return the ids of all current and former members."""
     gate = host.links.gate
     disks = () if gate is None else gate.admission.identity.known
-    places = host.links.book.places
+    places = host.links.book.entries
     return {*host.view.voters, *(id for id, _ in disks), *(place.id for place in places)}
 
 
@@ -232,6 +234,6 @@ def unready(host: Host) -> list[str]:
         reasons.append("too many members are in trouble: no quorum answers")
     if host.backlog.stuck:
         reasons.append(NOT_APPLYING)
-    if host.no_writes is not None:
-        reasons.append(f"the disk takes no writes: {host.no_writes}")
+    if host.write_refusal is not None:
+        reasons.append(f"the disk takes no writes: {host.write_refusal}")
     return reasons or serves_nothing(host)

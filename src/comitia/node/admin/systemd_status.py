@@ -39,7 +39,7 @@ class StatusNotifier:
         lacking = [name for name, reason in unready_services(self._host).items() if reason]
         if lacking and not reasons:
             state += f", except those of {', '.join(lacking)}"
-        if self._host.listens:
+        if self._host.listening:
             state += "\nREADY=1"
         if state != self._said:
             self._said = state

@@ -65,7 +65,7 @@ class Verifications:
         if task == "files":
             return Integrity(await host.file_checks.check_now(), host.application.content_report())
         leader = host.links.reports.get(host.view.leader or 0)
-        if leader and leader.knows < COMPARING_LEVEL <= host.application.supported_level:
+        if leader and leader.supported_level < COMPARING_LEVEL <= host.application.supported_level:
             return "the leader's version cannot begin a comparison: upgrade it"
         try:
             if await host.application.compare_contents() is None:
@@ -86,18 +86,20 @@ class Verifications:
         async def confirm_again() -> None:
             confirmed = await self._confirms(AFTER_BACKUP_S)
             if not confirmed or before != (repair.installs, repair.record.repaired):
-                raise SnapshotBusy(repair.doubt or "no majority has confirmed the copied data")
+                raise SnapshotBusy(
+                    repair.copy_refusal or "no majority has confirmed the copied data"
+                )
 
         return confirm_again if await self._confirms(BEFORE_BACKUP_S) else None
 
     async def _confirms(self, within_s: float) -> bool:
-        if self._host.no_writes or self._host.repair.doubt:
+        if self._host.write_refusal or self._host.repair.copy_refusal:
             return False
         try:
             result = await asyncio.wait_for(self._run("contents"), within_s)
         except TimeoutError:
             return False
-        if isinstance(result, str) or result.contents is None or self._host.repair.doubt:
+        if isinstance(result, str) or result.contents is None or self._host.repair.copy_refusal:
             return False
         return {each.confirmed for each in result.contents.services.values()} == {True}
 

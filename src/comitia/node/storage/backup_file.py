@@ -72,8 +72,8 @@ class Seal(Record):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_header = msgspec.msgpack.Decoder(BackupHeader).decode
-_seal = msgspec.msgpack.Decoder(Seal).decode
+_decode_header = msgspec.msgpack.Decoder(BackupHeader).decode
+_decode_seal = msgspec.msgpack.Decoder(Seal).decode
 
 
 async def stream(
@@ -84,13 +84,13 @@ async def stream(
 
     Raises SnapshotBusy, possibly after some bytes have been yielded.
     """
-    head = MAGIC + bytes([FORMAT])
-    crc = google_crc32c.value(head)
+    preamble = MAGIC + bytes([FORMAT])
+    crc = google_crc32c.value(preamble)
     async with aclosing(host.compaction.copy()) as copy:
-        began = False
+        header_sent = False
         async for slot, chunk in copy:
-            if not began:
-                began, view, gate = True, host.view, host.links.gate
+            if not header_sent:
+                header_sent, view, gate = True, host.view, host.links.gate
                 header = BackupHeader(
                     cluster=host.links.identity.cluster,
                     protocol=host.protocol.name,
@@ -103,7 +103,7 @@ async def stream(
                     cluster_id=b"" if gate is None else gate.admission.identity.cluster,
                 )
                 data, crc = framed(_encode(header), crc)
-                yield head + data
+                yield preamble + data
             data, crc = framed(chunk, crc)
             yield data
     if confirm is not None:
@@ -113,10 +113,10 @@ async def stream(
 
 def write(path: Path, header: BackupHeader, chunks: Iterable[bytes]) -> None:
     """Write a backup to `path`, without the final `Seal` record.  Raises OSError."""
-    head = MAGIC + bytes([FORMAT])
-    crc = google_crc32c.value(head)
+    preamble = MAGIC + bytes([FORMAT])
+    crc = google_crc32c.value(preamble)
     with path.open("wb") as file:
-        file.write(head)
+        file.write(preamble)
         for chunk in itertools.chain((_encode(header),), filter(None, chunks), (b"",)):
             data, crc = framed(chunk, crc)
             extend(file, data)
@@ -130,7 +130,7 @@ class _IndependentReader(io.RawIOBase):
     """
 
     def __init__(self, fd: int) -> None:
-        self._fd, self._place = fd, 0
+        self._fd, self._offset = fd, 0
 
     def fileno(self) -> int:
         return self._fd
@@ -139,12 +139,12 @@ class _IndependentReader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
-        count = os.preadv(self._fd, [buffer], self._place)
-        self._place += count
+        count = os.preadv(self._fd, [buffer], self._offset)
+        self._offset += count
         return count
 
     def tell(self) -> int:
-        return self._place
+        return self._offset
 
 
 class Backup:
@@ -163,7 +163,7 @@ class Backup:
         """
         self.path, self.sealed = path, sealed
         self.seal: Seal | None = None
-        self._end = (0, 0, 0)  # checksum, chunks and bytes, after all were read
+        self._totals = (0, 0, 0)  # checksum, chunks and bytes, after all were read
         self._file = path.open("rb" if sealed else "r+b")
         try:
             with self._frames() as (header, _):
@@ -185,16 +185,16 @@ class Backup:
         """
         file = io.BufferedReader(_IndependentReader(self._file.fileno()))
         try:
-            head = file.read(len(MAGIC) + 1)
-            if len(head) <= len(MAGIC) or head[:-1] != MAGIC:
+            preamble = file.read(len(MAGIC) + 1)
+            if len(preamble) <= len(MAGIC) or preamble[:-1] != MAGIC:
                 raise BackupError(f"{self.path}, offset 0: not a backup")
-            if head[-1] != FORMAT:
+            if preamble[-1] != FORMAT:
                 raise BackupError(
-                    f"{self.path}: a backup of format {head[-1]}, and this version reads "
+                    f"{self.path}: a backup of format {preamble[-1]}, and this version reads "
                     f"{FORMAT}: use the version of Comitia that made it, or a later one"
                 )
-            frames = FrameFileReader(file, self.path, google_crc32c.value(head))
-            yield _header(frames.next()), frames
+            frames = FrameFileReader(file, self.path, google_crc32c.value(preamble))
+            yield _decode_header(frames.next()), frames
         except msgspec.MsgspecError as error:
             raise BackupError(f"{self.path}: sound, but not understood: {error}") from error
         except SnapshotError as error:
@@ -211,24 +211,24 @@ class Backup:
                 yield chunk
             seal = self.seal
             if self.sealed:
-                if not frames.left:
+                if not frames.bytes_left:
                     raise BackupError(f"{self.path}: no seal at its end: it was not completed")
-                seal = _seal(frames.next())
-            if frames.left:
-                raise BackupError(f"{self.path}: {frames.left} bytes too many at its end")
+                seal = _decode_seal(frames.next())
+            if frames.bytes_left:
+                raise BackupError(f"{self.path}: {frames.bytes_left} bytes too many at its end")
             if (header, seal) != (self.header, self.seal or seal):
                 raise BackupError(f"{self.path}: written over since it was checked")
             self.seal = seal
-            self._end = (frames.crc, count, size)
+            self._totals = (frames.crc, count, size)
 
-    def close_with(self, digest: bytes) -> None:
+    def write_seal(self, digest: bytes) -> None:
         """Complete the backup file by appending its final record (`Seal`), which holds `digest`,
         the hash of the state.
 
         Call this only after reading all `chunks`.  The record is durable when this returns.  Raises
         OSError.
         """
-        crc, count, size = self._end
+        crc, count, size = self._totals
         assert count and not self.sealed, "sealed before it was read, or twice"
         self.seal, self.sealed = Seal(digest, count, size), True
         self._file.seek(0, os.SEEK_END)

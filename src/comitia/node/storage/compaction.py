@@ -5,11 +5,11 @@ pause that is at least as long.  A separate thread syncs the snapshot file, so t
 does not wait for the disk.
 
 The log is kept in memory, as is the state.  To save memory, a large state is snapshotted early if
-that costs little time.  Such an early snapshot is called *brisk*: it gets a fixed share of the
-event loop's time, however busy the loop is.  If the load is so high that snapshots are no longer
-cheap, clients come first, and the log grows longer.
+that costs little time.  Such an early snapshot is called *prioritized*: it gets a fixed share of
+the event loop's time, however busy the loop is.  If the load is so high that snapshots are no
+longer cheap, clients come first, and the log grows longer.
 
-The log must still fit into its memory budget (`room`).  A snapshot begins at the latest when the
+The log must still fit into its `memory_budget`.  A snapshot begins at the latest when the
 log uses half of that budget, and runs without pauses once the log uses three quarters.
 """
 
@@ -39,29 +39,33 @@ T = TypeVar("T")
 
 LOG_BYTES = 64 << 20
 """The log is compacted when it has grown by this much, and by the size of the last snapshot."""
-EARLY_BYTES, EARLY_PART = 32 << 20, 1 / 4
+EARLY_BYTES, EARLY_FRACTION = 32 << 20, 1 / 4
 """After a snapshot of at least `EARLY_BYTES`, the next may come early: once the log has grown by
-that much, and by `EARLY_PART` of the snapshot's size.
+that much, and by `EARLY_FRACTION` of the snapshot's size.
 """
-CHEAP = 1 / 8
+MAX_COST_FRACTION = 1 / 8
 """Snapshots come early only if they then take at most this fraction of the time."""
 KEPT = 4
 """While a member catches up, the log may grow to this many times its usual limit, if memory allows.
 """
+DUE_FRACTION, URGENT_FRACTION = 1 / 2, 3 / 4
+"""The parts of the log's memory budget at which a snapshot begins, and at which it stops pausing.
+"""
+
 QUIET_S, QUIET_BYTES = 10.0, 1 << 20
 """The node is quiet, and may compact its log, if it applies fewer bytes than this in this time."""
 REST_BYTES = 8 << 20
 """A quiet node compacts once it has applied this many bytes, and an eighth of the last snapshot."""
-SLICE_S, BRISK_S, URGENT_S = 0.0005, 0.01, 0.03
-"""How long one slice of a snapshot may run: normally, at most when brisk, and when the log is about
-to outgrow its memory.
+SLICE_S, PRIORITY_SLICE_S, URGENT_SLICE_S = 0.0005, 0.01, 0.03
+"""How long one slice of a snapshot may run: normally, at most when prioritized, and when the log is
+about to outgrow its memory.
 """
 SLICE_BYTES = 4 << 20
 """A slice also ends with this many bytes, which wait in memory for the disk."""
 PAUSE_S, LONGEST_PAUSE_S = 0.001, 0.1
 WAIT_S = 0.01
 """The pause when the application has no further chunk yet."""
-IDLE_SHARE, COPY_SHARE = 3, 1
+SNAPSHOT_PAUSE_RATIO, COPY_PAUSE_RATIO = 3, 1
 """The pause after a slice, as a multiple of its duration: for a snapshot, and for a backup."""
 ABORTED = "the copy was not read in time, or a service has failed meanwhile"
 RETRY_S = 10.0
@@ -78,43 +82,43 @@ class SnapshotBusy(Exception):
 
 async def paced(
     chunks: Iterator[bytes],
-    share: float = IDLE_SHARE,
+    pause_ratio: float = SNAPSHOT_PAUSE_RATIO,
     clock: Callable[[], float] = lambda: time.monotonic(),
-    longest_s: float = SLICE_S,
+    max_slice_s: float = SLICE_S,
     urgent: Callable[[], bool] = lambda: False,
 ) -> AsyncIterator[list[bytes]]:
     """Yield `chunks` in batches of one time slice each, with pauses in which the event loop serves
     clients.
 
-    Each pause lasts `share` times as long as the preceding time slice, as measured by `clock`.  If
-    other work on the loop prolongs a pause, the next time slice grows in proportion, up to
-    `longest_s` seconds.  While `urgent()` is true, the time slices are long and there are no
-    pauses.
+    Each pause lasts `pause_ratio` times as long as the preceding time slice, as measured by
+    `clock`.  If other work on the loop prolongs a pause, the next time slice grows in proportion,
+    up to `max_slice_s` seconds.  While `urgent()` is true, the time slices are long and there are
+    no pauses.
     """
     slice_s = SLICE_S
     while True:
-        before_s = clock()
-        some: list[bytes] = []
+        start_s = clock()
+        batch: list[bytes] = []
         size = 0
         while chunk := next(chunks, None):
-            some.append(chunk)
+            batch.append(chunk)
             size += len(chunk)
-            if clock() - before_s > slice_s or size >= SLICE_BYTES:
+            if clock() - start_s > slice_s or size >= SLICE_BYTES:
                 break
-        if some:
-            yield some
+        if batch:
+            yield batch
         if chunk is None:
             return
         if chunk and urgent():
-            slice_s = URGENT_S
+            slice_s = URGENT_SLICE_S
             continue
-        took_s = clock() - before_s
-        pause_s = min(max(PAUSE_S, share * took_s), LONGEST_PAUSE_S)
+        took_s = clock() - start_s
+        pause_s = min(max(PAUSE_S, pause_ratio * took_s), LONGEST_PAUSE_S)
         if not chunk and took_s < SLICE_S / 4:  # the work is done elsewhere
             pause_s = WAIT_S
         due_s = time.monotonic() + pause_s
         await asyncio.sleep(pause_s)
-        slice_s = min(max(SLICE_S, (time.monotonic() - due_s) / share), longest_s)
+        slice_s = min(max(SLICE_S, (time.monotonic() - due_s) / pause_ratio), max_slice_s)
 
 
 class CpuTimer:
@@ -123,19 +127,19 @@ class CpuTimer:
     def __init__(self) -> None:
         self.spent_s = 0.0
 
-    def of(self, work: Callable[..., T], *arguments: object) -> T:
+    def measure(self, work: Callable[..., T], *arguments: object) -> T:
         """Call `work` and return its result; add the CPU time that the call takes to `spent_s`.
 
         This may be called from any thread.
         """
-        before_s = time.thread_time()
+        start_s = time.thread_time()
         result = work(*arguments)
-        self.spent_s += time.thread_time() - before_s
+        self.spent_s += time.thread_time() - start_s
         return result
 
-    def making(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+    def measure_chunks(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
         """Yield `chunks` unchanged, and add the CPU time spent on producing them to `spent_s`."""
-        while (chunk := self.of(next, chunks, None)) is not None:
+        while (chunk := self.measure(next, chunks, None)) is not None:
             yield chunk
 
 
@@ -162,48 +166,48 @@ class Compaction:
         self._host, self._directory = host, directory
         self.log_bytes = LOG_BYTES
         """The least growth of the log before it is compacted, however much a snapshot costs."""
-        self.room = capacity(memory_limit())
+        self.memory_budget = capacity(memory_limit())
         """The memory that the log may take."""
-        self.early = True
+        self.allows_early = True
         """Whether cheap snapshots may come early; false if a child process bears their unknown
         cost.
         """
-        self._due_bytes = self._begun_bytes = 0
+        self._due_bytes = self._bytes_at_snapshot = 0
         self._early_bytes = self._early_s = math.inf  # the cost of the first snapshot is unknown
-        self._taken: Compact | None = None  # the log before this snapshot is still needed
+        self._pending_cut: Compact | None = None  # the log before this snapshot is still needed
         self.laggards = LaggingMembers()
         """Members for which the log is kept."""
         self._task: asyncio.Task[None] | None = None
-        self._rewriting: asyncio.Task[None] | None = None
-        self._copying: StateCopy | None = None
+        self._rewrite_task: asyncio.Task[None] | None = None
+        self._active_copy: StateCopy | None = None
         self._not_before_s = 0.0  # after a failure; meanwhile others may copy the state
         self._closed = False
         self.io_thread = IOThread("snapshots")
         self._timer: asyncio.TimerHandle | None = None
-        self._size = 0  # the size of the last snapshot
-        self._seen = 0  # `applied_bytes` at the last check
+        self._snapshot_bytes = 0  # the size of the last snapshot
+        self._bytes_at_check = 0  # `applied_bytes` at the last check
         self.applied_bytes = 0
         """Bytes applied since the last snapshot: memory holds them, and a restart repeats them."""
         self._uncut_bytes = 0  # bytes before the snapshot that are kept for a lagging member
-        self._newest = 0, 0  # the slots of the last two snapshots
-        self.durable: Slot = 0
+        self._newest_slots = 0, 0  # the slots of the last two snapshots
+        self.durable_slot: Slot = 0
         """The slot of the snapshot with which the log on disk starts."""
-        self.damaged: Slot = 0
+        self.damaged_slot: Slot = 0
         """The slot of a snapshot whose files are damaged, until another replaces it."""
         self.with_directory: set[Slot] = set()
         """The slots of the checkpoints that have files of their own."""
-        self.taken = self._attempts = 0
-        self.last_s = 0.0
-        self._in_use: list[Slot] = []
+        self.snapshot_count = self._attempts = 0
+        self.last_duration_s = 0.0
+        self._pinned_slots: list[Slot] = []
 
     @contextmanager
-    def keeping(self, slot: Slot) -> Iterator[None]:
+    def pinned(self, slot: Slot) -> Iterator[None]:
         """Keep the snapshot of `slot` and its files, even if a newer one is taken meanwhile."""
-        self._in_use.append(slot)
+        self._pinned_slots.append(slot)
         try:
             yield
         finally:
-            self._in_use.remove(slot)
+            self._pinned_slots.remove(slot)
 
     @property
     def running(self) -> bool:
@@ -213,7 +217,7 @@ class Compaction:
     @property
     def reads_state(self) -> bool:
         """Whether a snapshot is being taken, or a backup that makes progress."""
-        return self.running or not (self._copying is None or self._copying.stalled)
+        return self.running or not (self._active_copy is None or self._active_copy.stalled)
 
     @property
     def may_begin(self) -> bool:
@@ -223,31 +227,40 @@ class Compaction:
     @property
     def grown_bytes(self) -> int:
         """The growth of the log since the last snapshot began."""
-        return self._host.storage.written_bytes - self._begun_bytes
+        return self._host.storage.written_bytes - self._bytes_at_snapshot
 
     @property
     def is_worthwhile(self) -> bool:
         """Whether a snapshot would now free much more memory than the last one had bytes."""
-        frees = not (self._busy or self._taken or self.laggards.behind)
-        return frees and self.applied_bytes > max(REST_BYTES, self._size / CHEAP)
+        can_cut = not (self._busy or self._pending_cut or self.laggards.behind)
+        return can_cut and self.applied_bytes > max(
+            REST_BYTES, self._snapshot_bytes / MAX_COST_FRACTION
+        )
 
     @property
-    def kept_bytes(self) -> int:
+    def max_retained_bytes(self) -> int:
         """How far the log may grow while a member catches up."""
-        return int(min(KEPT * max(self.log_bytes, self._size), self.room * 3 / 4))
+        return int(
+            min(
+                KEPT * max(self.log_bytes, self._snapshot_bytes),
+                self.memory_budget * URGENT_FRACTION,
+            )
+        )
 
-    def consider(self) -> None:
+    def begin_if_due(self) -> None:
         """Begin a snapshot if the log has grown enough.
 
         The host calls this each time the node has processed a batch of input.
         """
         host = self._host
-        if self._taken is not None:
-            if not self._is_needed():
-                self._cut(self._taken)
+        if self._pending_cut is not None:
+            if not self._laggard_needs_log():
+                self._cut(self._pending_cut)
             return
         written = host.storage.written_bytes
-        early = written < max(self.log_bytes, self._due_bytes) and not self.fills(1 / 2)
+        early = written < max(self.log_bytes, self._due_bytes) and not self.exceeds_budget(
+            DUE_FRACTION
+        )
         if early and (written < self._early_bytes or time.monotonic() < self._early_s):
             return
         if self._busy:
@@ -256,28 +269,28 @@ class Compaction:
             # There is no application state to save: the node's own state is simply written again.
             self._due_bytes = written + 2 * self.log_bytes
             self.rewrite_log()
-        elif host.node.keeps or self._is_needed():
+        elif host.node.keeps or self._laggard_needs_log():
             return  # the node decides when, or does not want it yet
         elif host.applied > host.snapshot_slot and time.monotonic() >= self._not_before_s:
-            self.begin(brisk=early or (self.early and not self.taken))
+            self.begin(prioritized=early or (self.allows_early and not self.snapshot_count))
 
     def cut_now(self) -> None:
         """Keep no log before the newest snapshot: a lagging member cannot use the older one."""
-        if self._taken is not None:
-            self._cut(self._taken)
+        if self._pending_cut is not None:
+            self._cut(self._pending_cut)
 
     def _cut(self, request: Compact) -> None:
         """Let the node drop the log before the snapshot that was taken last."""
         self._host.request(request)
-        self._taken, self._uncut_bytes = None, 0
+        self._pending_cut, self._uncut_bytes = None, 0
 
-    def fills(self, part: float) -> bool:
-        """Return whether the log entries that are already applied take up more than the fraction
-        `part` of the memory allowed for the log.
+    def exceeds_budget(self, fraction: float) -> bool:
+        """Return whether the log entries that are already applied take up more than the
+        `fraction` of the memory allowed for the log.
         """
-        return self.applied_bytes + self._uncut_bytes > part * self.room
+        return self.applied_bytes + self._uncut_bytes > fraction * self.memory_budget
 
-    def _is_needed(self) -> bool:
+    def _laggard_needs_log(self) -> bool:
         """Return whether compaction must wait because a lagging member still needs the log.
 
         Compaction stops waiting when the log reaches a size limit or the disk is full.  The lagging
@@ -288,8 +301,10 @@ class Compaction:
             return False  # a member that lost its disk can begin from no snapshot yet
         if not behind or behind.isdisjoint((*host.view.voters, *host.view.learners)):
             return False
-        fits = self.grown_bytes < KEPT * max(self.log_bytes, self._size) and not self.fills(3 / 4)
-        if fits and host.storage.low is None:
+        fits = self.grown_bytes < KEPT * max(
+            self.log_bytes, self._snapshot_bytes
+        ) and not self.exceeds_budget(URGENT_FRACTION)
+        if fits and host.storage.space_warning is None:
             return True
         self.laggards.give_up()
         return False
@@ -300,21 +315,25 @@ class Compaction:
         """
         # Not all members should do it at the same moment.
         pause_s = QUIET_S * random.uniform(1, 2)
-        self._timer = asyncio.get_running_loop().call_later(pause_s, self._check)
+        self._timer = asyncio.get_running_loop().call_later(pause_s, self._compact_if_idle)
 
-    def _check(self) -> None:
+    def _compact_if_idle(self) -> None:
         if self._host.failure.done():
             return  # the state that it has applied is unreliable
         self.start()
-        host, seen, self._seen = self._host, self._seen, self.applied_bytes
-        quiet = 0 <= self.applied_bytes - seen < QUIET_BYTES
+        host, previous_bytes, self._bytes_at_check = (
+            self._host,
+            self._bytes_at_check,
+            self.applied_bytes,
+        )
+        quiet = 0 <= self.applied_bytes - previous_bytes < QUIET_BYTES
         # A slow member applies little although clients write, and a snapshot would slow it further.
         quiet = quiet and host.applied >= self.laggards.furthest
-        due = self.applied_bytes > max(REST_BYTES, self._size // 8)
-        may = isinstance(host.node, Replica) and not host.node.keeps and not self._busy
-        may = may and self._taken is None
-        may = may and time.monotonic() >= self._not_before_s
-        if quiet and due and may and not self._is_needed():
+        due = self.applied_bytes > max(REST_BYTES, self._snapshot_bytes // 8)
+        allowed = isinstance(host.node, Replica) and not host.node.keeps and not self._busy
+        allowed = allowed and self._pending_cut is None
+        allowed = allowed and time.monotonic() >= self._not_before_s
+        if quiet and due and allowed and not self._laggard_needs_log():
             self.begin()
 
     def keep(self, slot: Slot) -> None:
@@ -325,87 +344,95 @@ class Compaction:
         """
         if self._closed:
             return  # the write could outlast this process's lock on the directory
-        if slot > self._host.snapshot_slot and not self._busy and not self._is_needed():
+        if slot > self._host.snapshot_slot and not self._busy and not self._laggard_needs_log():
             self.begin((slot, self._host.application.snapshot()))
 
     def begin(
         self,
-        kept: tuple[Slot, Iterator[bytes]] | None = None,
-        brisk: bool = False,
+        captured: tuple[Slot, Iterator[bytes]] | None = None,
+        prioritized: bool = False,
         complete: bool = False,
     ) -> None:
         """Begin to write a snapshot in the background.
 
         By default it is a snapshot of the current state.  To write a state that was captured
-        earlier, pass it in `kept`, as (slot, chunks).  If `brisk` is true, writing gets a fixed
-        share of the event loop's time, even under load.  If the application uses files, the
-        snapshot is a checkpoint, unless it is `kept` or must be `complete`.
+        earlier, pass it in `captured`, as (slot, chunks).  If `prioritized` is true, writing gets a
+        fixed share of the event loop's time, even under load.  If the application uses files, the
+        snapshot is a checkpoint, unless it is `captured` or must be `complete`.
         """
         assert self._task is None
         if self._host.repair.record.replacement:
             return  # it could overwrite the sound snapshot of the same slot
-        self._copying = None
-        self._task = asyncio.create_task(self._take(kept, brisk or complete, complete))
-        self._task.add_done_callback(self._ended)
+        self._active_copy = None
+        self._task = asyncio.create_task(
+            self._take_snapshot(captured, prioritized or complete, complete)
+        )
+        self._task.add_done_callback(self._on_task_done)
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._task = None
         if not task.cancelled() and (error := task.exception()) is not None:
             self._host.fail(error)
 
-    async def _take(
-        self, kept: tuple[Slot, Iterator[bytes]] | None, brisk: bool, complete: bool
+    async def _take_snapshot(
+        self, captured: tuple[Slot, Iterator[bytes]] | None, prioritized: bool, complete: bool
     ) -> None:
         host, began_s = self._host, time.monotonic()
-        mark, applied_bytes = host.storage.written_bytes, self.applied_bytes
-        slot = host.applied if kept is None else kept[0]
-        effort, take, files = CpuTimer(), host.application.snapshot, None
-        if with_files := kept is None and host.application.files.needs_checkpoints:
+        written_bytes, applied_bytes = host.storage.written_bytes, self.applied_bytes
+        slot = host.applied if captured is None else captured[0]
+        cpu_timer, make_chunks, files = CpuTimer(), host.application.snapshot, None
+        if with_files := captured is None and host.application.files.needs_checkpoints:
             host.file_snapshots.active = True
         if with_files and not complete:
             self._attempts += 1
             files = snapshots.files_path(self._directory, slot, self._attempts)
-            take = partial(host.application.checkpoint, files)
+            make_chunks = partial(host.application.checkpoint, files)
         try:
-            chunks = kept[1] if kept else effort.of(take)
-            writer = await self._write(slot, chunks, effort, brisk, files)
+            chunks = captured[1] if captured else cpu_timer.measure(make_chunks)
+            writer = await self._write(slot, chunks, cpu_timer, prioritized, files)
         except (OSError, MemoryError) as error:
             log.error("snapshot not taken", slot=slot, error=str(error) or "out of memory")
             self._not_before_s = time.monotonic() + RETRY_S
         else:
-            self.taken += 1
-            self.last_s = time.monotonic() - began_s
+            self.snapshot_count += 1
+            self.last_duration_s = time.monotonic() - began_s
             if not complete:  # the log is in memory, and must not grow to the size of the files
-                self._size = writer.size
+                self._snapshot_bytes = writer.size
             self.applied_bytes -= applied_bytes
             self._uncut_bytes = applied_bytes
-            self._plan(mark, began_s, effort.spent_s + writer.synced_s)
-            log.info("snapshot", slot=slot, bytes=writer.size, seconds=round(self.last_s, 3))
+            self._plan_next(written_bytes, began_s, cpu_timer.spent_s + writer.sync_wait_s)
+            log.info(
+                "snapshot", slot=slot, bytes=writer.size, seconds=round(self.last_duration_s, 3)
+            )
             # Keep the snapshot from which the node's log starts, and the newest two.
-            self._forget(self._newest[0], but=(self.durable, host.snapshot_slot))
-            self._newest = self._newest[1], slot
+            self._delete_before(self._newest_slots[0], keep=(self.durable_slot, host.snapshot_slot))
+            self._newest_slots = self._newest_slots[1], slot
             host.application.snapshot_stored(slot)
             host.on_settled()
-            self._taken = Compact(slot, digest=writer.digest)
+            self._pending_cut = Compact(slot, digest=writer.digest)
             if with_files:
                 host.file_snapshots.note_snapshot(slot, complete)
             if complete:  # the member that lags waits for this snapshot, not for the log
-                self._cut(self._taken)
+                self._cut(self._pending_cut)
             host.wake()
 
-    def _plan(self, mark: int, began_s: float, cost_s: float) -> None:
+    def _plan_next(self, written_bytes: int, began_s: float, cost_s: float) -> None:
         """Plan the next snapshot: set the log size and the time at which it becomes due.
 
-        The arguments describe the previous snapshot.  `began_s` is its start time, `mark` is the
-        number of bytes written to the log by then, and `cost_s` is the seconds of work that it
-        took.
+        The arguments describe the previous snapshot.  `began_s` is its start time, `written_bytes`
+        is the number of bytes written to the log by then, and `cost_s` is the seconds of work that
+        it took.
         """
-        later = random.random()  # not all members should do it at the same moment
-        self._begun_bytes = mark
-        self._due_bytes = mark + int(max(self.log_bytes, self._size) * (1 + later / 2))
-        self._early_bytes = mark + max(EARLY_BYTES, self._size * EARLY_PART) * (1 + later / 4)
-        matters = self.early and self._size >= EARLY_BYTES
-        self._early_s = began_s + cost_s / CHEAP if matters else math.inf
+        jitter = random.random()  # not all members should do it at the same moment
+        self._bytes_at_snapshot = written_bytes
+        self._due_bytes = written_bytes + int(
+            max(self.log_bytes, self._snapshot_bytes) * (1 + jitter / 2)
+        )
+        self._early_bytes = written_bytes + max(
+            EARLY_BYTES, self._snapshot_bytes * EARLY_FRACTION
+        ) * (1 + jitter / 4)
+        may_come_early = self.allows_early and self._snapshot_bytes >= EARLY_BYTES
+        self._early_s = began_s + cost_s / MAX_COST_FRACTION if may_come_early else math.inf
 
     @property
     def _busy(self) -> bool:
@@ -416,17 +443,19 @@ class Compaction:
 
         A damaged member counts as busy while its log has room, because its repair needs that log.
         """
-        if self._host.repair.damaged and not (self.fills(3 / 4) or self._host.storage.low):
+        if self._host.repair.damaged and not (
+            self.exceeds_budget(URGENT_FRACTION) or self._host.storage.space_warning
+        ):
             return True
         if self._task is not None:
             return True
-        if self._copying is None or self._copying.stalled:
+        if self._active_copy is None or self._active_copy.stalled:
             return False
-        return not (self.fills(1) and self._host.application.files.sizes)
+        return not (self.exceeds_budget(1) and self._host.application.files.sizes)
 
     def abort_copy(self) -> None:
         """Make a running `copy` fail, because a state machine that it reads has failed."""
-        self._copying = None
+        self._active_copy = None
 
     async def copy(self) -> AsyncGenerator[tuple[Slot, bytes]]:
         """Stream the application's current state, as for a backup; yield (last applied slot,
@@ -439,55 +468,67 @@ class Compaction:
             await self._host.settled()
         except TimeoutError as error:
             raise SnapshotBusy(str(error)) from error
-        self._refuse_doubtful()
+        self._require_sound_state()
         if self._busy:
             raise SnapshotBusy("another copy or snapshot is being taken on this node")
         if self._host.application.files.ahead:
             raise SnapshotBusy("this node is still replaying its log")
-        copying = self._copying = StateCopy(self._host.applied)
+        copy = self._active_copy = StateCopy(self._host.applied)
         try:
-            async for some in paced(
-                self._host.application.snapshot(), COPY_SHARE, time.thread_time
+            async for batch in paced(
+                self._host.application.snapshot(), COPY_PAUSE_RATIO, time.thread_time
             ):
-                for chunk in some:
-                    yield copying.slot, chunk
-                    if self._copying is not copying:
+                for chunk in batch:
+                    yield copy.slot, chunk
+                    if self._active_copy is not copy:
                         raise SnapshotBusy(ABORTED)
-                    copying.progress_s = time.monotonic()
-            self._refuse_doubtful()
-            if self._copying is not copying:
+                    copy.progress_s = time.monotonic()
+            self._require_sound_state()
+            if self._active_copy is not copy:
                 raise SnapshotBusy(ABORTED)
         finally:
-            if self._copying is copying:
-                self._copying = None
+            if self._active_copy is copy:
+                self._active_copy = None
 
-    def _refuse_doubtful(self) -> None:
-        if doubt := self._host.repair.doubt:
-            raise SnapshotBusy(doubt)
+    def _require_sound_state(self) -> None:
+        if reason := self._host.repair.copy_refusal:
+            raise SnapshotBusy(reason)
 
     async def _write(
-        self, slot: Slot, chunks: Iterator[bytes], effort: CpuTimer, brisk: bool, files: Path | None
+        self,
+        slot: Slot,
+        chunks: Iterator[bytes],
+        cpu_timer: CpuTimer,
+        prioritized: bool,
+        files: Path | None,
     ) -> SnapshotWriter:
         run_async, node = self.io_thread.run_async, self._host.node
         # Members can only compare snapshots whose moments the protocol has chosen.
-        compared = self._host.protocol.byzantine is not None or (
+        with_digest = self._host.protocol.byzantine is not None or (
             isinstance(node, Replica) and node.keeps
         )
-        writer = await run_async(lambda: SnapshotWriter(self._directory, slot, compared, files))
-        chunks, urgent = effort.making(chunks), partial(self.fills, 3 / 4)
-        if brisk:
+        writer = await run_async(lambda: SnapshotWriter(self._directory, slot, with_digest, files))
+        chunks, urgent = (
+            cpu_timer.measure_chunks(chunks),
+            partial(self.exceeds_budget, URGENT_FRACTION),
+        )
+        if prioritized:
             slices = paced(
-                chunks, IDLE_SHARE, lambda: effort.spent_s + writer.synced_s, BRISK_S, urgent
+                chunks,
+                SNAPSHOT_PAUSE_RATIO,
+                lambda: cpu_timer.spent_s + writer.sync_wait_s,
+                PRIORITY_SLICE_S,
+                urgent,
             )
         else:
             slices = paced(chunks, urgent=urgent)
         try:
-            async for some in slices:
-                await run_async(partial(effort.of, writer.add_all, some))
-            repairs = slot == self.damaged
-            await run_async(partial(writer.finish, repairs))
-            if repairs:
-                self.damaged = 0
+            async for batch in slices:
+                await run_async(partial(cpu_timer.measure, writer.add_all, batch))
+            is_repair = slot == self.damaged_slot
+            await run_async(partial(writer.finish, is_repair))
+            if is_repair:
+                self.damaged_slot = 0
             if files is None:
                 self.with_directory.discard(slot)
             elif await run_async(partial(snapshots.has_directory, self._directory, slot)):
@@ -503,35 +544,34 @@ class Compaction:
 
         Call this only after the truncation of the log up to `slot` has reached the disk.
         """
-        self.durable = slot
+        self.durable_slot = slot
         self.with_directory = {each for each in self.with_directory if each >= slot}
-        self._forget(slot)
-        self.io_thread.submit(
-            trim_heap
-        )  # at once: a growing state cannot use the memory of entries
+        self._delete_before(slot)
+        # At once: a growing state cannot use the memory of entries.
+        self.io_thread.submit(trim_heap)
         self.rewrite_log()
 
-    def _forget(self, slot: Slot, but: Collection[Slot] = ()) -> None:
+    def _delete_before(self, slot: Slot, keep: Collection[Slot] = ()) -> None:
         """Delete the snapshot files older than `slot`, in the background.
 
-        The snapshots of the slots listed in `but` are kept.
+        The snapshots of the slots listed in `keep` are kept.
         """
 
-        def forget() -> None:
+        def delete() -> None:
             try:
-                snapshots.forget_before(self._directory, slot, (*but, *self._in_use))
+                snapshots.forget_before(self._directory, slot, (*keep, *self._pinned_slots))
             except OSError as error:
                 log.warning("older snapshots stay until the next", error=str(error))
 
-        self.io_thread.submit(forget)
+        self.io_thread.submit(delete)
 
     def rewrite_log(self) -> None:
         """Write the node's state to the log again, so that older segments can be removed."""
         if self._closed:
             return
         self._host.storage.rewrite()
-        if self._rewriting is None:
-            self._rewriting = asyncio.create_task(self._rewrite())
+        if self._rewrite_task is None:
+            self._rewrite_task = asyncio.create_task(self._rewrite())
 
     async def _rewrite(self) -> None:
         try:
@@ -540,12 +580,12 @@ class Compaction:
                 await asyncio.sleep(REWRITE_S)
             self.io_thread.submit(trim_heap)
         finally:
-            self._rewriting = None
+            self._rewrite_task = None
 
     def abandon(self) -> None:
         """Cancel the snapshot in progress, because an installed snapshot has replaced the state."""
-        self.applied_bytes = self._uncut_bytes = self._seen = 0
-        self._taken = None
+        self.applied_bytes = self._uncut_bytes = self._bytes_at_check = 0
+        self._pending_cut = None
         if self._task is not None:
             self._task.cancel()
 
@@ -554,7 +594,7 @@ class Compaction:
         self._closed = True
         if self._timer is not None:
             self._timer.cancel()
-        tasks = [task for task in (self._task, self._rewriting) if task is not None]
+        tasks = [task for task in (self._task, self._rewrite_task) if task is not None]
         for task in tasks:
             task.cancel()
         if tasks:

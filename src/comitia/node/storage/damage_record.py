@@ -38,10 +38,10 @@ def read(directory: Path) -> DamageRecord:
 
 def write(directory: Path, record: DamageRecord) -> None:
     """Replace the record of the data directory atomically.  Raises OSError."""
-    making = directory / f"{datadir.DAMAGE}.new"
-    with making.open("wb") as file:
+    temporary = directory / f"{datadir.DAMAGE}.new"
+    with temporary.open("wb") as file:
         file.write(msgspec.json.encode(record))
         file.flush()
         sync(file.fileno())
-    making.rename(directory / datadir.DAMAGE)
+    temporary.rename(directory / datadir.DAMAGE)
     sync_directory(directory)

@@ -30,44 +30,51 @@ class DiskSkewDetector:
     """
 
     def __init__(
-        self, id: NodeId, decided: Slot, voters: Collection[NodeId], known: Mapping[NodeId, Disk]
+        self,
+        id: NodeId,
+        decided: Slot,
+        voters: Collection[NodeId],
+        known_disks: Mapping[NodeId, Disk],
     ) -> None:
         """Create the detector for the member `id`.
 
-        `decided` is the last slot that this member's disk shows as decided.  `known` maps each peer
-        to this member's stored record of that peer's disk.
+        `decided` is the last slot that this member's disk shows as decided.  `known_disks` maps
+        each peer to this member's stored record of that peer's disk.
         """
-        self._id, self._decided, self._known = id, decided, known
+        self._id, self._decided, self._known_disks = id, decided, known_disks
         self._voters = frozenset(voters)
-        self._lost: set[NodeId] = set()
+        self._outdated_peers: set[NodeId] = set()
 
-    def heard(self, peer: NodeId, report: PeerReport) -> tuple[NodeId, ...]:
+    def on_report(self, peer: NodeId, report: PeerReport) -> tuple[NodeId, ...]:
         """Check whether `peer` has restarted with a log that lacks decided values.
 
         `report` is the peer's status report.  Such peers are remembered across calls.  Once they
         make up at least half of the voters, return their ids.  Until then, return ().
         """
-        said, known = report.introduction, self._known.get(peer)
+        introduction, known_disk = report.introduction, self._known_disks.get(peer)
         if (
             peer in self._voters
-            and said is not None
-            and report.began is not None
-            and report.began < self._decided
-            and known is not None
-            and known.id == said.disk.id
-            and known.life not in (b"", said.disk.life)  # otherwise it may have caught up since
+            and introduction is not None
+            and report.last_slot_at_start is not None
+            and report.last_slot_at_start < self._decided
+            and known_disk is not None
+            and known_disk.id == introduction.disk.id
+            # Otherwise it may have caught up since.
+            and known_disk.life not in (b"", introduction.disk.life)
         ):
-            self._lost.add(peer)
-        others = len(self._voters) - len(self._lost)
-        return tuple(sorted(self._lost)) if others <= len(self._voters) // 2 else ()
+            self._outdated_peers.add(peer)
+        intact_voters = len(self._voters) - len(self._outdated_peers)
+        return (
+            tuple(sorted(self._outdated_peers)) if intact_voters <= len(self._voters) // 2 else ()
+        )
 
 
-def skew_advice(id: NodeId, lost: Collection[NodeId]) -> str:
+def skew_advice(id: NodeId, outdated_peers: Collection[NodeId]) -> str:
     """Return the error message for a cluster that was started from disk copies of different ages.
 
-    The disk of member `id` holds decided values that the members in `lost` lack.
+    The disk of member `id` holds decided values that the members in `outdated_peers` lack.
     """
-    names = ", ".join(f"n{other}" for other in lost)
+    names = ", ".join(f"n{other}" for other in outdated_peers)
     return (
         f"n{id} knows to be decided what {names} lack: their disks are copies of different "
         "moments; stop all nodes, and make a new cluster of all their data: comitia rescue; or go "

@@ -62,25 +62,32 @@ syncs, and below the second it blocks again.
 The median would hardly distinguish a disk that is busy with a snapshot, where some syncs take long,
 from one that three nodes share, where not blocking costs an eighth of the writes.
 """
+P90_STEP_UP, P90_STEP_DOWN = 1.045, 0.995
+"""An estimate that rises nine times as fast as it falls converges to the 90th percentile."""
+SHORT_SWITCH_S, DEFAULT_SWITCH_S = 0.0005, 0.005
+"""The interpreter's thread switch interval while the disk is slow, and otherwise."""
+
 SYNC_WAIT_S = 0.01
 """The longest that the event loop blocks for one sync."""
-HANGS_S = 2.0
+HANG_TIMEOUT_S = 2.0
 """A disk that has made no progress for this long counts as hanging."""
-LATE_S = 0.1
+BUSY_REPORT_INTERVAL_S = 0.1
 """While a write takes longer than this, the node notifies its peers at this interval."""
 RETRY_S = 0.5
 """How often a full disk is tried again."""
-WATCH_S, RESTS = 1.0, 3
+WATCH_S, IDLE_SKIPS = 1.0, 3
 """How often the node checks that its files still exist, and how many checks an idle node skips."""
 PART_PAUSE_S = 0.004
 """The pause between two parts of a state rewrite, so that it does not slow the turns."""
 WAITING_BYTES = 4 << 20
 """A state rewrite pauses while this many of its bytes wait in memory for a slow disk."""
-NO_ROOM = frozenset(
+RESOURCE_ERRNOS = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
 )
 """The errors that are temporary, and so are retried: no disk space, file descriptors or memory."""
-GONE = "was removed while the node ran: put it back, or run `comitia backup` before the node stops"
+FILE_REMOVED = (
+    "was removed while the node ran: put it back, or run `comitia backup` before the node stops"
+)
 
 Done = Callable[[], None]
 
@@ -110,26 +117,26 @@ class Storage:
         """The file descriptor of the lock file, which keeps other processes out of `directory`."""
         self.wal = Wal(directory / datadir.WAL, identity, segment_bytes)
         self._codec = codec
-        self._disk = IOThread("disk")
-        self._spares = IOThread("spare segment")
+        self._wal_thread = IOThread("disk")
+        self._spare_thread = IOThread("spare segment")
         self._queue: deque[tuple[list[Item], Done]] = deque()
-        self._syncing = 0  # how many of the first in the queue the thread is making durable
+        self._commits_in_sync = 0  # how many of the first in the queue the thread is making durable
         self._unwritten_bytes = 0  # the size of the changes in the rest of the queue
-        self._writing: IOJob[float] | None = None  # the thread's present work
+        self._write_job: IOJob[float] | None = None  # the thread's present work
         self._hang_timer: asyncio.TimerHandle | None = None  # checks whether the disk hangs
         self._busy_timer: asyncio.TimerHandle | None = None  # reports a busy disk to peers
-        self._state: Iterator[bytes] | None = None
-        self._state_segment = 0
+        self._rewrite_parts: Iterator[bytes] | None = None
+        self._rewrite_segment = 0
         self._recovered = False
         self._part_due_s = 0.0
-        self._spare_for = 0
-        self._preparing: IOJob[None] | None = None
+        self._spare_for_segment = 0
+        self._spare_job: IOJob[None] | None = None
         self._closed = False
-        self._retrying: asyncio.TimerHandle | None = None
-        self._watching: asyncio.TimerHandle | None = None
+        self._retry_timer: asyncio.TimerHandle | None = None
+        self._watch_timer: asyncio.TimerHandle | None = None
         self._last_check: IOJob[list[Path]] | None = None
-        self._no_room: str | None = None
-        self._gone: str | None = None
+        self._spare_error: str | None = None
+        self._missing_file_error: str | None = None
         self._p90_s = FAST_SYNC_S / 2
         self.values: Values | None = None
         """The stable attributes as of the newest commit."""
@@ -137,20 +144,20 @@ class Storage:
         """Whether syncs are so slow that the event loop does not block for them."""
         self.stuck: str | None = None
         """Why writes do not become durable: there is no room, or the disk hangs; else None."""
-        self.low: str | None = None
+        self.space_warning: str | None = None
         """Why the log should not grow: no further segment fits, or a file is gone; else None."""
-        self.paces_threads = True
+        self.tunes_switch_interval = True
         """Whether to shorten the interpreter's thread switch interval while the disk is `slow`."""
         self.syncs = Durations()
         self.written_bytes = 0
         """The growth of the log, including the data found on disk at the start."""
         self.mark = 0
         """The position up to which the log is durable; it only grows, also across compactions."""
-        self.on_space: Callable[[], None] = lambda: None
+        self.on_writability_change: Callable[[], None] = lambda: None
         """Called when the disk becomes full or stuck, and when it recovers."""
-        self.works = False
+        self.in_long_write = False
         """Whether the current write is taking long, but is making progress."""
-        self.on_works: Callable[[], None] = lambda: None
+        self.on_long_write: Callable[[], None] = lambda: None
         """Called periodically during a slow write, so that the host can notify its peers."""
         self.on_failure: Callable[[BaseException], None] = _raise
         """Called when the disk failed for another reason than space: the node must stop."""
@@ -177,7 +184,7 @@ class Storage:
     @property
     def full(self) -> bool:
         """Return whether the newest write failed for lack of space."""
-        return self.stuck is not None and not self._syncing
+        return self.stuck is not None and not self._commits_in_sync
 
     @property
     def in_flight(self) -> bool:
@@ -191,13 +198,13 @@ class Storage:
         The state is written in chunks that are piggybacked on commits, so the rewrite advances only
         when `commit` is called.
         """
-        return self._state is not None
+        return self._rewrite_parts is not None
 
-    def commit(self, values: Values, done: Done) -> None:
-        """Make the stable attributes `values` durable, then call `done`.
+    def commit(self, values: Values, on_durable: Done) -> None:
+        """Make the stable attributes `values` durable, then call `on_durable`.
 
-        `done` runs either before this method returns or later in the event loop.  It must not call
-        `commit`.
+        `on_durable` runs either before this method returns or later in the event loop.  It must not
+        call `commit`.
         """
         old, required = self.values, self._codec.required
         change = self._codec.difference(old, values[:required])
@@ -205,16 +212,16 @@ class Storage:
         items: list[Item] = [(CHANGE, change)] if change else []
         if old is None or old[required:] != values[required:]:
             items += optional_change(self._codec, values)
-        if self._state is not None and self._takes_part():
+        if self._rewrite_parts is not None and self._is_part_due():
             self._part_due_s = time.monotonic() + PART_PAUSE_S
-            items.append(self._next_part(self._state))
+            items.append(self._next_part(self._rewrite_parts))
         if not self._queue and not items:
-            done()
+            on_durable()
             return
-        self._queue.append((items, done))
+        self._queue.append((items, on_durable))
         if change:
             self._unwritten_bytes += len(change)
-        if not self._syncing and not self.stuck:
+        if not self._commits_in_sync and not self.stuck:
             self._sync()
 
     def rewrite(self) -> None:
@@ -225,29 +232,34 @@ class Storage:
         these chunks along with their own changes.
         """
         assert self.values is not None
-        if self._state is None:
-            self._state = parts(self._codec, self._now)
-            items = [(STATE_BEGIN, next(self._state)), *optional_change(self._codec, self.values)]
+        if self._rewrite_parts is None:
+            self._rewrite_parts = parts(self._codec, self._current_values)
+            items = [
+                (STATE_BEGIN, next(self._rewrite_parts)),
+                *optional_change(self._codec, self.values),
+            ]
             self._queue.append((items, lambda: None))
 
-    def _now(self) -> Values:
+    def _current_values(self) -> Values:
         assert self.values is not None
         return self.values
 
-    def _takes_part(self) -> bool:
+    def _is_part_due(self) -> bool:
         """Return whether the next commit should also write a chunk of the node's full state.
 
         After a compaction, the full state is rewritten to the write-ahead log in chunks.  A chunk
         is due when the rate limit allows it and the chunks still queued total less than
         `WAITING_BYTES`.
         """
-        waiting = (len(data) for items, _ in self._queue for kind, data in items if kind != CHANGE)
-        return time.monotonic() >= self._part_due_s and sum(waiting) < WAITING_BYTES
+        queued_sizes = (
+            len(data) for items, _ in self._queue for kind, data in items if kind != CHANGE
+        )
+        return time.monotonic() >= self._part_due_s and sum(queued_sizes) < WAITING_BYTES
 
     def _next_part(self, state: Iterator[bytes]) -> Item:
         part = next(state, None)
         if part is None:
-            self._state = None
+            self._rewrite_parts = None
             return STATE_END, b""
         return STATE_PART, part
 
@@ -256,16 +268,16 @@ class Storage:
 
         If the disk is fast, wait briefly for the result; otherwise a callback handles it later.
         """
-        count = self._syncing = len(self._queue)
+        count = self._commits_in_sync = len(self._queue)
         self._unwritten_bytes = 0
-        writing = self._writing = self._disk.submit(lambda: self._write(count))
-        if not self.slow and writing.wait(SYNC_WAIT_S):
-            self._synced(writing)
+        job = self._write_job = self._wal_thread.submit(lambda: self._write(count))
+        if not self.slow and job.wait(SYNC_WAIT_S):
+            self._on_write_done(job)
             return
         loop = asyncio.get_running_loop()
-        self._hang_timer = loop.call_later(HANGS_S, self._check_progress, self.wal.steps)
-        self._busy_timer = loop.call_later(LATE_S, self._report_busy)
-        writing.then(lambda: self._call_in_loop(self._synced, writing))
+        self._hang_timer = loop.call_later(HANG_TIMEOUT_S, self._check_progress, self.wal.steps)
+        self._busy_timer = loop.call_later(BUSY_REPORT_INTERVAL_S, self._report_busy)
+        job.then(lambda: self._call_in_loop(self._on_write_done, job))
 
     def _call_in_loop(self, call: Callable[[IOJob[Any]], None], job: IOJob[Any]) -> None:
         if not self._loop.is_closed():  # it is closed if the node has failed
@@ -273,12 +285,14 @@ class Storage:
 
     def _report_busy(self) -> None:
         """Notify the host that the current disk write is slow but still in progress; repeat this
-        every `LATE_S` seconds.
+        every `BUSY_REPORT_INTERVAL_S` seconds.
         """
         if self.stuck is None:
-            self.works = True
-            self.on_works()
-            self._busy_timer = asyncio.get_running_loop().call_later(LATE_S, self._report_busy)
+            self.in_long_write = True
+            self.on_long_write()
+            self._busy_timer = asyncio.get_running_loop().call_later(
+                BUSY_REPORT_INTERVAL_S, self._report_busy
+            )
 
     def _check_progress(self, steps: int) -> None:
         """Mark the disk as stuck if the write-ahead log has made no progress since the last check.
@@ -287,37 +301,37 @@ class Storage:
         advanced, schedule another check.
         """
         if self.wal.steps == steps:
-            self._hangs()
+            self._mark_stuck()
         else:
             loop = asyncio.get_running_loop()
-            self._hang_timer = loop.call_later(HANGS_S, self._check_progress, self.wal.steps)
+            self._hang_timer = loop.call_later(HANG_TIMEOUT_S, self._check_progress, self.wal.steps)
 
-    def _hangs(self) -> None:
+    def _mark_stuck(self) -> None:
         """Mark the disk as stuck, because the current write has taken too long.
 
         That write may still finish, so it is not retried, and no other write is started meanwhile.
         """
-        self.works = False
+        self.in_long_write = False
         if self.stuck is None:
             mark("wal.disk-hangs")
-            self.stuck = f"{self.wal.directory}: a write has not ended for {HANGS_S:.0f} s"
-            self.on_space()
+            self.stuck = f"{self.wal.directory}: a write has not ended for {HANG_TIMEOUT_S:.0f} s"
+            self.on_writability_change()
 
-    def _synced(self, writing: IOJob[float]) -> None:
-        if self._closed or writing is not self._writing:
+    def _on_write_done(self, job: IOJob[float]) -> None:
+        if self._closed or job is not self._write_job:
             return
-        self._writing = None
-        self.works = False
+        self._write_job = None
+        self.in_long_write = False
         if self._hang_timer is not None and self._busy_timer is not None:
             self._hang_timer.cancel()
             self._busy_timer.cancel()
             self._hang_timer = self._busy_timer = None
-        count, self._syncing = self._syncing, 0
-        if writing.error is not None:
-            self._refused(writing.error)
+        count, self._commits_in_sync = self._commits_in_sync, 0
+        if job.error is not None:
+            self._on_write_error(job.error)
             return
-        self._release(count, writing.result())
-        if self._queue and not self._syncing:
+        self._release(count, job.result())
+        if self._queue and not self._commits_in_sync:
             self._sync()
 
     def _write(self, count: int) -> float:
@@ -325,149 +339,156 @@ class Storage:
         this took.
         """
         items = [item for i in range(count) for item in self._queue[i][0]]
-        before = time.perf_counter()
+        start_s = time.perf_counter()
         self.written_bytes += self.wal.append(items)
-        took_s = time.perf_counter() - before
+        took_s = time.perf_counter() - start_s
         for kind, _ in items:
             if kind == STATE_BEGIN:
-                self._state_segment = self.wal.segment
+                self._rewrite_segment = self.wal.segment
             elif kind == STATE_END:
-                self._forget()
+                self._remove_old_segments()
         return took_s
 
-    def _forget(self) -> None:
+    def _remove_old_segments(self) -> None:
         try:
-            self.wal.forget_before(self._state_segment)
+            self.wal.forget_before(self._rewrite_segment)
         except OSError as error:  # the write itself succeeded, and must not be repeated for this
             log.warning("older segments stay until the state is next rewritten", error=str(error))
 
     def _release(self, count: int, took_s: float) -> None:
         self.syncs.add(took_s)
         self.mark = self.wal.mark
-        self._p90_s *= 1.045 if took_s > self._p90_s else 0.995  # converges to the 90th percentile
+        self._p90_s *= P90_STEP_UP if took_s > self._p90_s else P90_STEP_DOWN
         if self.slow != (self._p90_s > (FAST_SYNC_S if self.slow else SLOW_SYNC_S)):
             self.slow = not self.slow
-            if self.paces_threads:
-                sys.setswitchinterval(0.0005 if self.slow else 0.005)
+            if self.tunes_switch_interval:
+                sys.setswitchinterval(SHORT_SWITCH_S if self.slow else DEFAULT_SWITCH_S)
         if self.stuck is not None:
             self.stuck = None
-            self.on_space()
-        if self._spare_for != self.wal.segment:
+            self.on_writability_change()
+        if self._spare_for_segment != self.wal.segment:
             self._prepare_spare()
         for _ in range(count):
             self._queue.popleft()[1]()
         while self._queue and not self._queue[0][0]:  # an empty change, as durable as the rest
             self._queue.popleft()[1]()
 
-    def _refused(self, error: BaseException) -> None:
-        if not isinstance(error, OSError) or error.errno not in NO_ROOM:
+    def _on_write_error(self, error: BaseException) -> None:
+        if not isinstance(error, OSError) or error.errno not in RESOURCE_ERRNOS:
             self.on_failure(error)
             return
         mark("wal.disk-full")
         reason = f"{self.wal.directory}: {error.strerror}"
         if self.stuck != reason:
             self.stuck = reason
-            self.on_space()
+            self.on_writability_change()
         self._retry_later()
 
     def _retry_later(self) -> None:
-        if self._retrying is None:
-            self._retrying = asyncio.get_running_loop().call_later(RETRY_S, self._retry)
+        if self._retry_timer is None:
+            self._retry_timer = asyncio.get_running_loop().call_later(RETRY_S, self._retry)
 
     def _retry(self) -> None:
-        self._retrying = None
-        if self._no_room:
+        self._retry_timer = None
+        if self._spare_error:
             self._prepare_spare()
-        if self.stuck and not self._syncing:
+        if self.stuck and not self._commits_in_sync:
             self._sync()
 
     def _prepare_spare(self) -> None:
-        self._spare_for = self.wal.segment
-        preparing = self._preparing = self._spares.submit(self.wal.prepare)
-        preparing.then(lambda: self._call_in_loop(self._spare_made, preparing))
+        self._spare_for_segment = self.wal.segment
+        job = self._spare_job = self._spare_thread.submit(self.wal.prepare)
+        job.then(lambda: self._call_in_loop(self._on_spare_done, job))
 
-    def _spare_made(self, preparing: IOJob[None]) -> None:
-        if preparing is self._preparing:
-            self._preparing = None
-            self._prepared(preparing.error)
+    def _on_spare_done(self, job: IOJob[None]) -> None:
+        if job is self._spare_job:
+            self._spare_job = None
+            self._handle_spare_result(job.error)
 
-    def _prepared(self, error: BaseException | None) -> None:
+    def _handle_spare_result(self, error: BaseException | None) -> None:
         if self._closed:
             return
-        self._no_room = None
-        if isinstance(error, OSError) and error.errno in NO_ROOM:
-            self._no_room = f"{self.wal.directory}: {error.strerror}"
+        self._spare_error = None
+        if isinstance(error, OSError) and error.errno in RESOURCE_ERRNOS:
+            self._spare_error = f"{self.wal.directory}: {error.strerror}"
             self._retry_later()
         elif error is not None:
             self.on_failure(error)
             return
-        self._note_low()
+        self._update_space_warning()
 
-    def _note_low(self) -> None:
-        if (low := self._gone or self._no_room) != self.low:
-            self.low = low
-            self.on_space()
+    def _update_space_warning(self) -> None:
+        if (warning := self._missing_file_error or self._spare_error) != self.space_warning:
+            self.space_warning = warning
+            self.on_writability_change()
 
-    def watch(self, others: Callable[[], list[Path]]) -> None:
+    def watch(self, other_files: Callable[[], list[Path]]) -> None:
         """Start to check periodically that no file which the node needs has been deleted.
 
         The check covers the segments of the write-ahead log, and the files that the callback
-        `others` returns.  Write errors would not reveal a deletion, because a process can still
-        write and sync a deleted file.
+        `other_files` returns.  Write errors would not reveal a deletion, because a process can
+        still write and sync a deleted file.
         """
 
-        def needed() -> list[Path]:
-            return [*map(self.wal.path, range(self.wal.oldest, self.wal.segment + 1)), *others()]
+        def needed_files() -> list[Path]:
+            return [
+                *map(self.wal.path, range(self.wal.oldest, self.wal.segment + 1)),
+                *other_files(),
+            ]
 
-        def later(mark: int, rests: int) -> None:
-            self._watching = self._loop.call_later(aligned_delay(WATCH_S), look, mark, rests)
+        def schedule(mark: int, skips_left: int) -> None:
+            self._watch_timer = self._loop.call_later(
+                aligned_delay(WATCH_S), check, mark, skips_left
+            )
 
-        def look(mark: int, rests: int) -> None:
-            if rests and mark == self.mark:
-                later(mark, rests - 1)
+        def check(mark: int, skips_left: int) -> None:
+            if skips_left and mark == self.mark:
+                schedule(mark, skips_left - 1)
                 return
             # In the thread that removes old segments, so that none is caught half removed.
-            paths = needed()
-            looking = self._disk.submit(lambda: [path for path in paths if not path.exists()])
-            looking.then(lambda: self._call_in_loop(looked, looking))
+            paths = needed_files()
+            job = self._wal_thread.submit(lambda: [path for path in paths if not path.exists()])
+            job.then(lambda: self._call_in_loop(on_checked, job))
 
-        def looked(looking: IOJob[list[Path]]) -> None:
-            if self._closed or looking is self._last_check:
+        def on_checked(job: IOJob[list[Path]]) -> None:
+            if self._closed or job is self._last_check:
                 return
-            self._last_check = looking
-            if looking.error is None:  # the next write shows whether the disk has failed
-                gone = [path for path in looking.result() if path in needed()]
-                self._gone = f"{gone[0]} {GONE}" if gone else None
-                self._note_low()
-            later(self.mark, 0 if self._gone else RESTS)
+            self._last_check = job
+            if job.error is None:  # the next write shows whether the disk has failed
+                missing = [path for path in job.result() if path in needed_files()]
+                self._missing_file_error = f"{missing[0]} {FILE_REMOVED}" if missing else None
+                self._update_space_warning()
+            schedule(self.mark, 0 if self._missing_file_error else IDLE_SKIPS)
 
-        later(self.mark, 0)
+        schedule(self.mark, skips_left=0)
 
-    def close(self, *others: IOThread) -> None:
+    def close(self, *other_threads: IOThread) -> None:
         """Close the write-ahead log and unlock the data directory.
 
-        Queued writes may be lost, but none of them was acknowledged.  Pass in `others` any other
-        I/O threads that use the directory; it stays locked until they have finished.
+        Queued writes may be lost, but none of them was acknowledged.  Pass in `other_threads` any
+        other I/O threads that use the directory; it stays locked until they have finished.
         """
         self._closed = True
-        for timer in (self._retrying, self._watching):
+        for timer in (self._retry_timer, self._watch_timer):
             if timer is not None:
                 timer.cancel()
-        stopping = self._disk.submit(self.wal.stop if self._recovered else lambda: None)
-        threads = *others, self._spares  # last: a `recover` that is in flight begins a spare
-        if not (stopping.wait(CLOSING_S) and all(each.drain(CLOSING_S) for each in threads)):
+        stop_job = self._wal_thread.submit(self.wal.stop if self._recovered else lambda: None)
+        # Last: a `recover` that is in flight begins a spare.
+        threads = *other_threads, self._spare_thread
+        if not (stop_job.wait(CLOSING_S) and all(each.drain(CLOSING_S) for each in threads)):
             log.error("stopped without waiting for the disk, which hangs")
             return  # files stay open: the thread still uses them
-        if stopping.error is not None:  # then the next start assumes a crash, which is harmless
-            log.warning("the end is not marked", error=str(stopping.error))
+        if stop_job.error is not None:  # then the next start assumes a crash, which is harmless
+            log.warning("the end is not marked", error=str(stop_job.error))
         self.wal.close()
         os.close(self.lock)
 
 
 def _lock(directory: Path) -> int:
     fd = os.open(directory / datadir.LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
-    with contextlib.ExitStack() as opened:  # otherwise a full disk would leave the directory locked
-        opened.callback(os.close, fd)
+    # Otherwise a full disk would leave the directory locked.
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(os.close, fd)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -475,10 +496,10 @@ def _lock(directory: Path) -> int:
             raise DirectoryLocked(
                 f"{directory} is in use by process {owner}; stop it first"
             ) from None
-        own = f"{os.getpid()}\n".encode()
-        os.pwrite(fd, own, 0)  # noqa: TID251 - over the old contents, which a full disk allows
-        os.ftruncate(fd, len(own))
-        opened.pop_all()
+        pid_line = f"{os.getpid()}\n".encode()
+        os.pwrite(fd, pid_line, 0)  # noqa: TID251 - over the old contents, which a full disk allows
+        os.ftruncate(fd, len(pid_line))
+        cleanup.pop_all()
     return fd
 
 

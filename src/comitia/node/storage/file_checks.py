@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from comitia.node.application_files import CheckInterrupted
 from comitia.node.file_report import FileFinding, FileReport
-from comitia.node.storage.durable_state import NO_ROOM
+from comitia.node.storage.durable_state import RESOURCE_ERRNOS
 from comitia.node.storage.own_files import FILE_ERRORS, OwnFiles
 from comitia.system import random, time
 from comitia.system.logging import Logger
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 BYTES_PER_S = 8 << 20
 REQUESTED_BYTES_PER_S = 256 << 20
 """The rates of a pass in the background, and of one that an operator waits for."""
-INTERVAL_S, REST_FACTOR = 600.0, 10
+INTERVAL_S, PAUSE_FACTOR = 600.0, 10
 """The pause after a pass is at least this long, and this many times as long as the pass."""
 RETRY_S = 30.0
 """The pause before the first pass, and after one that has left damage."""
@@ -45,22 +45,22 @@ class FileChecks:
     """Runs one pass over the files at a time."""
 
     def __init__(self, host: Delivery, directory: Path) -> None:
-        self._host, self._own = host, OwnFiles(host, directory)
+        self._host, self._own_files = host, OwnFiles(host, directory)
         self.report = FileReport(random.token_hex(8))
         self.unrepaired: dict[str, FileFinding] = {}
         """The damage of the node's own files, with which it could not start again."""
         self.on_event: Callable[[str], None] = lambda text: None
         self._requested = asyncio.Event()
         self._in_requested_pass = False
-        self._waiting: list[asyncio.Future[FileReport]] = []
+        self._waiters: list[asyncio.Future[FileReport]] = []
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
         """Schedule the first pass."""
         self._task = asyncio.create_task(self._run())
-        self._task.add_done_callback(self._ended)
+        self._task.add_done_callback(self._on_task_done)
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
             self._host.fail(error)
 
@@ -76,9 +76,9 @@ class FileChecks:
 
     async def check_now(self) -> FileReport:
         """Return the report of a fast pass that begins after this call."""
-        self._waiting.append(asyncio.get_running_loop().create_future())
+        self._waiters.append(asyncio.get_running_loop().create_future())
         self.request()
-        return await self._waiting[-1]
+        return await self._waiters[-1]
 
     async def _run(self) -> None:
         pause_s = RETRY_S
@@ -88,19 +88,19 @@ class FileChecks:
                     await self._requested.wait()
             began_s, self._in_requested_pass = time.monotonic(), self._requested.is_set()
             self._requested.clear()
-            waiting, self._waiting = self._waiting, []
+            waiters, self._waiters = self._waiters, []
             with suppress(_Superseded):
                 await self._check_all()
-            for result in waiting:
-                if not result.cancelled():
-                    result.set_result(replace(self.report))
-            rest_s = max(INTERVAL_S, REST_FACTOR * (time.monotonic() - began_s))
-            pause_s = RETRY_S if self.unrepaired else rest_s
+            for waiter in waiters:
+                if not waiter.cancelled():
+                    waiter.set_result(replace(self.report))
+            interval_s = max(INTERVAL_S, PAUSE_FACTOR * (time.monotonic() - began_s))
+            pause_s = RETRY_S if self.unrepaired else interval_s
 
     async def _check_all(self) -> None:
-        own, files, report = self._own, self._host.application.files, self.report
+        own, files, report = self._own_files, self._host.application.files, self.report
         report.read_bytes, report.total_bytes = 0, sum(files.sizes.values()) + await own.size()
-        found: list[FileFinding | None] = []
+        findings: list[FileFinding | None] = []
         skipped: list[str] = []
         for owner, check, repair in (
             ("identity", own.check_identity, own.repair_identity),
@@ -110,12 +110,12 @@ class FileChecks:
             ("snapshot", own.check_snapshot, own.repair_snapshot),
         ):
             if finding := await self._check(owner, check(), skipped):
-                found.append(await self._repair(finding, repair))
+                findings.append(await self._repair(finding, repair))
             elif not skipped:
                 self.unrepaired.pop(owner, None)
         for service, steps in files.checks().items():
-            found.append(await self._check(service, _in_loop(steps), skipped))
-        report.findings, report.skipped = tuple(filter(None, found)), tuple(skipped)
+            findings.append(await self._check(service, _in_loop(steps), skipped))
+        report.findings, report.skipped = tuple(filter(None, findings)), tuple(skipped)
         if not skipped:
             report.checked_ms = self._host.now_ms()
 
@@ -135,7 +135,7 @@ class FileChecks:
         except (*FILE_ERRORS, CheckInterrupted) as error:
             if (
                 not isinstance(error, CheckInterrupted)
-                and getattr(error, "errno", 0) not in NO_ROOM
+                and getattr(error, "errno", 0) not in RESOURCE_ERRNOS
             ):
                 return FileFinding(owner, str(error), self._host.now_ms())
             log.warning("files not checked", of=owner, error=str(error))
@@ -155,7 +155,7 @@ class FileChecks:
         self.note_damage(finding)
         try:
             async with asyncio.timeout(REPAIR_TIMEOUT_S):
-                await self._own.require_directory()
+                await self._own_files.require_directory()
                 await repair()
         except OSError as error:
             log.error("not repaired yet", file=finding.owner, error=str(error) or "it takes long")

@@ -21,22 +21,22 @@ def close_to_others(directory: Path, services: Iterable[str]) -> None:
     """
     names = {*datadir.ENTRIES, *services}
     entries = [path for path in directory.iterdir() if path.name != "lost+found"]
-    own = [path for path in entries if path.name in names]
+    own_entries = [path for path in entries if path.name in names]
     failures: list[OSError] = []
     # A mounted volume often belongs to root.
-    if own == entries and os.geteuid() in (0, directory.stat().st_uid):
-        _close(directory, failures)
-    for entry in own:
-        _close(entry, failures)
+    if own_entries == entries and os.geteuid() in (0, directory.stat().st_uid):
+        _revoke_others(directory, failures)
+    for entry in own_entries:
+        _revoke_others(entry, failures)
         for parent, directories, files in os.walk(entry):
             for name in (*directories, *files):
                 if not (path := Path(parent, name)).is_symlink():
-                    _close(path, failures)
+                    _revoke_others(path, failures)
     if failures:
         log.warning("other users can read the data", error=str(failures[0]))
 
 
-def _close(path: Path, failures: list[OSError]) -> None:
+def _revoke_others(path: Path, failures: list[OSError]) -> None:
     try:
         mode = stat.S_IMODE(path.stat().st_mode)
         if mode & stat.S_IRWXO and not mode & stat.S_ISVTX:  # a sticky directory is shared

@@ -30,7 +30,7 @@ RESERVE_BYTES = 64 << 20
 """The space that a complete snapshot must leave for the write-ahead log."""
 RETRY_S = 10.0
 CHECK_S = 0.1
-LONGEST_HOLD_S = 0.5
+MAX_THROTTLE_S = 0.5
 """Slowed writers get a turn at least this often, so that their leases and sessions stay alive."""
 STALLED_S = 2.0
 """Writers do not wait for a transfer that stands still this long, as when the peer's disk is full.
@@ -46,12 +46,13 @@ class FileSnapshots:
         self._host, self._directory = host, directory
         self.active = False
         """Whether the host must call `consider` after each turn."""
-        self._complete: Slot = 0  # the slot of the newest snapshot, if that contains the files
-        self._needed_s = self._not_before_s = self._released_s = 0.0
+        self._complete_slot: Slot = 0  # the slot of the newest snapshot, if that contains the files
+        self._last_needed_s = self._not_before_s = self._last_unthrottled_s = 0.0
         self._checkpoint_due = False
         self._taking_for: NodeId | None = None
         self._base_bytes: int | None = None  # the growth of the log when the transfer began
-        self._sent, self._sent_s = 0.0, 0.0  # how far the transfer is, and since when
+        # How far the transfer is, and since when.
+        self._fraction_sent, self._last_progress_s = 0.0, 0.0
         self._timer: asyncio.TimerHandle | None = None
 
     def request_complete(self, peer: NodeId, slot: Slot) -> None:
@@ -59,10 +60,14 @@ class FileSnapshots:
         host, now_s = self._host, time.monotonic()
         if peer not in host.reachable or host.links.reports[peer].committed >= slot:
             return  # the protocol asks again if the peer returns and still needs it
-        if self._complete >= slot or not host.compaction.may_begin or now_s < self._not_before_s:
+        if (
+            self._complete_slot >= slot
+            or not host.compaction.may_begin
+            or now_s < self._not_before_s
+        ):
             return
         needed = sum(host.application.files.sizes.values()) + RESERVE_BYTES
-        free = host.transfers.files.run_blocking(lambda: disk.free_bytes(self._directory))
+        free = host.transfers.io_thread.run_blocking(lambda: disk.free_bytes(self._directory))
         if free < needed:
             self._not_before_s = now_s + RETRY_S
             raise OSError(f"a copy of the files needs {needed:,} bytes, and {free:,} are free")
@@ -87,50 +92,55 @@ class FileSnapshots:
     def note_snapshot(self, slot: Slot, complete: bool) -> None:
         """Record the newest snapshot, which was taken or restored while files were in use."""
         self._taking_for = None
-        self._complete, self._needed_s = slot if complete else 0, time.monotonic()
+        self._complete_slot, self._last_needed_s = slot if complete else 0, time.monotonic()
         self.active = True
 
     def consider(self) -> None:
         """Begin a checkpoint if one is due, and decide whether the writers must wait."""
         host, now_s = self._host, time.monotonic()
         compaction = host.compaction
-        sent = host.transfers.fraction_sent(UNUSED_S) if self._complete else None
-        if sent is not None:
-            self._needed_s = now_s
+        fraction_sent = host.transfers.fraction_sent(UNUSED_S) if self._complete_slot else None
+        if fraction_sent is not None:
+            self._last_needed_s = now_s
         elif compaction.may_begin and host.applied:
-            unused = self._complete and now_s - self._needed_s > UNUSED_S
-            if unused or (self._checkpoint_due and not self._complete):
+            unused = self._complete_slot and now_s - self._last_needed_s > UNUSED_S
+            if unused or (self._checkpoint_due and not self._complete_slot):
                 self._checkpoint_due = False
                 host.transfers.stop_sending()  # an open file would keep its space
                 compaction.begin()
-        hold = self._outruns_transfer(sent) or (compaction.running and compaction.fills(1))
-        if not hold or now_s - self._released_s > LONGEST_HOLD_S:
-            hold, self._released_s = False, now_s
+        throttle = self._outruns_transfer(fraction_sent) or (
+            compaction.running and compaction.exceeds_budget(1)
+        )
+        if not throttle or now_s - self._last_unthrottled_s > MAX_THROTTLE_S:
+            throttle, self._last_unthrottled_s = False, now_s
             if host.application.intake.throttled:
                 host.wake()
-        host.application.intake.throttled = hold
-        self.active = bool(hold or self._complete or self._checkpoint_due or compaction.running)
+        host.application.intake.throttled = throttle
+        self.active = bool(
+            throttle or self._complete_slot or self._checkpoint_due or compaction.running
+        )
         if self.active and self._timer is None:  # an idle node has no turns
             self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._on_timer)
 
-    def _outruns_transfer(self, sent: float | None) -> bool:
-        """Return whether the log grows too fast for a transfer of which the part `sent` is done.
+    def _outruns_transfer(self, fraction_sent: float | None) -> bool:
+        """Return whether the log grows too fast for a transfer of which the part `fraction_sent` is
+        done.
 
         The first quarter of the log's budget is free.  The last is left for the time in which the
         peer checks and unpacks the snapshot.  The rest is granted as the transfer proceeds.
         """
-        if sent is None:
+        if fraction_sent is None:
             self._base_bytes = None
             return False
-        grown, budget = self._host.compaction.grown_bytes, self._host.compaction.kept_bytes
+        grown, budget = self._host.compaction.grown_bytes, self._host.compaction.max_retained_bytes
         if self._base_bytes is None:
             self._base_bytes = max(grown, budget // 4)
-        if sent != self._sent:
-            self._sent, self._sent_s = sent, time.monotonic()
-        if time.monotonic() - self._sent_s > STALLED_S:
+        if fraction_sent != self._fraction_sent:
+            self._fraction_sent, self._last_progress_s = fraction_sent, time.monotonic()
+        if time.monotonic() - self._last_progress_s > STALLED_S:
             return False
         granted = max(budget * 3 // 4 - self._base_bytes, budget // 16)
-        return 0 < sent < 1 and grown > self._base_bytes + sent * granted
+        return 0 < fraction_sent < 1 and grown > self._base_bytes + fraction_sent * granted
 
     def _on_timer(self) -> None:
         self._timer = None

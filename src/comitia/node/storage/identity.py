@@ -42,6 +42,7 @@ from comitia.system.logging import Logger
 MAGIC = b"CPAPERS\x01"
 MARKS_S = 5.0
 """How often the lengths of the peers' logs are saved, while they grow."""
+ID_BYTES, INCARNATION_BYTES = 16, 8
 
 log = Logger("comitia.links")
 
@@ -73,12 +74,12 @@ def read(directory: Path) -> DiskIdentity | None:
 
 def write(directory: Path, disk_identity: DiskIdentity) -> None:
     """Store `disk_identity` durably in a data directory.  Raises OSError."""
-    making = directory / f"{datadir.IDENTITY}.making"
-    with making.open("wb") as file:
+    temporary = directory / f"{datadir.IDENTITY}.making"
+    with temporary.open("wb") as file:
         file.write(MAGIC + framed(_encode(disk_identity), google_crc32c.value(MAGIC))[0])
         file.flush()
         sync(file.fileno())
-    making.rename(directory / datadir.IDENTITY)
+    temporary.rename(directory / datadir.IDENTITY)
     sync_directory(directory)
 
 
@@ -87,9 +88,11 @@ def read_or_create(directory: Path) -> DiskIdentity:
     disk_identity = read(directory)
     if disk_identity is None:
         wal = directory / datadir.WAL
-        older = wal.is_dir() and identity_in(wal) is not None
+        has_log = wal.is_dir() and identity_in(wal) is not None
         disk_identity = DiskIdentity(
-            random.token_bytes(16), random.token_bytes(16) if older else b"", settled=not older
+            random.token_bytes(ID_BYTES),
+            random.token_bytes(ID_BYTES) if has_log else b"",
+            settled=not has_log,
         )
         write(directory, disk_identity)
     return disk_identity
@@ -105,20 +108,20 @@ class AdmissionGate:
         directory: Path,
         identity: Identity,
         founders: Collection[NodeId],
-        proved: bool = False,
-        liars: int = 0,
+        signed: bool = False,
+        max_faulty: int = 0,
     ) -> None:
         """Load the disk identity in `directory`, or create one.  Raises SnapshotError, OSError.
 
-        `founders` are the initial members.  `liars` is the number of Byzantine peers to tolerate.
-        `proved` is true if peers authenticate with signing keys.  In that case a new cluster starts
-        without waiting for all its initial members, and what one peer says about another is
-        ignored.
+        `founders` are the initial members.  `max_faulty` is the number of Byzantine peers to
+        tolerate.  `signed` is true if peers authenticate with signing keys.  In that case a new
+        cluster starts without waiting for all its initial members, and what one peer says about
+        another is ignored.
         """
-        self._directory, self._proved = directory, proved
-        self._liars, self._asked = liars, len(founders) - 1 - liars
+        self._directory, self._signed = directory, signed
+        self._max_faulty, self._witnesses_needed = max_faulty, len(founders) - 1 - max_faulty
         self._witnesses: dict[NodeId, bytes] = {}  # the disk by which others know this member
-        named = founders if identity.node in founders and not proved else ()
+        awaited_founders = founders if identity.node in founders and not signed else ()
         disk_identity = saved = read_or_create(directory)
         wal = directory / datadir.WAL
         if (
@@ -130,11 +133,11 @@ class AdmissionGate:
                 f"{wal} is empty, though n{identity.node} took part in a cluster: is its disk "
                 "mounted?"
             )
-        if proved and not disk_identity.cluster:
+        if signed and not disk_identity.cluster:
             disk_identity = replace(disk_identity, cluster=cluster_id(identity.cluster, ()))
-        self.known_before = disk_identity.known
+        self.disks_at_start = disk_identity.known
         """The other members' disks as this member knew them when the process started."""
-        self.admission = Admission(identity.node, identity.cluster, disk_identity, named)
+        self.admission = Admission(identity.node, identity.cluster, disk_identity, awaited_founders)
         self._saved, self._closed = saved, False
         self._saved_s = 0.0
         self.io_thread = IOThread("identity")
@@ -146,16 +149,17 @@ class AdmissionGate:
         """Called when this node's introduction changes."""
         self.on_outdated: Callable[[str], None] = lambda reason: None
         """Called when this node must stop: it runs on an older copy of its disk."""
-        self._successors: set[NodeId] = set()  # addresses, by member, that named a successor
+        # Addresses, by member, that named a successor.
+        self._successor_witnesses: set[NodeId] = set()
         path = directory / datadir.SUCCESSOR
         self.successor = path.read_text(encoding="utf-8").strip() if path.exists() else ""
         """The name of the cluster that has taken over this one's data; empty if there is none."""
-        self.on_succeeded: Callable[[], None] = lambda: None
+        self.on_superseded: Callable[[], None] = lambda: None
         """Called when there is a successor: this node must not serve any more."""
-        self.admission.asks = proved
+        self.admission.asks = signed
         if (failure := self.save()) is not None:  # a cluster of one is bootstrapped at once
             raise SnapshotError(failure)
-        self._admit()
+        self._admit_if_ready()
 
     @property
     def rejoins(self) -> bool:
@@ -164,16 +168,16 @@ class AdmissionGate:
         """
         return bool(self.admission.identity.after)
 
-    def start(self, mark: int, new: bool = False) -> None:
+    def start(self, mark: int, new_log: bool = False) -> None:
         """Record in the disk's identity file that the node has started once more.
 
-        `mark` is the end position of the write-ahead log, and `new` says that the log was just
+        `mark` is the end position of the write-ahead log, and `new_log` says that the log was just
         created.  Raises OutdatedDisk if the data directory is known to be a stale copy.
         """
-        if not new or self.rejoins or not self._asked:
+        if not new_log or self.rejoins or not self._witnesses_needed:
             self.admission.asks = False
-            self._admit()
-        refusal = self.admission.start(mark, random.token_bytes(8))
+            self._admit_if_ready()
+        refusal = self.admission.start(mark, random.token_bytes(INCARNATION_BYTES))
         if refusal is not None:
             raise OutdatedDisk(refusal.reason)
         # With a full disk, this process continues under the id of the last one.
@@ -190,26 +194,26 @@ class AdmissionGate:
                 "this one"
             )
         if self.admission.asks:
-            more = self._asked - len(self._witnesses)
+            outstanding = self._witnesses_needed - len(self._witnesses)
             return (
                 f"n{self.admission.id} comes with an empty disk: whether it had another before, "
-                f"{more} more members have to say"
+                f"{outstanding} more members have to say"
             )
         if not self.admission.founding:
             return None
-        if (found := self.admission.disagreeing) is not None:
-            peer, theirs, own = found
+        if (disagreement := self.admission.disagreeing) is not None:
+            peer, their_members, own_members = disagreement
             return (
-                f"n{peer} was started with the members {_named(theirs)}, and this one with "
-                f"{_named(own)}: give all of them the same list"
+                f"n{peer} was started with the members {_format_ids(their_members)}, and "
+                f"this one with {_format_ids(own_members)}: give all of them the same list"
             )
-        missing = _named(self.admission.missing) or "the others"
+        missing = _format_ids(self.admission.missing) or "the others"
         return (
             f"waiting for the initial members {missing}. If one of them will join later, "
             "remove it from --members and add it afterwards"
         )
 
-    def heard(
+    def check_peer(
         self, peer: NodeId, introduction: Introduction | None, dialled: bool = False
     ) -> str | None:
         """Decide whether to admit `peer`, from the disk and cluster identities in its
@@ -220,8 +224,8 @@ class AdmissionGate:
         """
         if introduction is None:
             return None  # its version has no disk identities
-        if self._proved:
-            self._learn(peer, introduction)
+        if self._signed:
+            self._detect_lost_disk(peer, introduction)
             introduction = replace(introduction, known=(), founders=(), founding=False)
         admission = self.admission
         refusal = admission.refusal(peer, introduction, dialled)
@@ -230,25 +234,25 @@ class AdmissionGate:
                 admission.outdated(introduction)
                 self.save()
                 self.on_outdated(refusal.reason)
-            if self._proved and any(id == peer for id, _ in admission.identity.known):
-                return _other_disk(peer)
+            if self._signed and any(id == peer for id, _ in admission.identity.known):
+                return _changed_disk_advice(peer)
             return refusal.reason
         before = admission.introduction()
         admission.met(peer, introduction, dialled)
-        self._note_life(peer, introduction.disk)
+        self._note_peer_restart(peer, introduction.disk)
         now_s = asyncio.get_running_loop().time()
-        if _urgent(admission.identity) != _urgent(self._saved):
+        if _urgent_fields(admission.identity) != _urgent_fields(self._saved):
             if (failure := self.save()) is not None:
                 return failure  # written to disk before it is sent
         elif now_s > self._saved_s + MARKS_S and admission.identity != self._saved:
             self._saved_s = now_s
             self.save_later()
-        self._admit()
-        if _lasting(admission.introduction()) != _lasting(before):
+        self._admit_if_ready()
+        if _announced_fields(admission.introduction()) != _announced_fields(before):
             self.on_change()
         return None
 
-    def _note_life(self, peer: NodeId, disk: Disk) -> None:
+    def _note_peer_restart(self, peer: NodeId, disk: Disk) -> None:
         """Record that `peer` has restarted, if it still has the same disk and its write-ahead log
         has not grown.
 
@@ -256,12 +260,18 @@ class AdmissionGate:
         in the random id of the peer's process (`Incarnation`).
         """
         disk_identity = self.admission.identity
-        known = dict(disk_identity.known)
-        if (old := known.get(peer)) and (old.id, old.mark) == (disk.id, disk.mark) and old != disk:
-            known[peer] = disk
-            self.admission.identity = replace(disk_identity, known=tuple(sorted(known.items())))
+        known_disks = dict(disk_identity.known)
+        if (
+            (old := known_disks.get(peer))
+            and (old.id, old.mark) == (disk.id, disk.mark)
+            and old != disk
+        ):
+            known_disks[peer] = disk
+            self.admission.identity = replace(
+                disk_identity, known=tuple(sorted(known_disks.items()))
+            )
 
-    def forget_lives(self) -> None:
+    def freeze_peer_records(self) -> None:
         """Reset the stored records of the peers' disks to what they were when this process started,
         and stop saving changes.
 
@@ -269,24 +279,24 @@ class AdmissionGate:
         The detection relies on the old records, so keeping them makes the node detect the problem
         again after a restart.
         """
-        self.admission.identity = replace(self.admission.identity, known=self.known_before)
+        self.admission.identity = replace(self.admission.identity, known=self.disks_at_start)
         self.save()
         self._closed = True
 
-    def heard_of_successor(self, peer: NodeId, name: str) -> None:
+    def on_successor_claim(self, peer: NodeId, name: str) -> None:
         """Record a claim, by the node at the address of `peer`, that the cluster `name` has
         replaced this cluster.
 
         Once f + 1 nodes have made that claim (f nodes may be Byzantine), this node stops serving.
         It also stores `name` on disk, so that it does not serve again after a restart.
         """
-        self._successors.add(peer)
-        if self.successor or len(self._successors) <= self._liars:
+        self._successor_witnesses.add(peer)
+        if self.successor or len(self._successor_witnesses) <= self._max_faulty:
             return
         self.successor = name
         log.error("this cluster was given up", successor=name, met_at=peer)
 
-        def note() -> None:
+        def write_successor() -> None:
             with (self._directory / datadir.SUCCESSOR).open("w", encoding="utf-8") as file:
                 file.write(f"{name}\n")
                 file.flush()
@@ -294,12 +304,12 @@ class AdmissionGate:
             sync_directory(self._directory)
 
         try:
-            self.io_thread.run_blocking(note)
+            self.io_thread.run_blocking(write_successor)
         except OSError as error:  # the next process will learn of it in the same way
             log.warning("the successor is not written down", error=str(error))
-        self.on_succeeded()
+        self.on_superseded()
 
-    def _learn(self, peer: NodeId, introduction: Introduction) -> None:
+    def _detect_lost_disk(self, peer: NodeId, introduction: Introduction) -> None:
         """Use the report of `peer` to find out whether this member's disk was lost or replaced.
 
         `introduction` lists the disk that the peer remembers for each member.  If that is an
@@ -307,43 +317,45 @@ class AdmissionGate:
         Byzantine, so the loss is believed only when f + 1 peers report it.
         """
         admission = self.admission
-        known = dict(introduction.known).get(admission.id)
+        remembered = dict(introduction.known).get(admission.id)
         if not admission.asks:
-            if known is None or not admission.lacks(known):
+            if remembered is None or not admission.lacks(remembered):
                 self._witnesses.pop(peer, None)
                 return
-            self._witnesses[peer] = known.id
-            if len(self._witnesses) > self._liars:
-                self.on_outdated(_other_disk(admission.id))
+            self._witnesses[peer] = remembered.id
+            if len(self._witnesses) > self._max_faulty:
+                self.on_outdated(_changed_disk_advice(admission.id))
             return
-        self._witnesses[peer] = known.id if known is not None else b""
-        lost = {
+        self._witnesses[peer] = remembered.id if remembered is not None else b""
+        lost_disks = {
             disk for disk in self._witnesses.values() if disk not in (b"", admission.identity.disk)
         }
-        others = [disk for disk in self._witnesses.values() if disk in lost]
-        if len(others) > self._liars:
-            admission.identity = replace(admission.identity, after=tuple(sorted(lost)))
-            log.warning("disk lost", node=admission.id, known_by=len(others))
-        elif len(self._witnesses) < self._asked:
+        loss_reports = [disk for disk in self._witnesses.values() if disk in lost_disks]
+        if len(loss_reports) > self._max_faulty:
+            admission.identity = replace(admission.identity, after=tuple(sorted(lost_disks)))
+            log.warning("disk lost", node=admission.id, known_by=len(loss_reports))
+        elif len(self._witnesses) < self._witnesses_needed:
             return
         if self.save() is None:
             admission.asks = False
             self._witnesses.clear()
             self.on_change()
-            self._admit()
+            self._admit_if_ready()
 
-    def begin_anew(self, number: NodeId) -> None:
-        """Give this node a new disk identity with the node id `number`, and signal that it must
+    def renumber(self, new_id: NodeId) -> None:
+        """Give this node a new disk identity with the node id `new_id`, and signal that it must
         restart.
 
         After the restart, the node runs as a new member without data.  Raises OSError.
         """
         instead_of = self.admission.identity.instead_of or self.admission.id
-        disk_identity = DiskIdentity(random.token_bytes(16), number=number, instead_of=instead_of)
+        disk_identity = DiskIdentity(
+            random.token_bytes(ID_BYTES), number=new_id, instead_of=instead_of
+        )
         self.io_thread.run_blocking(lambda: write(self._directory, disk_identity))
         self.renumbered.set()
 
-    def _admit(self) -> None:
+    def _admit_if_ready(self) -> None:
         if not self.admission.founding and not self.admission.asks and not self.successor:
             self.admitted.set()
 
@@ -367,8 +379,12 @@ class AdmissionGate:
     async def check_file(self) -> int:
         """Verify the identity file, and return its size.  Raises SnapshotError and OSError."""
         path = self._directory / datadir.IDENTITY
-        found = await self.io_thread.run_async(lambda: read(self._directory))
-        if found is not None and found.disk != self._saved.disk and not self.renumbered.is_set():
+        on_disk = await self.io_thread.run_async(lambda: read(self._directory))
+        if (
+            on_disk is not None
+            and on_disk.disk != self._saved.disk
+            and not self.renumbered.is_set()
+        ):
             raise SnapshotError(f"{path} is that of another disk")
         return (await self.io_thread.run_async(path.stat)).st_size
 
@@ -384,7 +400,7 @@ class AdmissionGate:
         """
         disk_identity, before = self.admission.identity, self._saved
 
-        def noted() -> None:
+        def write_or_revert() -> None:
             try:
                 write(self._directory, disk_identity)
             except OSError as error:
@@ -394,7 +410,7 @@ class AdmissionGate:
 
         if disk_identity != before and not self.renumbered.is_set() and not self._closed:
             self._saved = disk_identity
-            self.io_thread.submit(noted)
+            self.io_thread.submit(write_or_revert)
 
     def close(self) -> None:
         """Save the latest known state of the peers' disks in this node's identity file, and wait
@@ -404,7 +420,7 @@ class AdmissionGate:
         self.io_thread.drain()
 
 
-def _urgent(disk_identity: DiskIdentity) -> tuple[object, ...]:
+def _urgent_fields(disk_identity: DiskIdentity) -> tuple[object, ...]:
     """Return the fields of `disk_identity` whose changes must be on disk before a peer is admitted.
 
     These fields identify the cluster, its initial members and all known disks.  They also include
@@ -414,22 +430,28 @@ def _urgent(disk_identity: DiskIdentity) -> tuple[object, ...]:
     return without_marks(disk_identity), tuple(disk.life for _, disk in disk_identity.known)
 
 
-def _named(members: Iterable[NodeId]) -> str:
+def _format_ids(members: Iterable[NodeId]) -> str:
     return ", ".join(f"n{id}" for id in members)
 
 
-def _other_disk(id: NodeId) -> str:
+def _changed_disk_advice(id: NodeId) -> str:
     return (
         f"n{id} has another disk than before, or an older copy of it: if a quorum serves without "
         "it, move its data directory aside and start it again, and it rejoins"
     )
 
 
-def _lasting(said: Introduction) -> tuple[object, ...]:
-    """Return the fields of a node's handshake message `said` whose changes must be announced to
-    peers at once.
+def _announced_fields(introduction: Introduction) -> tuple[object, ...]:
+    """Return the fields of a node's handshake message `introduction` whose changes must be
+    announced to peers at once.
 
     They describe the node's cluster and the progress of its bootstrap.  The other fields change
     with every disk write, and need no announcement.
     """
-    return said.cluster, said.settled, said.founding, said.founders, said.ready
+    return (
+        introduction.cluster,
+        introduction.settled,
+        introduction.founding,
+        introduction.founders,
+        introduction.ready,
+    )

@@ -19,52 +19,52 @@ class MerkleTree:
     def __init__(self) -> None:
         self._leaves: list[bytes] = []
         self._levels: list[Sequence[bytes]] = []
-        self._begin()
+        self._begin_piece()
 
-    def _begin(self) -> None:
-        self._piece, self._left = blake2b(digest_size=32, person=b"piece"), PIECE_BYTES
+    def _begin_piece(self) -> None:
+        self._piece_hash, self._bytes_left = blake2b(digest_size=32, person=b"piece"), PIECE_BYTES
 
     def add(self, data: bytes) -> None:
         """Hash the next bytes of the file."""
         rest = memoryview(data)
         while rest:
-            part, rest = rest[: self._left], rest[self._left :]
-            self._piece.update(part)
-            self._left -= len(part)
-            if not self._left:
-                self._leaves.append(self._piece.digest())
-                self._begin()
+            part, rest = rest[: self._bytes_left], rest[self._bytes_left :]
+            self._piece_hash.update(part)
+            self._bytes_left -= len(part)
+            if not self._bytes_left:
+                self._leaves.append(self._piece_hash.digest())
+                self._begin_piece()
 
     def finish(self) -> bytes:
         """Complete the tree at the end of the file, and return its root hash."""
-        size = len(self._leaves) * PIECE_BYTES + PIECE_BYTES - self._left
-        if self._left < PIECE_BYTES:
-            self._leaves.append(self._piece.digest())
+        size = len(self._leaves) * PIECE_BYTES + PIECE_BYTES - self._bytes_left
+        if self._bytes_left < PIECE_BYTES:
+            self._leaves.append(self._piece_hash.digest())
         level: Sequence[bytes] = self._leaves
         while len(level) > 1:
             self._levels.append(level)
-            pairs = [level[at : at + 2] for at in range(0, len(level), 2)]
-            level = [_above(*pair) if len(pair) == 2 else pair[0] for pair in pairs]
-        return _root(size, level[0])
+            pairs = [level[index : index + 2] for index in range(0, len(level), 2)]
+            level = [_parent_hash(*pair) if len(pair) == 2 else pair[0] for pair in pairs]
+        return _root_hash(size, level[0])
 
     def path(self, offset: int) -> tuple[bytes, ...]:
         """Return the Merkle proof for the block of the file that begins at `offset`: the sibling
         hashes on the path from its leaf to the root.
         """
-        index, found = offset // PIECE_BYTES, []
+        index, siblings = offset // PIECE_BYTES, []
         for level in self._levels:
             if index ^ 1 < len(level):
-                found.append(level[index ^ 1])
+                siblings.append(level[index ^ 1])
             index //= 2
-        return tuple(found)
+        return tuple(siblings)
 
 
-def _above(left: bytes, right: bytes) -> bytes:
+def _parent_hash(left: bytes, right: bytes) -> bytes:
     return blake2b(left + right, digest_size=32, person=b"pieces").digest()
 
 
-def _root(size: int, top: bytes) -> bytes:
-    return blake2b(b"%d " % size + top, digest_size=32, person=b"file").digest()
+def _root_hash(size: int, digest: bytes) -> bytes:
+    return blake2b(b"%d " % size + digest, digest_size=32, person=b"file").digest()
 
 
 def verify_piece(piece: bytes, offset: int, size: int, path: Sequence[bytes], root: bytes) -> bool:
@@ -75,10 +75,10 @@ def verify_piece(piece: bytes, offset: int, size: int, path: Sequence[bytes], ro
     if offset % PIECE_BYTES or not 0 < len(piece) == min(PIECE_BYTES, size - offset):
         return False
     index, last = offset // PIECE_BYTES, (size - 1) // PIECE_BYTES
-    top, neighbours = blake2b(piece, digest_size=32, person=b"piece").digest(), iter(path)
+    digest, siblings = blake2b(piece, digest_size=32, person=b"piece").digest(), iter(path)
     while last:
         if index ^ 1 <= last:
-            neighbour = next(neighbours, b"")
-            top = _above(neighbour, top) if index & 1 else _above(top, neighbour)
+            sibling = next(siblings, b"")
+            digest = _parent_hash(sibling, digest) if index & 1 else _parent_hash(digest, sibling)
         index, last = index // 2, last // 2
-    return _root(size, top) == root
+    return _root_hash(size, digest) == root

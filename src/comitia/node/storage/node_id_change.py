@@ -29,12 +29,12 @@ def renumbered(config: Config) -> Config:
     disk_identity = read(Path(config.data))
     if disk_identity is None or config.node != disk_identity.instead_of:
         return config
-    at = str(config.advertised_peer())
-    return dataclasses.replace(config, node=disk_identity.number, advertise=at)
+    address = str(config.advertised_peer())
+    return dataclasses.replace(config, node=disk_identity.number, advertise=address)
 
 
-def assign_node_id(host: Host, number: NodeId) -> None:
-    """Give the node of `host` the new id `number`, and make it restart.
+def assign_node_id(host: Host, new_id: NodeId) -> None:
+    """Give the node of `host` the new id `new_id`, and make it restart.
 
     Raises OperationRefused if the node is part of a cluster or may have voted; raises OSError.
     """
@@ -49,24 +49,24 @@ def assign_node_id(host: Host, number: NodeId) -> None:
         )
     if not host.links.refusals:
         raise OperationRefused(f"nobody refuses n{host.id}: its number may stay")
-    if number < 1 or number in members:
+    if new_id < 1 or new_id in members:
         raise OperationRefused(
-            f"n{number} is the number of an initial member: choose one that nobody had"
+            f"n{new_id} is the number of an initial member: choose one that nobody had"
         )
-    gate.begin_anew(number)
+    gate.renumber(new_id)
 
 
-def forget_old_number(directory: Path, number: NodeId) -> None:
+def forget_old_number(directory: Path, new_id: NodeId) -> None:
     """Remove the write-ahead log and the address book that this node wrote under its old id, before
-    it was assigned the id `number`.
+    it was assigned the id `new_id`.
 
     This is safe: no cluster had admitted the node when it wrote those files, so the log holds no
     votes.  Raises OSError.
     """
     disk_identity, wal = read(directory), directory / datadir.WAL
-    if disk_identity is None or disk_identity.number != number or disk_identity.cluster:
+    if disk_identity is None or disk_identity.number != new_id or disk_identity.cluster:
         return
-    older = identity_in(wal)
-    if older is not None and older.node != number:
+    log_identity = identity_in(wal)
+    if log_identity is not None and log_identity.node != new_id:
         shutil.rmtree(wal)
         (directory / datadir.ADDRESS_BOOK).unlink(missing_ok=True)

@@ -40,13 +40,13 @@ class OwnFiles:
 
     def __init__(self, host: Delivery, directory: Path) -> None:
         self._host, self._directory = host, directory
-        self._snapshots = directory / datadir.SNAPSHOTS
+        self._snapshot_dir = directory / datadir.SNAPSHOTS
         self.io_thread = IOThread("file checks")
 
     async def size(self) -> int:
         """Return the approximate bytes of the log and the snapshot."""
         size = self._host.storage.wal.used_bytes
-        path = snapshots.snapshot_path(self._snapshots, self._host.compaction.durable)
+        path = snapshots.snapshot_path(self._snapshot_dir, self._host.compaction.durable_slot)
         with suppress(OSError):  # there may be none, and `check_snapshot` knows
             size += (await self.io_thread.run_async(path.stat)).st_size
         return size
@@ -56,8 +56,8 @@ class OwnFiles:
 
         def compare() -> None:
             (self._directory / datadir.WAL).stat()
-            found = (self._directory / datadir.LOCK).stat()
-            if not os.path.samestat(found, os.fstat(self._host.storage.lock)):
+            lock_stat = (self._directory / datadir.LOCK).stat()
+            if not os.path.samestat(lock_stat, os.fstat(self._host.storage.lock)):
                 raise OSError(f"{self._directory} was replaced")
 
         await self.io_thread.run_async(compare)
@@ -118,29 +118,29 @@ class OwnFiles:
         """Write the node's state to a new segment, which replaces all present ones."""
         storage = self._host.storage
         await _until(lambda: storage.values is not None and not storage.rewriting)
-        last = storage.wal.end_segment()
+        last_segment = storage.wal.end_segment()
         self._host.compaction.rewrite_log()
-        await _until(lambda: storage.wal.oldest > last)
+        await _until(lambda: storage.wal.oldest > last_segment)
 
     async def check_snapshot(self) -> AsyncIterator[int]:
         """Verify the snapshot with which the log starts, and the files that belong to it."""
         compaction = self._host.compaction
-        if not compaction.durable:
+        if not compaction.durable_slot:
             return
         await _until(lambda: not compaction.running)  # it may replace the snapshot of its slot
-        slot, taken = compaction.durable, compaction.taken
-        path = snapshots.snapshot_path(self._snapshots, slot)
+        slot, count = compaction.durable_slot, compaction.snapshot_count
+        path = snapshots.snapshot_path(self._snapshot_dir, slot)
         try:
             await self.io_thread.run_async(lambda: disk.drop_cached(path))
             async for size in self._in_thread(map(len, snapshots.read_chunks(path))):
                 yield size
             if slot in compaction.with_directory:
-                directory = snapshots.files_path(self._snapshots, slot)
+                directory = snapshots.files_path(self._snapshot_dir, slot)
                 for size in self._host.application.files.check_checkpoint(directory):
                     yield size
         except FILE_ERRORS:
             await _until(lambda: not compaction.running)
-            if (slot, taken) == (compaction.durable, compaction.taken):
+            if (slot, count) == (compaction.durable_slot, compaction.snapshot_count):
                 raise
             async for size in self.check_snapshot():  # another may have taken its place
                 yield size
@@ -148,12 +148,12 @@ class OwnFiles:
     async def repair_snapshot(self) -> None:
         """Take a new snapshot, or wait for the next if the protocol chooses their slots."""
         host, compaction = self._host, self._host.compaction
-        slot = compaction.damaged = compaction.durable
+        slot = compaction.damaged_slot = compaction.durable_slot
         assert isinstance(host.node, Replica)
         if not host.node.keeps:
             await _until(lambda: compaction.may_begin)
             compaction.begin()
-        await _until(lambda: compaction.durable != slot or not compaction.damaged)
+        await _until(lambda: compaction.durable_slot != slot or not compaction.damaged_slot)
 
 
 async def _until(condition: Callable[[], bool]) -> None:

@@ -34,12 +34,14 @@ MAGIC = b"CSNAP\x00\x00\x01"
 CHECKPOINT_MAGIC = b"CSNAP\x00\x01\x01"
 CHUNK_LIMIT = 1 << 30
 SYNC_BYTES = 4 << 20
-_HEAD = struct.Struct("<II")
+_FRAME_HEADER = struct.Struct("<II")
 _FILES = re.escape(datadir.FILES_SUFFIX)
 _NAME = re.compile(rf"([0-9a-f]{{16}})({re.escape(datadir.SNAPSHOT_SUFFIX)}|(-\d+)?{_FILES})")
-_TAKEN = "|".join(map(re.escape, (datadir.SNAPSHOT_SUFFIX, datadir.WRITING_SUFFIX)))
-_SENT = "|".join(map(re.escape, (datadir.RECEIVING_SUFFIX, datadir.RECEIVED_SUFFIX)))
-_OWN = re.compile(rf"[0-9a-f]{{16}}({_TAKEN}|(-\d+)?{_FILES}|-from--?\d+({_SENT}))")
+_LOCAL_SUFFIXES = "|".join(map(re.escape, (datadir.SNAPSHOT_SUFFIX, datadir.WRITING_SUFFIX)))
+_TRANSFER_SUFFIXES = "|".join(map(re.escape, (datadir.RECEIVING_SUFFIX, datadir.RECEIVED_SUFFIX)))
+_OWN_NAME = re.compile(
+    rf"[0-9a-f]{{16}}({_LOCAL_SUFFIXES}|(-\d+)?{_FILES}|-from--?\d+({_TRANSFER_SUFFIXES}))"
+)
 """The names that a node gives to files here.  People and file systems may add others."""
 
 
@@ -67,12 +69,12 @@ class SnapshotWriter:
     """Writes one snapshot to a temporary file, which `finish` turns into a valid snapshot."""
 
     def __init__(
-        self, directory: Path, slot: Slot, compared: bool = True, files: Path | None = None
+        self, directory: Path, slot: Slot, with_digest: bool = True, files: Path | None = None
     ) -> None:
         """Create the temporary file for the snapshot of `slot`.  Raises OSError.
 
-        If `compared` is true, also compute a digest by which members can compare their snapshots.
-        The digest is optional because it doubles the cost of writing.
+        If `with_digest` is true, also compute a digest by which members can compare their
+        snapshots.  The digest is optional because it doubles the cost of writing.
 
         If `files` is given, the snapshot is a checkpoint, and that is the temporary name of its
         directory, which need not exist.
@@ -83,9 +85,9 @@ class SnapshotWriter:
         self._fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
         self._crc = google_crc32c.value(magic)
         self.size = 0
-        self.synced_s = 0.0
+        self.sync_wait_s = 0.0
         """The time that the writer has spent waiting for syncs, excluding processor time."""
-        self._tree = MerkleTree() if compared else None
+        self._tree = MerkleTree() if with_digest else None
         self.digest = b""
         """The Merkle root of the finished snapshot; equal for snapshots with the same chunks."""
         try:
@@ -98,7 +100,7 @@ class SnapshotWriter:
         rest = memoryview(data)
         while rest:
             rest = rest[disk.write(self._fd, rest) :]
-        if to_sync(self.size, len(data)):
+        if is_sync_due(self.size, len(data)):
             self._sync()
         self.size += len(data)
         if self._tree is not None:
@@ -107,7 +109,7 @@ class SnapshotWriter:
     def _sync(self) -> None:
         before_s = time.monotonic() - time.thread_time()
         sync(self._fd)
-        self.synced_s += time.monotonic() - time.thread_time() - before_s
+        self.sync_wait_s += time.monotonic() - time.thread_time() - before_s
 
     def add(self, chunk: bytes) -> None:
         """Append `chunk`.  Raises OSError."""
@@ -120,26 +122,26 @@ class SnapshotWriter:
         for chunk in chunks:
             self.add(chunk)
 
-    def finish(self, repairs: bool = False) -> None:
+    def finish(self, is_repair: bool = False) -> None:
         """Make the snapshot durable under its name.  Raises OSError.
 
-        If it `repairs` a damaged checkpoint of the same slot, it replaces that one.
+        With `is_repair`, it replaces a damaged checkpoint of the same slot.
         """
         self._write(framed(b"", self._crc)[0])
         self.digest = b"" if self._tree is None else self._tree.finish()
         self._sync()
         self._close()
         path = snapshot_path(self._directory, self.slot)
-        if self._files is not None and not repairs and path.exists() and is_checkpoint(path):
+        if self._files is not None and not is_repair and path.exists() and is_checkpoint(path):
             self.abandon()  # it has the same state, and two renames could not replace it atomically
         else:
             if self._files is not None:
-                self._keep_files(self._files)
+                self._rename_files(self._files)
             self._path.rename(path)
             mark("snapshot.renamed")
         sync_directory(self._directory)
 
-    def _keep_files(self, temporary: Path) -> None:
+    def _rename_files(self, temporary: Path) -> None:
         """Give the checkpoint's directory its final name, before any snapshot refers to it."""
         final = files_path(self._directory, self.slot)
         if final.exists():  # left by a checkpoint that a complete snapshot has replaced
@@ -169,22 +171,22 @@ class SnapshotWriter:
             shutil.rmtree(self._files, ignore_errors=True)
 
 
-def to_sync(size: int, more: int) -> bool:
-    """Return whether to sync a file of `size` bytes after appending `more` bytes.
+def is_sync_due(size: int, added: int) -> bool:
+    """Return whether to sync a file of `size` bytes after appending `added` bytes.
 
     A large file is synced while it grows: one big sync at the end would stall the write-ahead log
     of every node on this disk, and so delay clients.
     """
-    return (size + more) // SYNC_BYTES > size // SYNC_BYTES
+    return (size + added) // SYNC_BYTES > size // SYNC_BYTES
 
 
 def extend(file: BinaryIO, piece: bytes) -> None:
     """Append `piece` to `file`, and sync the file whenever it has grown by another `SYNC_BYTES`.
     Raises OSError.
     """
-    synced = to_sync(file.tell(), len(piece))
+    must_sync = is_sync_due(file.tell(), len(piece))
     file.write(piece)
-    if synced:
+    if must_sync:
         file.flush()
         sync(file.fileno())
 
@@ -225,7 +227,7 @@ def framed(chunk: bytes, crc: int) -> tuple[bytes, int]:
     `crc` is the running checksum of all earlier data in the file.
     """
     crc = google_crc32c.extend(crc, chunk)
-    return _HEAD.pack(len(chunk), crc) + chunk, crc
+    return _FRAME_HEADER.pack(len(chunk), crc) + chunk, crc
 
 
 class FrameFileReader:
@@ -238,20 +240,20 @@ class FrameFileReader:
         before that position.
         """
         self._file, self._path, self.crc = file, path, crc
-        self.left = os.fstat(file.fileno()).st_size - file.tell()
+        self.bytes_left = os.fstat(file.fileno()).st_size - file.tell()
 
     def next(self) -> bytes:
         """Return the next frame's bytes.  Raises SnapshotError."""
         offset = self._file.tell()
-        self.left -= _HEAD.size
-        if self.left < 0:
+        self.bytes_left -= _FRAME_HEADER.size
+        if self.bytes_left < 0:
             raise SnapshotError(f"{self._path}, offset {offset}: the end is lost")
-        head = self._file.read(_HEAD.size)
-        if len(head) < _HEAD.size:  # the file was truncated since it was opened
+        header = self._file.read(_FRAME_HEADER.size)
+        if len(header) < _FRAME_HEADER.size:  # the file was truncated since it was opened
             raise SnapshotError(f"{self._path}, offset {offset}: the end is lost")
-        length, expected = _HEAD.unpack(head)
-        self.left -= length
-        if self.left < 0:
+        length, expected = _FRAME_HEADER.unpack(header)
+        self.bytes_left -= length
+        if self.bytes_left < 0:
             raise SnapshotError(f"{self._path}, offset {offset}: damaged, or the end is lost")
         chunk = self._file.read(length)
         self.crc = google_crc32c.extend(self.crc, chunk)
@@ -268,7 +270,7 @@ def read_chunks(path: Path) -> Iterator[bytes]:
         frames = FrameFileReader(file, path, google_crc32c.value(magic))
         while chunk := frames.next():
             yield chunk
-        if frames.left:
+        if frames.bytes_left:
             raise SnapshotError(f"{path}, offset {file.tell()}: damaged")
 
 
@@ -281,8 +283,8 @@ def identify(path: Path, slot: Slot) -> SnapshotId:
     """
     try:
         with path.open("rb") as file:
-            size = file.seek(-_HEAD.size, os.SEEK_END) + _HEAD.size
-            _, crc = _HEAD.unpack(file.read(_HEAD.size))
+            size = file.seek(-_FRAME_HEADER.size, os.SEEK_END) + _FRAME_HEADER.size
+            _, crc = _FRAME_HEADER.unpack(file.read(_FRAME_HEADER.size))
     except OSError as error:
         raise SnapshotError(f"{path}: {error.strerror}") from error
     return SnapshotId(slot, size, crc)
@@ -293,14 +295,17 @@ def open_complete(path: Path, slot: Slot) -> tuple[SnapshotId, int]:
 
     Raises NotComplete if it is a checkpoint, and otherwise SnapshotError and OSError.
     """
-    which, fd = identify(path, slot), os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    snapshot_id, fd = identify(path, slot), os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:  # ask the descriptor: a checkpoint of the same slot may just have replaced the file
-        if os.pread(fd, len(MAGIC), 0) == CHECKPOINT_MAGIC or os.fstat(fd).st_size != which.size:
+        if (
+            os.pread(fd, len(MAGIC), 0) == CHECKPOINT_MAGIC
+            or os.fstat(fd).st_size != snapshot_id.size
+        ):
             raise NotComplete(f"{path} refers to files of this node")
     except BaseException:
         os.close(fd)
         raise
-    return which, fd
+    return snapshot_id, fd
 
 
 def _remove(path: Path) -> None:
@@ -316,15 +321,15 @@ def tidy(directory: Path, keep: Slot) -> None:
     """
     directory.mkdir(parents=True, exist_ok=True)
     sync_directory(directory.parent)
-    kept = snapshot_path(directory, keep), files_path(directory, keep)
+    retained = snapshot_path(directory, keep), files_path(directory, keep)
     for path in directory.iterdir():
-        if _OWN.fullmatch(path.name) and path not in kept:
+        if _OWN_NAME.fullmatch(path.name) and path not in retained:
             _remove(path)
 
 
-def forget_before(directory: Path, slot: Slot, but: Collection[Slot] = ()) -> None:
-    """Remove the snapshots before `slot`, except those of the slots in `but`."""
+def forget_before(directory: Path, slot: Slot, keep: Collection[Slot] = ()) -> None:
+    """Remove the snapshots before `slot`, except those of the slots in `keep`."""
     for path in directory.iterdir():
         match = _NAME.fullmatch(path.name)
-        if match and (of := int(match[1], 16)) < slot and of not in but:
+        if match and (file_slot := int(match[1], 16)) < slot and file_slot not in keep:
             _remove(path)

@@ -22,7 +22,7 @@ from pathlib import Path
 from comitia.kernel.coverage_marks import mark
 from comitia.node.storage import datadir
 from comitia.node.storage.wal_segment import (
-    FIRST,
+    FIRST_FRAME_OFFSET,
     FORMAT,
     STOP,
     CorruptLog,
@@ -48,8 +48,11 @@ LARGE_BYTES = 256 << 10
 """If a segment's frames average this size, the next segment is allocated but not zeroed: the zeros
 would double the disk's work, and save little in each sync.
 """
+MARK_OFFSET_BITS = 40
+"""The low bits of `Wal.mark` are an offset, and the others are the id of its segment."""
+
 _ZEROS = bytes(1 << 20)
-_NAME = re.compile("[0-9a-f]{16}" + re.escape(datadir.SEGMENT_SUFFIX))
+_SEGMENT_NAME = re.compile("[0-9a-f]{16}" + re.escape(datadir.SEGMENT_SUFFIX))
 _sync = sync_data
 
 
@@ -61,16 +64,16 @@ class Wal:
     def __init__(
         self, directory: Path, identity: Identity, segment_bytes: int = SEGMENT_BYTES
     ) -> None:
-        assert segment_bytes > FIRST
+        assert segment_bytes > FIRST_FRAME_OFFSET
         self.directory = directory
         self._identity, self._segment_bytes = identity, segment_bytes
         self._fd = -1
         self._framing = Framing(identity, 0)
         self._size = self.end = self.segment = 0
         self._sizes: dict[int, int] = {}  # the size of all segments
-        self._frames = 0  # appended to this segment
-        self._large = False  # see LARGE_BYTES
-        self._ended = 0  # a segment that takes no further frame
+        self._frame_count = 0  # appended to this segment
+        self._has_large_frames = False  # see LARGE_BYTES
+        self._sealed_segment = 0  # a segment that takes no further frame
         self.oldest = 1
         self.needed_from = 1
         """The segments before this one are removed, or are being removed."""
@@ -78,8 +81,8 @@ class Wal:
         """Whether `recover` dropped a frame that a crash had cut short."""
         self.steps = 0
         """A progress counter, which grows with each completed part of a large write."""
-        self._preparing = threading.Lock()
-        self._stale: list[Path] = []
+        self._spare_lock = threading.Lock()
+        self._stale_paths: list[Path] = []
 
     def recover(self) -> Iterator[tuple[int, tuple[Item, ...]]]:
         """Yield every frame on disk with its segment's id; afterwards the log takes appends.
@@ -96,7 +99,7 @@ class Wal:
         if ids := [int(path.stem, 16) for path in _segments(self.directory)]:
             yield from self._read(ids)
         else:
-            self._begin(1, 0, previous_end=0)
+            self._begin_segment(1, frame_bytes=0, previous_end=0)
         # Directories, or their newest entries, may be new as well: without them the log would be
         # lost.
         for directory in (self.directory, *self.directory.parents[:2]):
@@ -104,16 +107,16 @@ class Wal:
 
     def _read(self, ids: list[int]) -> Iterator[tuple[int, tuple[Item, ...]]]:
         first = next(id for id in reversed(ids) if id - 1 not in ids)
-        self._stale = [self.path(id) for id in ids if id < first]
+        self._stale_paths = [self.path(id) for id in ids if id < first]
         ids = ids[ids.index(first) :]
         self.oldest = first
         headers = [self._checked_header(id) for id in ids]
         self._sizes = {header.segment: header.size for header in headers}
         ends = [header.previous_end for header in headers[1:]] + [None]
-        begin, end, data = FIRST, FIRST, b""
+        begin, end, data = FIRST_FRAME_OFFSET, FIRST_FRAME_OFFSET, b""
         for id, limit in zip(ids, ends, strict=True):
             del data  # first: memory need not hold two segments
-            data, begin, end = self.path(id).read_bytes(), FIRST, FIRST
+            data, begin, end = self.path(id).read_bytes(), FIRST_FRAME_OFFSET, FIRST_FRAME_OFFSET
             for items, next_end in read_frames(
                 self.path(id), data, Framing(self._identity, id), limit
             ):
@@ -129,11 +132,11 @@ class Wal:
     def _checked_header(self, id: int) -> SegmentHeader:
         path = self.path(id)
         with path.open("rb") as file:
-            header = read_header(path, file.read(FIRST), path.stat().st_size)
+            header = read_header(path, file.read(FIRST_FRAME_OFFSET), path.stat().st_size)
         if header.identity != self._identity:
             raise ValueError(
-                f"{path} belongs to {_name(header.identity)}, not to {_name(self._identity)}"
-                f"{_settings(header.identity, self._identity)}"
+                f"{path} belongs to {_describe(header.identity)}, not to "
+                f"{_describe(self._identity)}{_flags_advice(header.identity, self._identity)}"
             )
         if header.segment != id:
             raise CorruptLog(path, 0, f"this is segment {header.segment} under another name")
@@ -159,14 +162,14 @@ class Wal:
         return self.directory / datadir.SPARE
 
     @property
-    def _forgotten(self) -> Path:
+    def _recyclable(self) -> Path:
         """Return the path at which `forget_before` keeps the file of a removed log segment, to be
         recycled.
         """
         return self.directory / f"{datadir.SPARE}.forgotten"
 
     @property
-    def _next_bytes(self) -> int:
+    def _next_segment_bytes(self) -> int:
         return min(max(2 * self._size, BEGIN_BYTES), self._segment_bytes)
 
     def prepare(self) -> None:
@@ -175,67 +178,73 @@ class Wal:
 
         Raises OSError if the disk is full.
         """
-        with self._preparing:
+        with self._spare_lock:
             if self.spare.exists():
                 return
-            if self._forgotten.exists():
+            if self._recyclable.exists():
                 # Otherwise it could reappear under its old name, with the header of a later
                 # segment.
                 sync_directory(self.directory)
-                self._forgotten.rename(self.spare)
+                self._recyclable.rename(self.spare)
                 mark("wal.segment-recycled")
                 return
-            making = self.directory / f"{datadir.SPARE}.making"
-            self._make(making, self._next_bytes)
-            making.rename(self.spare)
+            temporary = self.directory / f"{datadir.SPARE}.making"
+            self._allocate(temporary, self._next_segment_bytes)
+            temporary.rename(self.spare)
 
-    def _make(self, path: Path, size: int) -> None:
-        for _ in _zeroed(path, size, written=not self._large):
+    def _allocate(self, path: Path, size: int) -> None:
+        for _ in _create_zeroed(path, size, write_zeros=not self._has_large_frames):
             self.steps += 1
 
-    def _begin(self, id: int, room: int, previous_end: int) -> None:
-        if self._next_bytes >= FIRST + room:
+    def _begin_segment(self, id: int, frame_bytes: int, previous_end: int) -> None:
+        if self._next_segment_bytes >= FIRST_FRAME_OFFSET + frame_bytes:
             self.prepare()
-        making = self.spare
-        if not making.exists() or (size := making.stat().st_size) < FIRST + room:
-            making, size = self.directory / f"{datadir.SPARE}.large", FIRST + room
-            self._make(making, size)
+        temporary = self.spare
+        if (
+            not temporary.exists()
+            or (size := temporary.stat().st_size) < FIRST_FRAME_OFFSET + frame_bytes
+        ):
+            temporary, size = (
+                self.directory / f"{datadir.SPARE}.large",
+                FIRST_FRAME_OFFSET + frame_bytes,
+            )
+            self._allocate(temporary, size)
             mark("wal.oversized-segment")
         header = SegmentHeader(FORMAT, self._identity, id, size, previous_end)
-        fd = os.open(making, os.O_RDWR | os.O_CLOEXEC)
+        fd = os.open(temporary, os.O_RDWR | os.O_CLOEXEC)
         try:
             disk.pwrite(fd, encode_header(header), 0)
             sync(fd)
         finally:
             os.close(fd)
-        making.rename(self.path(id))
+        temporary.rename(self.path(id))
         sync_directory(self.directory)
-        self._open(id, FIRST, size)
+        self._open(id, FIRST_FRAME_OFFSET, size)
 
-    def roll(self, room: int = 0) -> None:
-        """Start a new segment file, large enough for a frame of `room` bytes; later appends go to
-        that file.
+    def roll(self, frame_bytes: int = 0) -> None:
+        """Start a new segment file, large enough for a frame of `frame_bytes` bytes; later appends
+        go to that file.
         """
-        self._large = self.end >= self._frames * LARGE_BYTES > 0
-        self._begin(self.segment + 1, room, previous_end=self.end)
-        self._frames = 0
+        self._has_large_frames = self.end >= self._frame_count * LARGE_BYTES > 0
+        self._begin_segment(self.segment + 1, frame_bytes, previous_end=self.end)
+        self._frame_count = 0
 
     def end_segment(self) -> int:
         """Let the next append start a new segment, and return the id of the current one."""
-        self._ended = self.segment
-        return self._ended
+        self._sealed_segment = self.segment
+        return self._sealed_segment
 
     def checks(self, mark: int) -> dict[int, Iterator[int]]:
         """Return, for each segment, an iterator that verifies its frames before `mark`.
 
         It yields their sizes, may run beside `append`, and raises CorruptLog and OSError.
         """
-        last, end = divmod(mark, 1 << 40)
+        last, end = divmod(mark, 1 << MARK_OFFSET_BITS)
         ids = range(self.oldest, last + 1)
         return {id: self._check(id, end if id == last else None) for id in ids}
 
     def _check(self, id: int, end: int | None) -> Iterator[int]:
-        path, begin = self.path(id), FIRST
+        path, begin = self.path(id), FIRST_FRAME_OFFSET
         try:
             if end is None:  # appends to the newest segment need its cached pages
                 disk.drop_cached(path)
@@ -245,9 +254,9 @@ class Wal:
             raise CorruptLog(path, 0, "a segment of another node") from error
         with path.open("rb") as file:
             data = file.read(end)
-        for _, after in read_frames(path, data, Framing(self._identity, id), end):
-            yield after - begin
-            begin = after
+        for _, frame_end in read_frames(path, data, Framing(self._identity, id), end):
+            yield frame_end - begin
+            begin = frame_end
 
     def append(self, items: list[Item]) -> int:
         """Append `items` to the log as one frame, and sync it; return the frame's size in bytes.
@@ -262,17 +271,20 @@ class Wal:
 
         Every segment reserves space for this record.
         """
-        self._append([(STOP, b"")], 0)
+        self._append([(STOP, b"")], reserve_bytes=0)
 
-    def _append(self, items: list[Item], leaving: int) -> int:
+    def _append(self, items: list[Item], reserve_bytes: int) -> int:
         frame = self._framing.frame(items, self.end)
-        if self.end + len(frame) + leaving > self._size or self.segment == self._ended:
-            self.roll(len(frame) + leaving)
+        if (
+            self.end + len(frame) + reserve_bytes > self._size
+            or self.segment == self._sealed_segment
+        ):
+            self.roll(len(frame) + reserve_bytes)
             frame = self._framing.frame(items, self.end)
         self._write(frame, self.end)
         _sync(self._fd)
         self.end += len(frame)
-        self._frames += 1
+        self._frame_count += 1
         return len(frame)
 
     def _write(self, data: bytes, offset: int) -> None:
@@ -295,16 +307,16 @@ class Wal:
         self.needed_from = min(segment, self.segment)
         while self.oldest < self.needed_from:
             path = self.path(self.oldest)
-            reusable = self.oldest > self._ended and not self._forgotten.exists()
+            reusable = self.oldest > self._sealed_segment and not self._recyclable.exists()
             if reusable and path.stat().st_size == self._segment_bytes:
-                path.rename(self._forgotten)
+                path.rename(self._recyclable)
             else:
                 path.unlink(missing_ok=True)
             del self._sizes[self.oldest]
             self.oldest += 1
             mark("wal.segment-removed")
-        while self._stale:
-            self._stale.pop().unlink(missing_ok=True)
+        while self._stale_paths:
+            self._stale_paths.pop().unlink(missing_ok=True)
 
     @property
     def mark(self) -> int:
@@ -312,7 +324,7 @@ class Wal:
 
         Do not read this property while an append is in progress.
         """
-        return self.segment << 40 | self.end
+        return self.segment << MARK_OFFSET_BITS | self.end
 
     @property
     def free_bytes(self) -> int:
@@ -337,7 +349,7 @@ def identity_in(directory: Path) -> Identity | None:
     """
     for path in _segments(directory):
         with path.open("rb") as file:
-            return read_header(path, file.read(FIRST), path.stat().st_size).identity
+            return read_header(path, file.read(FIRST_FRAME_OFFSET), path.stat().st_size).identity
     return None
 
 
@@ -347,18 +359,18 @@ def _segments(directory: Path) -> list[Path]:
     """
     if not directory.is_dir():
         return []
-    return sorted(path for path in directory.iterdir() if _NAME.fullmatch(path.name))
+    return sorted(path for path in directory.iterdir() if _SEGMENT_NAME.fullmatch(path.name))
 
 
-def _zeroed(path: Path, size: int, written: bool) -> Iterator[None]:
+def _create_zeroed(path: Path, size: int, write_zeros: bool) -> Iterator[None]:
     """Create a file of `size` zero bytes in small synced steps, and yield after each step.
 
-    If `written` is false and the file system supports preallocation, only reserve the space, and
-    write no zeros.
+    If `write_zeros` is false and the file system supports preallocation, only reserve the space,
+    and write no zeros.
     """
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
     try:
-        if _reserve(fd, size) and not written:
+        if _reserve(fd, size) and not write_zeros:
             sync(fd)
             return
         for offset in range(0, size, len(_ZEROS)):
@@ -387,21 +399,22 @@ def _reserve(fd: int, size: int) -> bool:
     return True
 
 
-def _settings(held: Identity, given: Identity) -> str:
+def _flags_advice(stored: Identity, configured: Identity) -> str:
     """Return advice for a node whose configuration does not match its write-ahead log: the
     command-line flags that would fix the mismatch.
 
-    `held` is the cluster, node id and protocol stored in the log, and `given` the configured ones.
+    `stored` is the cluster, node id and protocol stored in the log, and `configured` the configured
+    ones.
     """
     flags = [
-        f"--{name} {getattr(held, name)}"
+        f"--{name} {getattr(stored, name)}"
         for name in ("cluster", "node", "protocol")
-        if getattr(held, name) != getattr(given, name)
+        if getattr(stored, name) != getattr(configured, name)
     ]
     return f"; start it with {' '.join(flags)}, or with another directory" if flags else ""
 
 
-def _name(identity: Identity) -> str:
+def _describe(identity: Identity) -> str:
     return (
         f"node {identity.node} of cluster {identity.cluster!r} "
         f"({identity.protocol} v{identity.version})"

@@ -48,21 +48,21 @@ def optional_change(codec: StableCodec, values: Values) -> list[Item]:
     return [(OPTIONAL_CHANGE, change)] if change else []
 
 
-def parts(codec: StableCodec, now: Callable[[], Values]) -> Iterator[bytes]:
+def parts(codec: StableCodec, get_values: Callable[[], Values]) -> Iterator[bytes]:
     """Yield a node's full durable state as encoded chunks of about `PART_BYTES` each.
 
-    Applying the chunks in order rebuilds the state.  The callback `now` returns the node's current
-    state.  That state may change between chunks, so the caller must also write every change made
-    after the first chunk to the write-ahead log, and an `optional_change`.
+    Applying the chunks in order rebuilds the state.  The callback `get_values` returns the node's
+    current state.  That state may change between chunks, so the caller must also write every change
+    made after the first chunk to the write-ahead log, and an `optional_change`.
     """
-    values = now()[: codec.required]
+    values = get_values()[: codec.required]
     state = tuple(_emptied(value) for value in values)
     yield codec.difference(None, state)
     for index, value in enumerate(values):
         if isinstance(value, Log):
             yield from _parts_of_log(codec, state, index, value)
         elif isinstance(value, Table):
-            yield from _parts_of_table(codec, state, index, now)
+            yield from _parts_of_table(codec, state, index, get_values)
 
 
 def _emptied(value: Any) -> Any:
@@ -74,23 +74,23 @@ def _emptied(value: Any) -> Any:
 def _parts_of_log(codec: StableCodec, state: Values, index: int, log: Log[Any]) -> Iterator[bytes]:
     while state[index].last < log.last:
         last, _ = log.fitting(state[index].last + 1, _weight, PART_BYTES)
-        following = (*state[:index], log.cut_after(last), *state[index + 1 :])
-        yield codec.difference(state, following)
-        state = following
+        next_state = (*state[:index], log.cut_after(last), *state[index + 1 :])
+        yield codec.difference(state, next_state)
+        state = next_state
 
 
 def _parts_of_table(
-    codec: StableCodec, state: Values, index: int, now: Callable[[], Values]
+    codec: StableCodec, state: Values, index: int, get_values: Callable[[], Values]
 ) -> Iterator[bytes]:
-    keys, at = now()[index].keys(), 0
-    while at < len(keys):
-        table, some, room = now()[index], [], PART_BYTES
-        while at < len(keys) and room > 0:
-            item = (keys[at], table[keys[at]]) if keys[at] in table else None
+    keys, position = get_values()[index].keys(), 0
+    while position < len(keys):
+        table, items, bytes_left = get_values()[index], [], PART_BYTES
+        while position < len(keys) and bytes_left > 0:
+            item = (keys[position], table[keys[position]]) if keys[position] in table else None
             if item is not None:
-                some.append(item)
-            at, room = at + 1, room - _weight(item)
-        if part := codec.difference(state, (*state[:index], Table(some), *state[index + 1 :])):
+                items.append(item)
+            position, bytes_left = position + 1, bytes_left - _weight(item)
+        if part := codec.difference(state, (*state[:index], Table(items), *state[index + 1 :])):
             yield part
 
 
@@ -116,33 +116,33 @@ class _StateReplay:
 
     def __init__(self, codec: StableCodec) -> None:
         self._codec = codec
-        self.known = False
+        self.complete = False
         """Whether `values` is the full state: a rewrite was complete, or the log has all its
         segments.
         """
         self.values: Values | None = None
         self._rewritten: Values | None = None
-        self._later: list[bytes] | None = None
+        self._later_changes: list[bytes] | None = None
         """The changes since the last STATE_BEGIN record; None before the first one."""
 
-    def take(self, kind: int, data: bytes) -> None:
+    def apply(self, kind: int, data: bytes) -> None:
         """Apply the next record of the write-ahead log to the state being rebuilt.  Raises
         DecodeError.
         """
-        if self.known:
+        if self.complete:
             if kind in (CHANGE, OPTIONAL_CHANGE):
                 self.values = self._codec.apply(self.values, data)
         elif kind == STATE_BEGIN:
-            self._rewritten, self._later = self._codec.apply(None, data), []
-        elif self._later is None:
+            self._rewritten, self._later_changes = self._codec.apply(None, data), []
+        elif self._later_changes is None:
             return  # it continues from a removed record
         elif kind in (CHANGE, OPTIONAL_CHANGE):
-            self._later.append(data)
+            self._later_changes.append(data)
         elif kind == STATE_PART:
             self._rewritten = self._codec.apply(self._rewritten, data)
         elif kind == STATE_END:
-            self.known, self.values = True, self._rewritten
-            for change in self._later:
+            self.complete, self.values = True, self._rewritten
+            for change in self._later_changes:
                 mark("wal.change-during-rewrite")
                 self.values = self._codec.apply(self.values, change)
 
@@ -152,15 +152,15 @@ def read_state(wal: Wal, codec: StableCodec) -> Values | None:
 
     Raises the exceptions of `Wal.recover`, and CorruptLog if the records do not make up a state.
     """
-    reading = _StateReplay(codec)
+    replay = _StateReplay(codec)
     for segment, items in wal.recover():
-        reading.known = reading.known or wal.oldest == 1
+        replay.complete = replay.complete or wal.oldest == 1
         for kind, data in items:
             try:
-                reading.take(kind, data)
+                replay.apply(kind, data)
             except DecodeError as error:
                 raise CorruptLog(wal.path(segment), 0, str(error)) from error
-    if not reading.known and wal.oldest > 1:
+    if not replay.complete and wal.oldest > 1:
         missing = wal.path(wal.oldest - 1)
         raise CorruptLog(missing, 0, "the segment is missing and no later one holds the full state")
-    return reading.values
+    return replay.values

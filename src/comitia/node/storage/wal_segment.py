@@ -25,7 +25,7 @@ from comitia.kernel.message import Record
 
 FORMAT = 2
 MAGIC = b"COMITIA\x01"
-FIRST = 4096
+FIRST_FRAME_OFFSET = 4096
 """The offset of the first frame: alone in its sectors, the header survives any torn frame."""
 
 CHANGE, STATE_BEGIN, STATE_PART, STATE_END, STOP = 1, 2, 3, 4, 5
@@ -38,7 +38,7 @@ Item = tuple[int, bytes]
 
 _HEADER = struct.Struct("<8sII")
 _FRAME = struct.Struct("<4sII")
-HEAD = _FRAME.size
+FRAME_HEADER_BYTES = _FRAME.size
 _encode = msgspec.msgpack.Encoder().encode
 _decode_items = msgspec.msgpack.Decoder(tuple[Item, ...]).decode
 
@@ -96,10 +96,10 @@ class Framing:
 
     def read(self, data: bytes, offset: int) -> tuple[tuple[Item, ...], int] | None:
         """Return (items, end offset) for the frame at `offset`; None if there is no valid frame."""
-        if offset + HEAD > len(data):
+        if offset + FRAME_HEADER_BYTES > len(data):
             return None
         tag, length, crc = _FRAME.unpack_from(data, offset)
-        start, end = offset + HEAD, offset + HEAD + length
+        start, end = offset + FRAME_HEADER_BYTES, offset + FRAME_HEADER_BYTES + length
         if tag != self._tag or end > len(data):
             return None
         payload = data[start:end]
@@ -114,13 +114,13 @@ class Framing:
         """Return whether a frame, valid or torn, begins at `offset`."""
         return data.startswith(self._tag, offset)
 
-    def sound_frame_after(self, data: bytes, offset: int) -> int | None:
+    def next_valid_frame(self, data: bytes, offset: int) -> int | None:
         """Return the offset of the first valid frame after `offset`, or None."""
-        found = data.find(self._tag, offset + 1)
-        while found >= 0:
-            if self.read(data, found) is not None:
-                return found
-            found = data.find(self._tag, found + 1)
+        candidate = data.find(self._tag, offset + 1)
+        while candidate >= 0:
+            if self.read(data, candidate) is not None:
+                return candidate
+            candidate = data.find(self._tag, candidate + 1)
         return None
 
 
@@ -128,7 +128,7 @@ def encode_header(header: SegmentHeader) -> bytes:
     """Return `header` with its magic number and checksum, as it begins a segment file."""
     body = _encode(header)
     data = _HEADER.pack(MAGIC, len(body), google_crc32c.value(body)) + body
-    assert len(data) <= FIRST, "names too long for a segment's header"
+    assert len(data) <= FIRST_FRAME_OFFSET, "names too long for a segment's header"
     return data
 
 
@@ -138,13 +138,13 @@ def read_header(path: Path, data: bytes, size: int) -> SegmentHeader:
 
     Raises CorruptLog if the header is damaged, or records a different length.
     """
-    if len(data) < FIRST:
+    if len(data) < FIRST_FRAME_OFFSET:
         raise CorruptLog(path, len(data), "the file ends inside its header")
     magic, length, crc = _HEADER.unpack_from(data)
     if magic != MAGIC:
         raise CorruptLog(path, 0, "not a segment of a write-ahead log of this format")
     body = data[_HEADER.size : _HEADER.size + length]
-    if length > FIRST or google_crc32c.value(body) != crc:
+    if length > FIRST_FRAME_OFFSET or google_crc32c.value(body) != crc:
         raise CorruptLog(path, 0, "the header is damaged")
     try:
         header = _decode_header(body)
@@ -167,11 +167,11 @@ def read_frames(
     For the newest segment, pass None as `end`: reading then stops after the last valid frame.
     Raises CorruptLog if a damaged frame lies before `end`, or is followed by a valid frame.
     """
-    offset = FIRST
-    while offset != end and (found := framing.read(data, offset)) is not None:
-        yield found
-        offset = found[1]
+    offset = FIRST_FRAME_OFFSET
+    while offset != end and (frame := framing.read(data, offset)) is not None:
+        yield frame
+        offset = frame[1]
     if end is not None and offset != end:
         raise CorruptLog(path, offset, f"a damaged record; the records go on to offset {end}")
-    if end is None and (later := framing.sound_frame_after(data, offset)) is not None:
+    if end is None and (later := framing.next_valid_frame(data, offset)) is not None:
         raise CorruptLog(path, offset, f"a damaged record; a sound one follows at offset {later}")

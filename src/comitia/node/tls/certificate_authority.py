@@ -25,7 +25,7 @@ from comitia.system import random
 
 AUTHORITY_KEY = "ca.key"
 AUTHORITY_DAYS = 3650
-HERE = ("localhost", "127.0.0.1", "::1")
+LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
 """Every node can be reached at these addresses from its own machine."""
 _SKEW = timedelta(hours=1)  # the clocks of other machines may be behind
 
@@ -36,42 +36,44 @@ class CertificateAuthority:
     def __init__(self, directory: Path) -> None:
         """Read the authority in `directory`, or create one.  Raises CertificateError, OSError."""
         self._directory = directory
-        key, certificate = directory / AUTHORITY_KEY, directory / AUTHORITY
-        self.new = not key.exists()
+        key_path, certificate_path = directory / AUTHORITY_KEY, directory / AUTHORITY
+        self.new = not key_path.exists()
         if self.new:
-            if certificate.exists():
+            if certificate_path.exists():
                 raise CertificateError(
-                    f"{certificate} is there and {key} is not: only who has that key can make more "
-                    "certificates; choose another directory for a new authority"
+                    f"{certificate_path} is there and {key_path} is not: only who has that key "
+                    "can make more certificates; choose another directory for a new authority"
                 )
-            self._found(key, certificate)
+            self._create(key_path, certificate_path)
         try:
-            private = serialization.load_pem_private_key(key.read_bytes(), None)
-            self._certificate = x509.load_pem_x509_certificate(certificate.read_bytes())
+            private_key = serialization.load_pem_private_key(key_path.read_bytes(), password=None)
+            self._certificate = x509.load_pem_x509_certificate(certificate_path.read_bytes())
         except (ValueError, TypeError) as error:
             raise CertificateError(f"{directory}: no authority: {error}") from error
-        if not isinstance(private, ec.EllipticCurvePrivateKey):
-            raise CertificateError(f"{key}: want a key of an elliptic curve, as tls init makes it")
-        self._key = private
+        if not isinstance(private_key, ec.EllipticCurvePrivateKey):
+            raise CertificateError(
+                f"{key_path}: want a key of an elliptic curve, as tls init makes it"
+            )
+        self._key = private_key
 
-    def _found(self, key: Path, certificate: Path) -> None:
+    def _create(self, key_path: Path, certificate_path: Path) -> None:
         self._directory.mkdir(parents=True, exist_ok=True)
-        private = ec.generate_private_key(ec.SECP256R1())
-        name = _named("Comitia development authority")
-        made = (
-            _begun(name, private.public_key(), AUTHORITY_DAYS)
+        private_key = ec.generate_private_key(ec.SECP256R1())
+        name = _subject("Comitia development authority")
+        certificate = (
+            _certificate_builder(name, private_key.public_key(), AUTHORITY_DAYS)
             .issuer_name(name)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .add_extension(_usage(signs=True), critical=True)
-            .sign(private, hashes.SHA256())
+            .add_extension(_key_usage(is_authority=True), critical=True)
+            .sign(private_key, hashes.SHA256())
         )
-        write_atomically(certificate, _text(made), 0o644)
-        write_atomically(key, _secret(private), 0o600)
+        write_atomically(certificate_path, _certificate_pem(certificate), 0o644)
+        write_atomically(key_path, _private_key_pem(private_key), 0o600)
 
     @property
-    def known(self) -> dict[NodeId, tuple[str, ...]]:
+    def certified_hosts(self) -> dict[NodeId, tuple[str, ...]]:
         """Return the nodes that have certificates, and the hosts in each."""
-        found = {}
+        hosts = {}
         for path in self._directory.glob(f"*/{CERTIFICATE}"):
             try:
                 id = number_of(path.parent.name)
@@ -79,8 +81,8 @@ class CertificateAuthority:
                 names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
             except (KeysError, ValueError, x509.ExtensionNotFound):
                 continue
-            found[id] = tuple(str(name.value) for name in names.value)
-        return dict(sorted(found.items()))
+            hosts[id] = tuple(str(name.value) for name in names.value)
+        return dict(sorted(hosts.items()))
 
     def certify(self, nodes: Mapping[NodeId, Collection[str]], days: int) -> None:
         """Issue a new key and certificate for each node.
@@ -89,7 +91,7 @@ class CertificateAuthority:
         be valid.
         """
         for id, hosts in nodes.items():
-            self._issue(name_of(id), (*HERE, *hosts), days)
+            self._issue(name_of(id), (*LOOPBACK_HOSTS, *hosts), days)
 
     def certify_client(self, name: str, days: int) -> None:
         """Create a new key and certificate for a client.  Raises CertificateError."""
@@ -108,29 +110,33 @@ class CertificateAuthority:
 
         Without `hosts`, the certificate is valid for clients only.
         """
-        private = ec.generate_private_key(ec.SECP256R1())
+        private_key = ec.generate_private_key(ec.SECP256R1())
         issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
         purposes = [ExtendedKeyUsageOID.SERVER_AUTH] if hosts else []
         purposes.append(ExtendedKeyUsageOID.CLIENT_AUTH)
-        begun = (
-            _begun(_named(name), private.public_key(), days)
+        builder = (
+            _certificate_builder(_subject(name), private_key.public_key(), days)
             .issuer_name(self._certificate.subject)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(_usage(signs=False), critical=True)
+            .add_extension(_key_usage(is_authority=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
             .add_extension(issuer, critical=False)
         )
         if hosts:
-            begun = begun.add_extension(x509.SubjectAlternativeName(_hosts(hosts)), critical=False)
-        made = begun.sign(self._key, hashes.SHA256())
+            builder = builder.add_extension(
+                x509.SubjectAlternativeName(_alternative_names(hosts)), critical=False
+            )
+        certificate = builder.sign(self._key, hashes.SHA256())
         folder = self._directory / name
         folder.mkdir(mode=0o700, exist_ok=True)
-        write_atomically(folder / AUTHORITY, _text(self._certificate), 0o644)
-        write_atomically(folder / KEY, _secret(private), 0o600)
-        write_atomically(folder / CERTIFICATE, _text(made), 0o644)
+        write_atomically(folder / AUTHORITY, _certificate_pem(self._certificate), 0o644)
+        write_atomically(folder / KEY, _private_key_pem(private_key), 0o600)
+        write_atomically(folder / CERTIFICATE, _certificate_pem(certificate), 0o644)
 
 
-def _begun(name: x509.Name, key: ec.EllipticCurvePublicKey, days: int) -> x509.CertificateBuilder:
+def _certificate_builder(
+    name: x509.Name, key: ec.EllipticCurvePublicKey, days: int
+) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
     return (
         x509.CertificateBuilder()
@@ -143,42 +149,42 @@ def _begun(name: x509.Name, key: ec.EllipticCurvePublicKey, days: int) -> x509.C
     )
 
 
-def _named(name: str) -> x509.Name:
+def _subject(name: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
 
 
-def _usage(signs: bool) -> x509.KeyUsage:
-    """Return the key usage extension; with `signs`, that of an authority which
+def _key_usage(is_authority: bool) -> x509.KeyUsage:
+    """Return the key usage extension; with `is_authority`, that of an authority which
     signs certificates.
     """
     return x509.KeyUsage(
         digital_signature=True, content_commitment=False, key_encipherment=False,
-        data_encipherment=False, key_agreement=False, key_cert_sign=signs, crl_sign=signs,
-        encipher_only=False, decipher_only=False,
+        data_encipherment=False, key_agreement=False, key_cert_sign=is_authority,
+        crl_sign=is_authority, encipher_only=False, decipher_only=False,
     )  # fmt: skip
 
 
-def _hosts(names: Iterable[str]) -> list[x509.GeneralName]:
+def _alternative_names(names: Iterable[str]) -> list[x509.GeneralName]:
     """Convert host names and IP addresses to subjectAltName entries.  Raises CertificateError."""
-    found: list[x509.GeneralName] = []
+    entries: list[x509.GeneralName] = []
     for name in dict.fromkeys(names):
         try:
-            found.append(x509.IPAddress(ipaddress.ip_address(name.strip("[]"))))
+            entries.append(x509.IPAddress(ipaddress.ip_address(name.strip("[]"))))
             continue
         except ValueError:
             host = name
         try:
-            found.append(x509.DNSName(host.encode("idna").decode()))
+            entries.append(x509.DNSName(host.encode("idna").decode()))
         except (ValueError, TypeError) as error:
             raise CertificateError(f"{name!r} is not a host name: {error}") from error
-    return found
+    return entries
 
 
-def _text(certificate: x509.Certificate) -> str:
+def _certificate_pem(certificate: x509.Certificate) -> str:
     return certificate.public_bytes(serialization.Encoding.PEM).decode()
 
 
-def _secret(key: ec.EllipticCurvePrivateKey) -> str:
+def _private_key_pem(key: ec.EllipticCurvePrivateKey) -> str:
     return key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,

@@ -30,9 +30,9 @@ if TYPE_CHECKING:
     from cryptography.x509 import Certificate
 
 AUTHORITY, CERTIFICATE, KEY = "ca.crt", "tls.crt", "tls.key"
-EARLY_S = 14 * 86400
+EXPIRY_WARNING_S = 14 * 86400
 """How long before a certificate expires the node starts to warn."""
-OPTIONAL = (
+OPTIONAL_TLS_WARNING = (
     "it also takes connections without TLS: restart it without tls_optional once nobody needs them"
 )
 RENEW_S = 5.0
@@ -69,35 +69,35 @@ class Certificates:
         directory `data`) it only sets `warning`, so that the node still starts after an upgrade.
         """
         self._folder, self._ids, self.optional = folder, ids, optional
-        self._peers = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self._dialled = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._clients = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self._clients.minimum_version = ssl.TLSVersion.TLSv1_2
-        self._dialled.check_hostname = False  # only the name counts, wherever its owner is
-        for context in (self._peers, self._dialled):
+        self._inbound_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self._outbound_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._clients_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self._clients_context.minimum_version = ssl.TLSVersion.TLSv1_2
+        self._outbound_context.check_hostname = False  # only the name counts, wherever its owner is
+        for context in (self._inbound_context, self._outbound_context):
             context.minimum_version = ssl.TLSVersion.TLSv1_3
             context.verify_mode = ssl.CERT_REQUIRED
-        self._further: list[ssl.SSLContext] = []
-        self._broken: str | None = None
-        self._forgives = data is not None and (data / datadir.IDENTITY).exists()
-        self._flaw: str | None = None
+        self._alpn_contexts: list[ssl.SSLContext] = []
+        self._reload_error: str | None = None
+        self._allows_nonconforming = data is not None and (data / datadir.IDENTITY).exists()
+        self._conformance_error: str | None = None
         self._stamps = self._file_stamps()
-        self._take()
+        self._load_files()
 
-    def context(self, serving: bool) -> ssl.SSLContext:
-        """Return the TLS context for peer connections: the server side if `serving`, else the
+    def context(self, server_side: bool) -> ssl.SSLContext:
+        """Return the TLS context for peer connections: the server side if `server_side`, else the
         client side.
         """
-        return self._peers if serving else self._dialled
+        return self._inbound_context if server_side else self._outbound_context
 
     @property
     def clients(self) -> ssl.SSLContext:
         """Return the server-side TLS context for client connections.  It does not ask clients for a
         certificate.
         """
-        return self._clients
+        return self._clients_context
 
-    def asking(self, protocols: list[str]) -> ssl.SSLContext:
+    def alpn_context(self, protocols: list[str]) -> ssl.SSLContext:
         """Return a server context that accepts optional client certificates, and offers `protocols`
         by ALPN.
         """
@@ -105,7 +105,7 @@ class Certificates:
         context.minimum_version, context.verify_mode = ssl.TLSVersion.TLSv1_2, ssl.CERT_OPTIONAL
         context.set_alpn_protocols(protocols)
         _load(context, self._folder)
-        self._further.append(context)
+        self._alpn_contexts.append(context)
         return context
 
     def peer_id(self, tls: ssl.SSLObject) -> NodeId | None:
@@ -113,8 +113,8 @@ class Certificates:
         from cryptography import x509
 
         try:
-            shown = tls.getpeercert(binary_form=True) or b""
-            return number_of(_common_name(x509.load_der_x509_certificate(shown)))
+            der = tls.getpeercert(binary_form=True) or b""
+            return number_of(_common_name(x509.load_der_x509_certificate(der)))
         except ValueError:  # this includes KeysError: the certificate names no node
             return None
 
@@ -129,13 +129,13 @@ class Certificates:
             return
         self._stamps = stamps
         try:
-            self._take()
+            self._load_files()
         except CertificateError as error:
-            self._broken = f"{error}; the one before is still used"
+            self._reload_error = f"{error}; the one before is still used"
             log.error("certificate not renewed", reason=str(error))
         else:
-            self._broken = None
-            log.info("certificate renewed", until=_day(self.end_s))
+            self._reload_error = None
+            log.info("certificate renewed", until=_format_time(self.expiry_s))
 
     async def keep_renewed(self) -> None:
         """Poll the certificate files until cancelled, and reload them whenever they
@@ -152,45 +152,57 @@ class Certificates:
         return ()
 
     @property
-    def trouble(self) -> str | None:
+    def expiry_error(self) -> str | None:
         """Return a message with advice if this node's certificate has expired; otherwise None."""
-        return expiry_advice(self.end_s, self._folder) if has_expired(self.end_s) else None
+        return expiry_advice(self.expiry_s, self._folder) if has_expired(self.expiry_s) else None
 
     @property
     def warning(self) -> str | None:
         """Return a warning, with advice, about a current or upcoming TLS problem, such as a
         certificate that expires soon; None if there is none.
         """
-        found = (
-            self.trouble or self._broken or expiry_advice(self.end_s, self._folder) or self._flaw
+        problem = (
+            self.expiry_error
+            or self._reload_error
+            or expiry_advice(self.expiry_s, self._folder)
+            or self._conformance_error
         )
-        return found or (OPTIONAL if self.optional else None)
+        return problem or (OPTIONAL_TLS_WARNING if self.optional else None)
 
     def _file_stamps(self) -> list[tuple[int, int]]:
         """Return the modification time and inode of each certificate and key file, to detect when
         one is replaced.
         """
-        found = []
+        stamps = []
         for name in (AUTHORITY, CERTIFICATE, KEY):
             try:
-                at = (self._folder / name).stat()
+                status = (self._folder / name).stat()
             except OSError:
                 continue
-            found.append((at.st_mtime_ns, at.st_ino))
-        return found
+            stamps.append((status.st_mtime_ns, status.st_ino))
+        return stamps
 
-    def _take(self) -> None:
+    def _load_files(self) -> None:
         """Load the certificate and key files into the TLS contexts.
 
         If the files are invalid, raise CertificateError and change nothing.
         """
-        end_s = self._checked()
-        flaw = self.refusal()
-        if flaw is not None and not self._forgives:
-            raise CertificateError(flaw)
-        for context in (self._peers, self._dialled, self._clients, *self._further):
+        expiry_s = self._validate_files()
+        error = self.refusal()
+        if error is not None and not self._allows_nonconforming:
+            raise CertificateError(error)
+        for context in (
+            self._inbound_context,
+            self._outbound_context,
+            self._clients_context,
+            *self._alpn_contexts,
+        ):
             _load(context, self._folder)
-        self.end_s, self._flaw, self._forgives = end_s, flaw, flaw is not None
+        self.expiry_s, self._conformance_error, self._allows_nonconforming = (
+            expiry_s,
+            error,
+            error is not None,
+        )
 
     def refusal(self, host: str = "") -> str | None:
         """Return the reason why some TLS clients would reject this node's certificate; None if all
@@ -201,9 +213,9 @@ class Certificates:
         authority, certificate, key = (
             self._folder / name for name in (AUTHORITY, CERTIFICATE, KEY)
         )
-        return refusal(authority, certificate, key, max(self._ids) > 0, host)
+        return refusal(authority, certificate, key, as_client=max(self._ids) > 0, host=host)
 
-    def _checked(self) -> float:
+    def _validate_files(self) -> float:
         """Validate the certificate and key files, and return the certificate's expiry time in
         seconds since 1970.  Raises CertificateError.
         """
@@ -217,7 +229,7 @@ class Certificates:
                 raise CertificateError(
                     f"{folder / name}: {error.strerror}; make it: comitia tls init {folder.parent}"
                 ) from error
-            if name == KEY and stat.S_IMODE(mode) & 0o007:
+            if name == KEY and stat.S_IMODE(mode) & stat.S_IRWXO:
                 raise CertificateError(
                     f"{folder / name}: everybody may read this private key; "
                     f"chmod 600 {folder / name}"
@@ -228,11 +240,11 @@ class Certificates:
         except (ValueError, OSError) as error:
             raise CertificateError(f"{folder / CERTIFICATE}: no certificate: {error}") from error
         name = _common_name(certificate)
-        wanted = " or ".join(name_of(id) for id in sorted(self._ids))
+        expected = " or ".join(name_of(id) for id in sorted(self._ids))
         if name not in map(name_of, self._ids):
             raise CertificateError(
                 f"{folder / CERTIFICATE}: the certificate of {name or 'nobody'}, and this is "
-                f"{wanted}: its common name must be {wanted}"
+                f"{expected}: its common name must be {expected}"
             )
         return certificate.not_valid_after_utc.timestamp()
 
@@ -241,8 +253,8 @@ def _common_name(certificate: Certificate) -> str:
     """Return the common name (CN) of the certificate's subject; empty if there is none."""
     from cryptography.x509.oid import NameOID
 
-    found = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-    return str(found[0].value) if found else ""
+    attributes = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    return str(attributes[0].value) if attributes else ""
 
 
 def _load(context: ssl.SSLContext, folder: Path) -> None:
@@ -262,33 +274,34 @@ def _no_password() -> str:
     raise ValueError("the key is encrypted, and nobody is there to give the password")
 
 
-def has_expired(end_s: float) -> bool:
-    """Return whether a certificate that is valid until `end_s` has expired."""
-    return time.time() >= end_s
+def has_expired(expiry_s: float) -> bool:
+    """Return whether a certificate that is valid until `expiry_s` has expired."""
+    return time.time() >= expiry_s
 
 
-def expiry_advice(end_s: float, folder: Path | None = None) -> str | None:
+def expiry_advice(expiry_s: float, folder: Path | None = None) -> str | None:
     """Return advice about a certificate that has expired or soon will; otherwise None.
 
     `folder` is the certificate's directory, if it is on this machine.
     """
-    if time.time() <= end_s - EARLY_S:
+    if time.time() <= expiry_s - EXPIRY_WARNING_S:
         return None
     where = "on its machine" if folder is None else f"in {folder}"
     return (
-        f"its certificate {'ended' if has_expired(end_s) else 'ends'} on {_day(end_s)}: replace "
-        f"{CERTIFICATE} and {KEY} {where} (comitia tls init makes new ones); no restart is needed"
+        f"its certificate {'ended' if has_expired(expiry_s) else 'ends'} on "
+        f"{_format_time(expiry_s)}: replace {CERTIFICATE} and {KEY} {where} "
+        "(comitia tls init makes new ones); no restart is needed"
     )
 
 
 def clock_advice(error: ssl.SSLCertVerificationError) -> str:
     """Return advice to check the clock if a certificate was refused for its dates; otherwise ""."""
     if "expired" in error.verify_message or "not yet valid" in error.verify_message:
-        return f"the clock shows {_day(time.time())}: set it if that is wrong, else "
+        return f"the clock shows {_format_time(time.time())}: set it if that is wrong, else "
     return ""
 
 
-def _day(moment_s: float) -> str:
+def _format_time(moment_s: float) -> str:
     return datetime.fromtimestamp(moment_s).strftime("%Y-%m-%d %H:%M")
 
 

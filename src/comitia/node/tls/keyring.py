@@ -41,10 +41,15 @@ RENEW_S = 5.0
 log = Logger("comitia.keys")
 
 _ED25519 = bytes.fromhex("300506032b6570")  # the algorithm (RFC 8410)
-_PRIVATE = bytes.fromhex("302e020100300506032b657004220420")  # before the 32 bytes of a key
-_PUBLIC = bytes.fromhex("302a300506032b6570032100")
-_NAME = bytes.fromhex("0603550403")  # commonName
-_ALWAYS = b"\x30\x22\x18\x0f20000101000000Z\x18\x0f99991231235959Z"
+# Before the 32 bytes of a key.
+_PRIVATE_KEY_PREFIX = bytes.fromhex("302e020100300506032b657004220420")
+_PUBLIC_KEY_PREFIX = bytes.fromhex("302a300506032b6570032100")
+_COMMON_NAME_OID = bytes.fromhex("0603550403")  # commonName
+_UNLIMITED_VALIDITY = b"\x30\x22\x18\x0f20000101000000Z\x18\x0f99991231235959Z"
+_KEY_BYTES = 32
+_INTEGER, _BIT_STRING, _UTF8_STRING, _SEQUENCE, _SET, _VERSION = 0x02, 0x03, 0x0C, 0x30, 0x31, 0xA0
+"""The DER tags in a certificate."""
+_LONG_FORM = 0x80  # marks a DER length of several bytes
 
 
 class KeysError(Error, ValueError):
@@ -79,8 +84,8 @@ class PeerCredentials(Protocol):
     def optional(self) -> bool:
         """Whether connections without TLS, and so without authentication, are accepted as well."""
 
-    def context(self, serving: bool) -> ssl.SSLContext:
-        """Return the TLS context for peer connections: the server side if `serving`, else the
+    def context(self, server_side: bool) -> ssl.SSLContext:
+        """Return the TLS context for peer connections: the server side if `server_side`, else the
         client side.
         """
 
@@ -112,13 +117,13 @@ class Keyring:
         self.id, self._directory = id, directory
         self.own = directory / f"{name_of(id)}.pem"
         """The path of the file with this node's private key."""
-        self._members = directory / MEMBERS
+        self._members_path = directory / MEMBERS
         self.on_change: Callable[[Collection[NodeId]], None] = lambda ids: None
         """Called when certificates were added or replaced, with the ids of the replaced ones."""
-        self.seed = _seed_in(self.own)
+        self.seed = _read_seed(self.own)
         _signing_key(self.seed)  # fails now if PyNaCl is missing, and not at the first message
-        self._stamp = _stamp(self._members)
-        self.certificates = certificates_in(self._members)
+        self._stamp = _file_stamp(self._members_path)
+        self.certificates = certificates_in(self._members_path)
         self._ids = {certificate: id for id, certificate in self.certificates.items()}
         if self.certificates.get(id) is None:
             raise KeysError(f"{directory / MEMBERS} has no certificate of {name_of(id)}")
@@ -128,11 +133,11 @@ class Keyring:
         """Return all public keys."""
         return {id: public_in(der) for id, der in self.certificates.items()}
 
-    def context(self, serving: bool) -> ssl.SSLContext:
-        """Return the TLS context for peer connections: the server side if `serving`, else the
+    def context(self, server_side: bool) -> ssl.SSLContext:
+        """Return the TLS context for peer connections: the server side if `server_side`, else the
         client side.
         """
-        kind = ssl.PROTOCOL_TLS_SERVER if serving else ssl.PROTOCOL_TLS_CLIENT
+        kind = ssl.PROTOCOL_TLS_SERVER if server_side else ssl.PROTOCOL_TLS_CLIENT
         context = ssl.SSLContext(kind)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.check_hostname = False  # only the key counts, wherever its owner is
@@ -149,21 +154,21 @@ class Keyring:
         new = {id: der for id, der in certificates.items() if self.certificates.get(id) != der}
         if not new:
             return
-        changed = [id for id in new if id in self.certificates]
+        replaced = [id for id in new if id in self.certificates]
         self.certificates = {**self.certificates, **new}
         self._ids = {certificate: id for id, certificate in self.certificates.items()}
         log.info("keys learnt", of=", ".join(map(name_of, sorted(new))))
-        self.on_change(changed)
+        self.on_change(replaced)
 
     def renew(self) -> None:
         """Reload `members.pem`, the file with all trusted certificates, if it has changed
         on disk.
         """
-        stamp = _stamp(self._members)
+        stamp = _file_stamp(self._members_path)
         if stamp != self._stamp:
             self._stamp = stamp
             try:
-                self.learn(certificates_in(self._members))
+                self.learn(certificates_in(self._members_path))
             except KeysError as error:
                 log.error("keys not renewed", reason=str(error))
 
@@ -194,16 +199,18 @@ def generate(directory: Path, ids: Iterable[NodeId], anew: bool = False) -> list
     """
     directory.mkdir(parents=True, exist_ok=True)
     path = directory / MEMBERS
-    known = certificates_in(path) if path.exists() else {}
-    new = [id for id in ids if anew or id not in known]
+    certificates = certificates_in(path) if path.exists() else {}
+    new = [id for id in ids if anew or id not in certificates]
     for id in new:
-        seed = random.token_bytes(32)
-        known[id] = _certificate(name_of(id), seed)
-        text = _pem("PRIVATE KEY", _PRIVATE + seed) + _pem("CERTIFICATE", known[id])
+        seed = random.token_bytes(_KEY_BYTES)
+        certificates[id] = _certificate(name_of(id), seed)
+        text = _pem("PRIVATE KEY", _PRIVATE_KEY_PREFIX + seed) + _pem(
+            "CERTIFICATE", certificates[id]
+        )
         write_atomically(directory / f"{name_of(id)}.pem", text, 0o600)
     if new:
         public = "".join(
-            f"{name_of(id)}\n{_pem('CERTIFICATE', der)}" for id, der in sorted(known.items())
+            f"{name_of(id)}\n{_pem('CERTIFICATE', der)}" for id, der in sorted(certificates.items())
         )
         write_atomically(path, public, 0o644)
     return new
@@ -217,20 +224,20 @@ def keyring(config: Config) -> Keyring:
     """
     directory = Path(config.keys) if config.keys else Path(config.data).parent / "keys"
     founders = config.initial_members()
-    if not config.keys and all(at.here_only for at in founders.values()):
+    if not config.keys and all(address.here_only for address in founders.values()):
         generate_at_once(directory, [*founders, CLIENT])
         if config.node not in certificates_in(directory / MEMBERS):  # a node that joins later
             generate(directory, [config.node])
     return Keyring(directory, config.node)
 
 
-def _stamp(path: Path) -> tuple[int, int]:
+def _file_stamp(path: Path) -> tuple[int, int]:
     """Return the modification time and inode of `path`, to detect when the file is replaced."""
     try:
-        at = path.stat()
+        status = path.stat()
     except OSError:
         return 0, 0
-    return at.st_mtime_ns, at.st_ino
+    return status.st_mtime_ns, status.st_ino
 
 
 def generate_at_once(directory: Path, ids: Iterable[NodeId]) -> None:
@@ -243,16 +250,16 @@ def generate_at_once(directory: Path, ids: Iterable[NodeId]) -> None:
     if (directory / MEMBERS).exists():
         return
     directory.parent.mkdir(parents=True, exist_ok=True)
-    making = Path(tempfile.mkdtemp(prefix=".keys-", dir=directory.parent))
-    generate(making, ids)
+    temporary = Path(tempfile.mkdtemp(prefix=".keys-", dir=directory.parent))
+    generate(temporary, ids)
     try:
-        making.rename(directory)
+        temporary.rename(directory)
     except OSError:
         if not (directory / MEMBERS).exists():
             raise
-        for path in making.iterdir():  # another node created the keys first; use those
+        for path in temporary.iterdir():  # another node created the keys first; use those
             path.unlink()
-        making.rmdir()
+        temporary.rmdir()
     sync_directory(directory.parent)
 
 
@@ -263,48 +270,48 @@ def certificates_in(path: Path) -> dict[NodeId, bytes]:
     try:
         text = path.read_text(encoding="utf-8")
     except OSError as error:
-        make = f"comitia keys generate {path.parent} n1 n2 n3 n4 c1"
-        raise KeysError(f"{path}: {error.strerror}; make keys: {make}") from error
+        command = f"comitia keys generate {path.parent} n1 n2 n3 n4 c1"
+        raise KeysError(f"{path}: {error.strerror}; make keys: {command}") from error
     begin, end = "-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"
-    found = {}
+    certificates = {}
     try:
         for part in text.split(begin)[1:]:
             der = ssl.PEM_cert_to_DER_cert(begin + part[: part.index(end) + len(end)])
-            at = der.rindex(_NAME) + len(_NAME)
-            name = der[at + 2 : at + 2 + der[at + 1]].decode()
+            offset = der.rindex(_COMMON_NAME_OID) + len(_COMMON_NAME_OID)
+            name = der[offset + 2 : offset + 2 + der[offset + 1]].decode()
             public_in(der)
-            found[number_of(name)] = der
+            certificates[number_of(name)] = der
     except (ValueError, IndexError) as error:
         raise KeysError(f"{path}: not certificates with Ed25519 keys: {error}") from error
-    return found
+    return certificates
 
 
-def _seed_in(path: Path) -> bytes:
+def _read_seed(path: Path) -> bytes:
     """Read an Ed25519 private key from the file at `path`, and return its 32-byte seed.
 
     Raises KeysError if the file is invalid, or if other users can access it.
     """
     try:
-        if stat.S_IMODE(path.stat().st_mode) & 0o077:
+        if stat.S_IMODE(path.stat().st_mode) & (stat.S_IRWXG | stat.S_IRWXO):
             raise KeysError(f"{path}: others may read this private key; chmod 600 {path}")
         text = path.read_text(encoding="utf-8")
     except OSError as error:
-        make = f"comitia keys generate {path.parent} {path.stem}"
-        raise KeysError(f"{path}: {error.strerror}; make it: {make}") from error
+        command = f"comitia keys generate {path.parent} {path.stem}"
+        raise KeysError(f"{path}: {error.strerror}; make it: {command}") from error
     _, _, rest = text.partition("-----BEGIN PRIVATE KEY-----")
     try:
         der = b64decode(rest.partition("-----END PRIVATE KEY-----")[0])
     except ValueError as error:
         raise KeysError(f"{path}: no private key: {error}") from error
-    if not der.startswith(_PRIVATE) or len(der) != len(_PRIVATE) + 32:
+    if not der.startswith(_PRIVATE_KEY_PREFIX) or len(der) != len(_PRIVATE_KEY_PREFIX) + _KEY_BYTES:
         raise KeysError(f"{path}: no private key of the kind Ed25519")
-    return der[-32:]
+    return der[-_KEY_BYTES:]
 
 
 def public_in(certificate: bytes) -> bytes:
     """Return the public key in a certificate.  Raises ValueError."""
-    at = certificate.index(_PUBLIC) + len(_PUBLIC)
-    return certificate[at : at + 32]
+    offset = certificate.index(_PUBLIC_KEY_PREFIX) + len(_PUBLIC_KEY_PREFIX)
+    return certificate[offset : offset + _KEY_BYTES]
 
 
 def _signing_key(seed: bytes) -> SigningKey:
@@ -322,19 +329,28 @@ def _certificate(name: str, seed: bytes) -> bytes:
     `seed` is the Ed25519 private key.
     """
     key = _signing_key(seed)
-    whom = _der(0x30, _der(0x31, _der(0x30, _NAME + _der(0x0C, name.encode()))))
-    public = _PUBLIC + bytes(key.verify_key)
-    version, serial = _der(0xA0, b"\x02\x01\x02"), _der(0x02, b"\x01" + random.token_bytes(8))
-    body = _der(0x30, version + serial + _ED25519 + whom + _ALWAYS + whom + public)
+    subject = _der(
+        _SEQUENCE, _der(_SET, _der(_SEQUENCE, _COMMON_NAME_OID + _der(_UTF8_STRING, name.encode())))
+    )
+    public = _PUBLIC_KEY_PREFIX + bytes(key.verify_key)
+    version, serial = (
+        _der(_VERSION, b"\x02\x01\x02"),
+        _der(_INTEGER, b"\x01" + random.token_bytes(8)),
+    )
+    body = _der(
+        _SEQUENCE, version + serial + _ED25519 + subject + _UNLIMITED_VALIDITY + subject + public
+    )
     signature = bytes(key.sign(body).signature)
-    return _der(0x30, body + _ED25519 + _der(0x03, b"\0" + signature))
+    return _der(_SEQUENCE, body + _ED25519 + _der(_BIT_STRING, b"\0" + signature))
 
 
 def _der(tag: int, content: bytes) -> bytes:
     """Return one value in the Distinguished Encoding Rules (X.690)."""
     size = len(content)
     length = size.to_bytes(max(1, (size.bit_length() + 7) // 8), "big")
-    return bytes([tag, *([] if size < 128 else [0x80 | len(length)])]) + length + content
+    return (
+        bytes([tag, *([] if size < _LONG_FORM else [_LONG_FORM | len(length)])]) + length + content
+    )
 
 
 def _pem(label: str, der: bytes) -> str:
@@ -345,11 +361,11 @@ def _pem(label: str, der: bytes) -> str:
 
 def write_atomically(path: Path, text: str, mode: int) -> None:
     """Write a file atomically and durably; its permissions never exceed `mode`."""
-    making = path.with_name(f".{path.name}.making")
-    making.unlink(missing_ok=True)
-    with open(os.open(making, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w") as file:
+    temporary = path.with_name(f".{path.name}.making")
+    temporary.unlink(missing_ok=True)
+    with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w") as file:
         file.write(text)
         file.flush()
         sync(file.fileno())
-    making.rename(path)
+    temporary.rename(path)
     sync_directory(path.parent)

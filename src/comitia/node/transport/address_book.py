@@ -53,29 +53,29 @@ class AddressBook:
         Raises AddressBookError.
         """
         self._path = path
-        self._configured = {place.id: place.peer for place in configured}
-        self._own = {place.id: place for place in configured if place.http is not None}
+        self._configured = {entry.id: entry.peer for entry in configured}
+        self._own_entry = {entry.id: entry for entry in configured if entry.http is not None}
         """This node's own entry, the only configured one that has an HTTP address."""
-        self._places: dict[NodeId, AddressEntry] = {}
+        self._entries: dict[NodeId, AddressEntry] = {}
         self.on_change: Callable[[], None] = lambda: None
         self.io_thread = IOThread("address book")
         self._stored = path.read_bytes() if path.exists() else None
         if self._stored is not None:
-            self._places = {place.id: place for place in decode(self._stored)}
-        for place in configured:
-            known = self._places.get(place.id)
-            if known is None or known.stamp == 0:
-                self._places[place.id] = place
+            self._entries = {entry.id: entry for entry in decode(self._stored)}
+        for entry in configured:
+            existing = self._entries.get(entry.id)
+            if existing is None or existing.stamp == 0:
+                self._entries[entry.id] = entry
 
     @property
-    def places(self) -> tuple[AddressEntry, ...]:
+    def entries(self) -> tuple[AddressEntry, ...]:
         """All entries, sorted by node id."""
-        return tuple(place for _, place in sorted(self._places.items()))
+        return tuple(entry for _, entry in sorted(self._entries.items()))
 
-    def place(self, id: NodeId) -> AddressEntry | None:
+    def entry(self, id: NodeId) -> AddressEntry | None:
         """Return the entry of `id`; None if the node is unknown or was removed."""
-        place = self._places.get(id)
-        return None if place is None or place.gone else place
+        entry = self._entries.get(id)
+        return None if entry is None or entry.gone else entry
 
     def configures(self, id: NodeId) -> bool:
         """Return whether this node's configuration lists an address for the node `id`."""
@@ -88,26 +88,29 @@ class AddressBook:
         The configured address is right if the whole cluster has moved and was reconfigured.  The
         learned address is right if only node `id` has moved.
         """
-        place = self.place(id)
-        if place is None:
+        entry = self.entry(id)
+        if entry is None:
             return ()
-        configured = self._configured.get(place.listed or id, place.peer)
-        return (configured,) if configured == place.peer else (configured, place.peer)
+        configured = self._configured.get(entry.listed or id, entry.peer)
+        return (configured,) if configured == entry.peer else (configured, entry.peer)
 
-    def note(self, places: Iterable[AddressEntry], now_ms: int) -> None:
-        """Store the address entries `places`, with `now_ms` as their timestamp.
+    def update(self, entries: Iterable[AddressEntry], now_ms: int) -> None:
+        """Store the address `entries`, with `now_ms` as their timestamp.
 
         If the book already has an entry for the same node with an equal or later timestamp, the new
         entry gets a timestamp just above that one.  The new entry thus wins despite clock skew.
         """
-        known = self._places
-        self.learn(
-            replace(place, stamp=max(now_ms, known[place.id].stamp + 1 if place.id in known else 0))
-            for place in places
+        existing = self._entries
+        self.merge(
+            replace(
+                entry,
+                stamp=max(now_ms, existing[entry.id].stamp + 1 if entry.id in existing else 0),
+            )
+            for entry in entries
         )
 
-    def learn(self, places: Iterable[AddressEntry], sender: NodeId = 0) -> None:
-        """Merge the address entries `places` into the book, and try to save it.  For each node, the
+    def merge(self, entries: Iterable[AddressEntry], sender: NodeId = 0) -> None:
+        """Merge the address `entries` into the book, and try to save it.  For each node, the
         newer entry wins.
 
         The HTTP address is an exception, because an operator who adds a node gives only its peer
@@ -115,24 +118,24 @@ class AddressBook:
         `sender` gives for itself is accepted even from an older entry.
         """
         changed = False
-        for place in places:
-            known, own = self._places.get(place.id), self._own.get(place.id)
-            if own is not None and (place.http is None or place.peer == own.peer):
-                place = _with_http(place, own)
-            merged = place if known is None else _merge(known, place)
-            if place.id == sender and place.http is not None:
-                merged = _with_http(merged, place)
-            if merged != known:
-                self._places[place.id] = merged
+        for entry in entries:
+            existing, own = self._entries.get(entry.id), self._own_entry.get(entry.id)
+            if own is not None and (entry.http is None or entry.peer == own.peer):
+                entry = _with_http(entry, own)
+            merged = entry if existing is None else _merge(existing, entry)
+            if entry.id == sender and entry.http is not None:
+                merged = _with_http(merged, entry)
+            if merged != existing:
+                self._entries[entry.id] = merged
                 changed = True
         if changed:
             self._save()
             self.on_change()
 
     def _save(self) -> None:
-        places = self.places
+        entries = self.entries
         try:
-            self.io_thread.run_blocking(lambda: self._write(places))
+            self.io_thread.run_blocking(lambda: self._write(entries))
         except OSError as error:  # the others know it, too, and repeat it after a restart
             log.warning("address book not kept", error=str(error))
 
@@ -148,38 +151,40 @@ class AddressBook:
 
     async def rewrite_file(self) -> None:
         """Write the book's file again.  Raises OSError."""
-        places = self.places
-        await self.io_thread.run_async(lambda: self._write(places))
+        entries = self.entries
+        await self.io_thread.run_async(lambda: self._write(entries))
 
-    def _write(self, places: tuple[AddressEntry, ...]) -> None:
+    def _write(self, entries: tuple[AddressEntry, ...]) -> None:
         self._path.parent.mkdir(parents=True, exist_ok=True)
-        making = self._path.with_suffix(".making")
-        with making.open("wb") as file:
-            file.write(encode(places))
+        temporary = self._path.with_suffix(".making")
+        with temporary.open("wb") as file:
+            file.write(encode(entries))
             file.flush()
             sync(file.fileno())
-        making.rename(self._path)
-        self._stored = encode(places)
+        temporary.rename(self._path)
+        self._stored = encode(entries)
         sync_directory(self._path.parent)
 
 
-def _merge(known: AddressEntry, place: AddressEntry) -> AddressEntry:
-    """Return the newer of two entries for one node.  If that is `place`, and it has the known peer
+def _merge(existing: AddressEntry, entry: AddressEntry) -> AddressEntry:
+    """Return the newer of two entries for one node.  If that is `entry`, and it has the known peer
     address but no HTTP address, keep the known HTTP address.
     """
-    if (place.stamp, place.http is not None) <= (known.stamp, known.http is not None):
-        return known
-    return _with_http(place, known) if place.http is None and place.peer == known.peer else place
+    if (entry.stamp, entry.http is not None) <= (existing.stamp, existing.http is not None):
+        return existing
+    return (
+        _with_http(entry, existing) if entry.http is None and entry.peer == existing.peer else entry
+    )
 
 
-def _with_http(place: AddressEntry, source: AddressEntry) -> AddressEntry:
-    """Return `place` with the fields that only the node itself knows, taken from `source`."""
-    return replace(place, http=source.http, listed=source.listed)
+def _with_http(entry: AddressEntry, source: AddressEntry) -> AddressEntry:
+    """Return `entry` with the fields that only the node itself knows, taken from `source`."""
+    return replace(entry, http=source.http, listed=source.listed)
 
 
-def encode(places: tuple[AddressEntry, ...]) -> bytes:
-    """Serialize the address book entries `places`, to be sent to peers or stored on disk."""
-    return _encode(places)
+def encode(entries: tuple[AddressEntry, ...]) -> bytes:
+    """Serialize the address book `entries`, to be sent to peers or stored on disk."""
+    return _encode(entries)
 
 
 def decode(data: bytes) -> tuple[AddressEntry, ...]:

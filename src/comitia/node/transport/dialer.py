@@ -19,7 +19,7 @@ from comitia.system import seams
 
 P = TypeVar("P", bound=asyncio.Protocol)
 
-NEXT_S = 0.25
+ATTEMPT_DELAY_S = 0.25
 """If an address is silent for this long, the next one is tried as well."""
 
 AddressInfo: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
@@ -34,7 +34,7 @@ class Dialer:
     """
 
     def __init__(self) -> None:
-        self._asked: dict[tuple[str, int], Future[list[AddressInfo]]] = {}
+        self._lookups: dict[tuple[str, int], Future[list[AddressInfo]]] = {}
 
     async def open(
         self, protocol: Callable[[], P], host: str, port: int, tls: ssl.SSLContext | None
@@ -45,122 +45,124 @@ class Dialer:
         """
         if seams.simulator is not None:
             return await seams.simulator.connect(protocol, host, port)
-        made = await self.connect(host, port)
+        sock = await self.connect(host, port)
         try:
             return await asyncio.get_running_loop().create_connection(
-                protocol, sock=made, ssl=tls, server_hostname=None if tls is None else host
+                protocol, sock=sock, ssl=tls, server_hostname=None if tls is None else host
             )
         except Exception:
             # Not on cancellation: the transport then shuts down and closes the socket itself, and
             # the loop would confuse it with the next socket that gets the same descriptor.
-            made.close()
+            sock.close()
             raise
 
     async def connect(self, host: str, port: int) -> socket.socket:
         """Return a connection to a port of `host`.  Raises the exceptions of `open`."""
-        found = [*await self._find(host, port)]
-        trying: set[asyncio.Task[socket.socket]] = set()
-        failed: BaseException | None = None
+        addresses = [*await self._resolve(host, port)]
+        attempts: set[asyncio.Task[socket.socket]] = set()
+        last_error: BaseException | None = None
         try:
-            while found or trying:
-                if found:
-                    trying.add(asyncio.create_task(_connected(found.pop(0))))
+            while addresses or attempts:
+                if addresses:
+                    attempts.add(asyncio.create_task(_connect(addresses.pop(0))))
                 done, _ = await asyncio.wait(
-                    trying,
-                    timeout=NEXT_S if found else None,
+                    attempts,
+                    timeout=ATTEMPT_DELAY_S if addresses else None,
                     return_when=asyncio.FIRST_COMPLETED,
                 )
                 for task in done:
-                    trying.remove(task)
-                    if (failed := task.exception()) is None:
+                    attempts.remove(task)
+                    if (last_error := task.exception()) is None:
                         return task.result()
-            raise failed or OSError(f"{host} has no address")
+            raise last_error or OSError(f"{host} has no address")
         finally:
-            for task in trying:
+            for task in attempts:
                 task.cancel()
-            for late in await asyncio.gather(*trying, return_exceptions=True):
-                if isinstance(late, socket.socket):
-                    late.close()
+            for unused in await asyncio.gather(*attempts, return_exceptions=True):
+                if isinstance(unused, socket.socket):
+                    unused.close()
 
-    async def _find(self, host: str, port: int) -> list[AddressInfo]:
+    async def _resolve(self, host: str, port: int) -> list[AddressInfo]:
         """Resolve `host`, a name or an IP address, and return its socket addresses.
 
         If an earlier call has timed out and its DNS lookup is still running, wait for that lookup
         instead of starting another.
         """
-        asked = self._asked.get((host, port))
-        if asked is None:
-            asked = self._asked[host, port] = _ask(host, port)
+        lookup = self._lookups.get((host, port))
+        if lookup is None:
+            lookup = self._lookups[host, port] = _start_lookup(host, port)
         try:
-            return await asyncio.wrap_future(asked)
+            return await asyncio.wrap_future(lookup)
         finally:
-            if asked.done():
-                self._asked.pop((host, port), None)
+            if lookup.done():
+                self._lookups.pop((host, port), None)
 
 
-def connect_blocking(host: str, port: int, patience_s: float | None) -> socket.socket:
+def connect_blocking(host: str, port: int, timeout_s: float | None) -> socket.socket:
     """Return a socket connected to `host` and `port`, blocking meanwhile.
 
-    `patience_s` is the timeout for the name lookup, and for each address.  Raises the exceptions of
+    `timeout_s` is the timeout for the name lookup, and for each address.  Raises the exceptions of
     `Dialer.open`.
     """
     try:
-        found = _ask(host, port).result(patience_s)
+        addresses = _start_lookup(host, port).result(timeout_s)
     except TimeoutError as error:
         raise TimeoutError(f"the name server does not tell where {host} is") from error
-    failed = OSError(f"{host} has no address")
-    for one in found:
-        made = _socket(one)
+    last_error = OSError(f"{host} has no address")
+    for address in addresses:
+        sock = _new_socket(address)
         try:
-            made.settimeout(patience_s)
-            made.connect(one[-1])
+            sock.settimeout(timeout_s)
+            sock.connect(address[-1])
         except OSError as error:
-            made.close()
-            failed = error
+            sock.close()
+            last_error = error
         else:
-            return made
-    raise failed
+            return sock
+    raise last_error
 
 
-def _ask(host: str, port: int) -> Future[list[AddressInfo]]:
+def _start_lookup(host: str, port: int) -> Future[list[AddressInfo]]:
     """Return a future for the addresses of `host`; a name is resolved in a thread, an IP address at
     once.
     """
-    asked: Future[list[AddressInfo]] = Future()
-    asked.set_running_or_notify_cancel()
+    lookup: Future[list[AddressInfo]] = Future()
+    lookup.set_running_or_notify_cancel()
     try:
-        asked.set_result(_looked_up(host, port, socket.AI_NUMERICHOST))
+        lookup.set_result(_getaddrinfo(host, port, socket.AI_NUMERICHOST))
     except socket.gaierror:
-        Thread(target=_answer, args=(asked, host, port), name=f"finds {host}", daemon=True).start()
-    return asked
+        Thread(
+            target=_run_lookup, args=(lookup, host, port), name=f"finds {host}", daemon=True
+        ).start()
+    return lookup
 
 
-def _answer(asked: Future[list[AddressInfo]], host: str, port: int) -> None:
+def _run_lookup(lookup: Future[list[AddressInfo]], host: str, port: int) -> None:
     try:
-        found = _looked_up(host, port)
+        addresses = _getaddrinfo(host, port)
     except (OSError, ValueError) as error:
-        asked.set_exception(error)
+        lookup.set_exception(error)
     else:
-        asked.set_result(found)
+        lookup.set_result(addresses)
 
 
-def _looked_up(host: str, port: int, flags: int = 0) -> list[AddressInfo]:
+def _getaddrinfo(host: str, port: int, flags: int = 0) -> list[AddressInfo]:
     return [*socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)]
 
 
-def _socket(found: AddressInfo) -> socket.socket:
-    family, kind, number, _, _ = found
-    made = socket.socket(family, kind, number)
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return made
+def _new_socket(address: AddressInfo) -> socket.socket:
+    family, kind, protocol, _, _ = address
+    sock = socket.socket(family, kind, protocol)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return sock
 
 
-async def _connected(found: AddressInfo) -> socket.socket:
-    made = _socket(found)
+async def _connect(address: AddressInfo) -> socket.socket:
+    sock = _new_socket(address)
     try:
-        made.setblocking(False)
-        await asyncio.get_running_loop().sock_connect(made, found[-1])
+        sock.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(sock, address[-1])
     except BaseException:
-        made.close()
+        sock.close()
         raise
-    return made
+    return sock

@@ -17,7 +17,9 @@ OFFER, CHUNK, PROGRESS = 9, 10, 11
 REPORT = 12
 """The sender's report; only for peers whose handshake contained a report."""
 SUCCESSOR = 13
-"""Names the cluster that has replaced the receiver's lost one; sent only if `Handshake.heeds`."""
+"""Names the cluster that has replaced the receiver's lost one; sent only if
+`Handshake.supports_successor`.
+"""
 REPAIR = 14, 15, 16
 """Like `OFFER`, `CHUNK` and `PROGRESS`, for the snapshot that a damaged member has asked for."""
 
@@ -26,8 +28,8 @@ LIMIT = 64 << 20
 HANDSHAKE_LIMIT = 1 << 16
 """The largest payload before the other side has identified itself."""
 
-_HEAD = struct.Struct("<IIB")
-HEAD = _HEAD.size
+_HEADER = struct.Struct("<IIB")
+HEADER_BYTES = _HEADER.size
 
 
 class FrameError(ValueError):
@@ -37,7 +39,7 @@ class FrameError(ValueError):
 def frame(kind: int, payload: bytes) -> bytes:
     """Return `payload` prefixed with a frame header: its length, a CRC32C and `kind`."""
     assert len(payload) <= LIMIT, f"a payload of {len(payload)} bytes"
-    return _HEAD.pack(len(payload), google_crc32c.extend(kind, payload), kind) + payload
+    return _HEADER.pack(len(payload), google_crc32c.extend(kind, payload), kind) + payload
 
 
 class FrameReader:
@@ -45,37 +47,37 @@ class FrameReader:
 
     def __init__(self, limit: int = HANDSHAKE_LIMIT) -> None:
         self.limit = limit
-        self._rest = bytearray()
+        self._partial_frame = bytearray()
 
     @property
     def unfinished(self) -> bool:
         """Whether an incomplete frame is buffered."""
-        return bool(self._rest)
+        return bool(self._partial_frame)
 
     def feed(self, data: bytes) -> list[tuple[int, bytes]]:
         """Return the (kind, payload) pairs that `data` completes; raises FrameError."""
         buffer: bytes | bytearray = data
-        if self._rest:
-            self._rest += data
-            buffer = self._rest
+        if self._partial_frame:
+            self._partial_frame += data
+            buffer = self._partial_frame
         frames = []
         start, size = 0, len(buffer)
-        while size - start >= HEAD:
-            length, crc, kind = _HEAD.unpack_from(buffer, start)
+        while size - start >= HEADER_BYTES:
+            length, crc, kind = _HEADER.unpack_from(buffer, start)
             if length > self.limit:
                 raise FrameError(f"a frame of {length} bytes, more than {self.limit}")
-            end = start + HEAD + length
+            end = start + HEADER_BYTES + length
             if end > size:
                 break
-            payload = bytes(memoryview(buffer)[start + HEAD : end])
+            payload = bytes(memoryview(buffer)[start + HEADER_BYTES : end])
             if google_crc32c.extend(kind, payload) != crc:
                 raise FrameError(f"a damaged frame of kind {kind} and {length} bytes")
             frames.append((kind, payload))
             start = end
-        if buffer is self._rest:
-            del self._rest[:start]
+        if buffer is self._partial_frame:
+            del self._partial_frame[:start]
         else:
-            self._rest += memoryview(data)[start:]
+            self._partial_frame += memoryview(data)[start:]
         return frames
 
 

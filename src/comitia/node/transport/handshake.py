@@ -25,11 +25,11 @@ class Handshake(Record):
     to: NodeId
     nonce: bytes
     """Random bytes that identify the dialling process; a WELCOME echoes them."""
-    places: tuple[AddressEntry, ...]
+    addresses: tuple[AddressEntry, ...]
     """The members' addresses as this node knows them."""
     report: PeerReport | None = None
     """This node's report; None from a version without reports."""
-    heeds: bool = False
+    supports_successor: bool = False
     """Whether the sender understands `frames.SUCCESSOR`."""
     settings: dict[str, str] = msgspec.field(default_factory=dict)
     """See `comitia.node.member_settings`; empty from clients and from older versions."""
@@ -43,9 +43,9 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Handshake).decode
 
 
-def encode(greeting: Handshake) -> bytes:
-    """Serialize the handshake `greeting` as the payload of a HELLO or WELCOME frame."""
-    return _encode(greeting)
+def encode(handshake: Handshake) -> bytes:
+    """Serialize `handshake` as the payload of a HELLO or WELCOME frame."""
+    return _encode(handshake)
 
 
 def decode(payload: bytes) -> Handshake:
@@ -56,41 +56,43 @@ def decode(payload: bytes) -> Handshake:
         raise HandshakeError(f"no handshake: {error}") from error
 
 
-def disk_of(said: Handshake) -> bytes | None:
-    """Return the id of the sender's disk from the handshake `said`; None if the sender runs an
+def disk_of(handshake: Handshake) -> bytes | None:
+    """Return the id of the sender's disk from `handshake`; None if the sender runs an
     older version that sends no such id.
     """
-    report = said.report
+    report = handshake.report
     return None if report is None or report.introduction is None else report.introduction.disk.id
 
 
-def objection(theirs: Handshake, mine: Identity) -> str | None:
-    """Check a peer's handshake, `theirs`, against this node's identity, `mine`.
+def objection(handshake: Handshake, local: Identity) -> str | None:
+    """Check a peer's `handshake` against this node's identity, `local`.
 
     Return None if they are compatible.  Otherwise return the reason to refuse the peer, such as
     another cluster name or protocol version.  The reason begins with a node's name, such as "n2".
     """
-    them = theirs.identity
-    one, own = name_of(them.node), name_of(mine.node)
-    if theirs.wire != WIRE:
-        return f"{one} and {own} do not understand each other: upgrade the older one"
-    if them.cluster != mine.cluster:
+    peer = handshake.identity
+    peer_name, own_name = name_of(peer.node), name_of(local.node)
+    if handshake.wire != WIRE:
+        return f"{peer_name} and {own_name} do not understand each other: upgrade the older one"
+    if peer.cluster != local.cluster:
         return (
-            f"{one} belongs to the cluster {them.cluster!r}, and {own} to {mine.cluster!r}: "
-            "correct `cluster` of one of them, or the address"
+            f"{peer_name} belongs to the cluster {peer.cluster!r}, and {own_name} to "
+            f"{local.cluster!r}: correct `cluster` of one of them, or the address"
         )
-    if them.protocol != mine.protocol:
+    if peer.protocol != local.protocol:
         return (
-            f"{one} runs {them.protocol}, and {own} runs {mine.protocol}: all members of a cluster "
-            "need the same protocol"
+            f"{peer_name} runs {peer.protocol}, and {own_name} runs {local.protocol}: "
+            "all members of a cluster need the same protocol"
         )
-    if them.version != mine.version:
+    if peer.version != local.version:
         return (
-            f"{one} runs version {them.version} of {mine.protocol}, and {own} version "
-            f"{mine.version}: upgrade the older one"
+            f"{peer_name} runs version {peer.version} of {local.protocol}, and {own_name} version "
+            f"{local.version}: upgrade the older one"
         )
-    if theirs.to != mine.node:
-        return f"{name_of(theirs.to)} is not at its address: {own} answers there; correct it"
-    if them.node == mine.node:
-        return f"another node says that it is {own}"
+    if handshake.to != local.node:
+        return (
+            f"{name_of(handshake.to)} is not at its address: {own_name} answers there; correct it"
+        )
+    if peer.node == local.node:
+        return f"another node says that it is {own_name}"
     return None

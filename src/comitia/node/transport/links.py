@@ -43,23 +43,25 @@ from comitia.system.logging import Logger
 from comitia.system.memory_limit import memory_limit
 from comitia.system.periodic import PeriodicTimer
 
-QUEUE_BYTES, QUEUE_PART = 64 << 20, 16
-"""The send queue of a peer holds at most `QUEUE_BYTES`, and at most 1/`QUEUE_PART` of the process's
-memory; further messages are dropped.
+QUEUE_BYTES, QUEUE_MEMORY_DIVISOR = 64 << 20, 16
+"""The send queue of a peer holds at most `QUEUE_BYTES`, and at most 1/`QUEUE_MEMORY_DIVISOR` of the
+process's memory; further messages are dropped.
 """
 PING_S = 1.0
-UNREACHED = 3
+MAX_FAILED_DIALS = 3
 """A peer counts as down after this many failed connection attempts in a row."""
 BACKOFF_S = (0.05, 2.0)
 """The first and the longest pause before a peer is dialled again; up to half of it is random."""
 ALIVE_S = 2.5
 """A process that was heard within this time is alive: a second one with its identity is refused."""
-LATELY_S = 0.25
+RECENT_S = 0.25
 """How long a sign of a peer's progress is valid: longer than a TCP retransmission takes."""
-HELD_UP_S = 5.0
+BLOCKED_LOOP_GRACE_S = 5.0
 """How long a peer may be silent after reporting a blocked event loop: it cannot send during a call
 into C, such as the sorting of a million elements.
 """
+RTT_GAIN = 1 / 4
+"""The weight of a new sample in the smoothed round-trip time."""
 
 log = Logger("comitia.links")
 
@@ -94,14 +96,14 @@ class PeerLinks:
         """
         self.identity, self.book, self.gate, self.keyring = identity, book, gate, keyring
         if isinstance(keyring, Keyring):
-            keyring.on_change = self._forget_keys
+            keyring.on_change = self._on_keyring_change
         self.byzantine = keyring is not None and keyring.byzantine
         """Whether peers may be Byzantine, so that their reports about other nodes are ignored."""
-        self._queue_bytes = min(QUEUE_BYTES, memory_limit() // QUEUE_PART)
+        self._queue_bytes = min(QUEUE_BYTES, memory_limit() // QUEUE_MEMORY_DIVISOR)
         self.nonce = random.token_bytes(16)
         self.unidentified: dict[InboundConnection, None] = {}  # in the order of their arrival
         self.bad_bytes = self.sent_bytes = self.sent_frames = self.received_bytes = 0
-        self.arrivals = 0
+        self.inbound_count = 0
         """How many connections peers have opened; after each, a peer may run another version."""
         self.dropped: Counter[NodeId] = Counter()
         self.rtt_ms: dict[NodeId, float] = {}
@@ -117,29 +119,29 @@ class PeerLinks:
         """Returns the feature level that peers need: an older version would misread messages."""
         self.settings: MemberSettings | None = None
         """Compares this member's settings with each peer's; clients have none."""
-        self.on_keys: Callable[[], None] = lambda: None
+        self.on_keys_changed: Callable[[], None] = lambda: None
         """Called when there are new or changed keys."""
-        self._writing_s: dict[NodeId, float] = {}
+        self._busy_report_s: dict[NodeId, float] = {}
         """When each peer last said that its disk or its application was busy."""
         self.predecessors: dict[str, float] = {}
         """Warnings about running nodes of the cluster from which this one was restored, each with
         the time at which that node last dialled.
         """
-        self._complaints: dict[tuple[str, NodeId], str] = {}
+        self._last_warnings: dict[tuple[str, NodeId], str] = {}
         self._inbound: dict[NodeId, InboundConnection] = {}
         self._outbound: dict[NodeId, OutboundConnection] = {}
-        self._dirty: list[PeerConnection] = []
+        self._unflushed: list[PeerConnection] = []
         self._dialler = Dialer()
-        self._dialling: dict[NodeId, asyncio.Task[None]] = {}
-        self._nudges: dict[NodeId, asyncio.Event] = {}
+        self._dial_tasks: dict[NodeId, asyncio.Task[None]] = {}
+        self._redial_events: dict[NodeId, asyncio.Event] = {}
         self._server: asyncio.Server | TlsListener | None = None
-        self._unreached: Counter[NodeId] = Counter()
+        self._failed_dials: Counter[NodeId] = Counter()
         """The number of failed connection attempts in a row, for each peer."""
-        self._plain: set[NodeId] = set()
+        self._plaintext_peers: set[NodeId] = set()
         """Peers to dial without TLS the next time, where TLS is optional."""
         self._receiver: Receiver | None = None
         self._paused = False
-        self._pinging = PeriodicTimer(lambda: PING_S, self._ping)
+        self._ping_timer = PeriodicTimer(lambda: PING_S, self._ping)
         self.closed = False
         """Whether no connection is made or accepted any more."""
 
@@ -151,7 +153,7 @@ class PeerLinks:
         if isinstance(listen, Address):
             listen = socket.create_server((listen.host, listen.port))
         if listen is not None and self.keyring is not None:
-            tls = self.keyring.context(serving=True)
+            tls = self.keyring.context(server_side=True)
             self._server = TlsListener(
                 listen, lambda: InboundConnection(self), tls, self.keyring.optional
             )
@@ -173,7 +175,7 @@ class PeerLinks:
         self.book.on_change = self._book_changed
         if self.gate is not None:
             self.gate.on_change = self.send_report
-        self._pinging.start()
+        self._ping_timer.start()
         self._dial_everyone()
 
     @property
@@ -183,49 +185,55 @@ class PeerLinks:
 
     def silence_s(self, peer: NodeId) -> float:
         """Return the seconds since this node last heard from `peer`, which must be connected."""
-        return asyncio.get_running_loop().time() - self._outbound[peer].heard_s
+        return asyncio.get_running_loop().time() - self._outbound[peer].last_received_s
 
     def send(self, to: NodeId, kind: int, payload: bytes) -> bool:
         """Queue a frame for `to` until `flush`; return False if it was dropped."""
-        sending: PeerConnection | None = (self._outbound if to > 0 else self._inbound).get(to)
-        if sending is None or not sending.ready or sending.queued() > self._queue_bytes:
+        connection: PeerConnection | None = (self._outbound if to > 0 else self._inbound).get(to)
+        if (
+            connection is None
+            or not connection.ready
+            or connection.buffered_bytes() > self._queue_bytes
+        ):
             self.dropped[to] += 1
             return False
-        if not sending.waiting:
-            self._dirty.append(sending)
-        sending.waiting.append(frames.frame(kind, payload))
+        if not connection.unsent_frames:
+            self._unflushed.append(connection)
+        connection.unsent_frames.append(frames.frame(kind, payload))
         self.sent_frames += 1
         self.sent_bytes += len(payload)
         return True
 
     def flush(self) -> None:
         """Send the queued frames, with one write call per connection."""
-        for sending in self._dirty:
-            sending.flush()
-        self._dirty.clear()
+        for connection in self._unflushed:
+            connection.flush()
+        self._unflushed.clear()
 
-    def arriving(self, peer: NodeId) -> bool:
+    def peer_is_sending(self, peer: NodeId) -> bool:
         """Return whether a large message from `peer` is still arriving: some of its bytes came
-        within the last `LATELY_S`.
+        within the last `RECENT_S`.
         """
         inbound = self._inbound.get(peer)
-        return inbound is not None and lately(inbound.arriving_s)
+        return inbound is not None and is_recent(inbound.partial_frame_s)
 
-    def taking(self, peer: NodeId) -> bool:
-        """Return whether `peer` has shown, within the last `LATELY_S` seconds, that it is still
+    def peer_is_receiving(self, peer: NodeId) -> bool:
+        """Return whether `peer` has shown, within the last `RECENT_S` seconds, that it is still
         receiving a large message from this node.
         """
         outbound = self._outbound.get(peer)
-        return outbound is not None and lately(outbound.taking_s)
+        return outbound is not None and is_recent(outbound.last_keepalive_s)
 
-    def writing(self, peer: NodeId) -> bool:
+    def peer_is_busy(self, peer: NodeId) -> bool:
         """Return whether `peer` has recently reported that it is alive, but busy with its disk or
         its application.
         """
-        if (said_s := self._writing_s.get(peer)) is None:
+        if (reported_s := self._busy_report_s.get(peer)) is None:
             return False
-        held_up = peer in self._inbound and peer in self.reports and self.reports[peer].held_up
-        return asyncio.get_running_loop().time() - said_s < (HELD_UP_S if held_up else LATELY_S)
+        blocked = peer in self._inbound and peer in self.reports and self.reports[peer].loop_blocked
+        return asyncio.get_running_loop().time() - reported_s < (
+            BLOCKED_LOOP_GRACE_S if blocked else RECENT_S
+        )
 
     def pause(self, paused: bool) -> None:
         """Pause or resume reading from all peers, as backpressure when the node cannot keep up."""
@@ -238,8 +246,8 @@ class PeerLinks:
     async def close(self) -> None:
         """Close every connection and stop listening."""
         self.closed = True
-        self._pinging.stop()
-        tasks = list(self._dialling.values())
+        self._ping_timer.stop()
+        tasks = list(self._dial_tasks.values())
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -251,61 +259,61 @@ class PeerLinks:
             self.gate.close()
 
     def _dial_everyone(self) -> None:
-        for place in self.book.places:
-            known = place.id in self._dialling or place.id == self.identity.node
-            if not known and not place.gone and not self.closed:
-                self._dialling[place.id] = asyncio.create_task(self._dial(place.id))
+        for entry in self.book.entries:
+            skip = entry.id in self._dial_tasks or entry.id == self.identity.node
+            if not skip and not entry.gone and not self.closed:
+                self._dial_tasks[entry.id] = asyncio.create_task(self._dial(entry.id))
 
     async def _dial(self, peer: NodeId) -> None:
-        pause_s, tries = BACKOFF_S[0], 0
+        pause_s, failures = BACKOFF_S[0], 0
         while addresses := self.book.addresses(peer):
             try:
-                usable = await self._dialled(peer, addresses[tries % len(addresses)])
+                welcomed = await self._run_connection(peer, addresses[failures % len(addresses)])
             except Exception as error:  # noqa: BLE001 - otherwise nobody would dial this peer again
                 log.error("dialling failed", node=peer, error=repr(error))
-                usable = False
-            if usable:
+                welcomed = False
+            if welcomed:
                 pause_s = BACKOFF_S[0]
             else:
-                tries += 1
+                failures += 1
             # A node that dials in can be reached: so that ends the backoff.
-            nudge = self._nudges[peer] = asyncio.Event()
+            redial = self._redial_events[peer] = asyncio.Event()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s * random.uniform(0.5, 1)):
-                    await nudge.wait()
-            if tries % len(addresses) == 0:
+                    await redial.wait()
+            if failures % len(addresses) == 0:
                 pause_s = min(2 * pause_s, BACKOFF_S[1])
-        del self._dialling[peer]
+        del self._dial_tasks[peer]
         self.refusals.pop(peer, None)  # it is no longer a member
 
-    async def _dialled(self, peer: NodeId, address: Address) -> bool:
+    async def _run_connection(self, peer: NodeId, address: Address) -> bool:
         """Connect to `peer`, and wait until the connection is lost; return whether its handshake
         succeeded.
         """
         outbound = OutboundConnection(self, peer)
-        plain = self.keyring is None or peer in self._plain
-        tls = None if plain or self.keyring is None else self.keyring.context(serving=False)
-        self._plain.discard(peer)
+        plaintext = self.keyring is None or peer in self._plaintext_peers
+        tls = None if plaintext or self.keyring is None else self.keyring.context(server_side=False)
+        self._plaintext_peers.discard(peer)
         keys = () if self.keyring is None else self.keyring.keys_of((peer,))
         try:
             async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
                 await self._dialler.open(lambda: outbound, address.host, address.port, tls)
         except ssl.SSLError as error:
-            if self._may_be_plain(peer, tls) or self._has_new_key(peer, keys):
+            if self._fall_back_to_plaintext(peer, tls) or self._has_new_key(peer, keys):
                 return False
             self.refusals[peer] = reason = (
                 unknown_key_advice(peer) if self.byzantine else tls_advice(peer, error)
             )
-            self._complain("peer not safe", peer, reason, address=str(address))
+            self._warn_once("peer not safe", peer, reason, address=str(address))
             return False
         except (OSError, ValueError) as error:  # ValueError: invalid host name
             log.debug("peer not reached", node=peer, address=str(address), error=str(error))
-            self._unreached[peer] += 1
-            if self._unreached[peer] >= UNREACHED:
+            self._failed_dials[peer] += 1
+            if self._failed_dials[peer] >= MAX_FAILED_DIALS:
                 self.refusals.pop(peer, None)  # it is down, whatever it last reported
-            self._may_be_plain(peer, tls)
+            self._fall_back_to_plaintext(peer, tls)
             return False
-        self._unreached.pop(peer, None)
+        self._failed_dials.pop(peer, None)
         self._outbound[peer] = outbound
         try:
             await asyncio.wait([outbound.lost])
@@ -314,9 +322,9 @@ class PeerLinks:
             del self._outbound[peer]
             self.rtt_ms.pop(peer, None)
         if not outbound.welcomed:
-            self._may_be_plain(peer, tls)
+            self._fall_back_to_plaintext(peer, tls)
             if self.identity.node < 0 and outbound.hung_up:
-                self.on_refused(peer, unknown(self.identity.node, peer))
+                self.on_refused(peer, unknown_client_advice(self.identity.node, peer))
         return outbound.welcomed
 
     def _ping(self) -> None:
@@ -333,7 +341,7 @@ class PeerLinks:
         self.keyring.renew()
         return self.keyring.keys_of((peer,)) != keys
 
-    def _may_be_plain(self, peer: NodeId, tls: ssl.SSLContext | None) -> bool:
+    def _fall_back_to_plaintext(self, peer: NodeId, tls: ssl.SSLContext | None) -> bool:
         """After a failed TLS connection to `peer`, fall back to plaintext for the next attempt, if
         TLS is optional.
 
@@ -341,31 +349,40 @@ class PeerLinks:
         """
         if tls is None or self.keyring is None or not self.keyring.optional:
             return False
-        self._plain.add(peer)
+        self._plaintext_peers.add(peer)
         return True
 
     def _book_changed(self) -> None:
         self._dial_everyone()
         for peer in self.connected if self.identity.node > 0 else ():
-            self.send(peer, frames.BOOK, books.encode(self.book.places))
+            self.send(peer, frames.BOOK, books.encode(self.book.entries))
         self.flush()
 
-    def _learn(self, src: NodeId, places: Iterable[AddressEntry]) -> None:
+    def _merge_addresses(self, src: NodeId, entries: Iterable[AddressEntry]) -> None:
         """Merge the address entries that the peer `src` has sent into the address book.
 
         If peers may be Byzantine, accept only the entry for `src` itself.
         """
         if self.byzantine:
-            places = [place for place in places if place.id == src and not place.gone]
-        self.book.learn(places, sender=src)
+            entries = [entry for entry in entries if entry.id == src and not entry.gone]
+        self.book.merge(entries, sender=src)
 
     # Events of connections.
 
-    def greet(self, to: NodeId, nonce: bytes) -> bytes:
-        places, report = self.book.places, self.reporter()
+    def encode_handshake(self, to: NodeId, nonce: bytes) -> bytes:
+        entries, report = self.book.entries, self.reporter()
         settings = {} if self.settings is None or to < 0 else self.settings.values()
         return handshake.encode(
-            Handshake(handshake.WIRE, self.identity, to, nonce, places, report, True, settings)
+            Handshake(
+                handshake.WIRE,
+                self.identity,
+                to,
+                nonce,
+                entries,
+                report,
+                supports_successor=True,
+                settings=settings,
+            )
         )
 
     def report(self) -> bytes:
@@ -376,54 +393,58 @@ class PeerLinks:
         for outbound in self._outbound.values():
             outbound.send_report()
 
-    def unproved(self, said: Handshake, transport: asyncio.Transport) -> str | None:
-        peer = said.identity.node
+    def authentication_error(self, hello: Handshake, transport: asyncio.Transport) -> str | None:
+        peer = hello.identity.node
         if self.keyring is None:
             return f"{peer} is not the number of a node" if peer < 1 else None
         tls = transport.get_extra_info("ssl_object")
         if tls is None and self.keyring.optional:
             return None
-        proved = self.keyring.peer_id(tls)
-        if proved == peer or (proved is not None and self._renumbered(proved, said)):
+        certified_id = self.keyring.peer_id(tls)
+        if certified_id == peer or (
+            certified_id is not None and self._is_renumbered(certified_id, hello)
+        ):
             return None
-        whose = "nobody known" if proved is None else name_of(proved)
-        return f"{name_of(peer)} has the key of {whose}"
+        owner = "nobody known" if certified_id is None else name_of(certified_id)
+        return f"{name_of(peer)} has the key of {owner}"
 
-    def _renumbered(self, proved: NodeId, said: Handshake) -> bool:
+    def _is_renumbered(self, certified_id: NodeId, hello: Handshake) -> bool:
         """Return whether a peer's certificate still names its old id, from before it was given a
         new one.
 
-        `proved` is the node id in the certificate.  `said` is the peer's handshake, which claims a
-        different id.
+        `certified_id` is the node id in the certificate.  `hello` is the peer's handshake, which
+        claims a different id.
         """
-        peer = said.identity.node
+        peer = hello.identity.node
         return (
             not self.byzantine
             and not self.book.configures(peer)
-            and any(place.id == peer and place.listed == proved for place in said.places)
+            and any(entry.id == peer and entry.listed == certified_id for entry in hello.addresses)
         )
 
-    def objection(self, src: NodeId, hello: Handshake) -> str | None:
-        older = self._inbound.get(src)
-        if older is not None and older.nonce != hello.nonce:
-            silent_s = asyncio.get_running_loop().time() - older.heard_s
-            if silent_s < ALIVE_S and (src < 0 or older.disk == disk_of(hello) is not None):
+    def check_hello(self, src: NodeId, hello: Handshake) -> str | None:
+        existing = self._inbound.get(src)
+        if existing is not None and existing.nonce != hello.nonce:
+            silent_s = asyncio.get_running_loop().time() - existing.last_received_s
+            if silent_s < ALIVE_S and (src < 0 or existing.disk == disk_of(hello) is not None):
                 # Stop here: otherwise the running process would be taken for the older of the two.
-                return runs_already(src)
+                return duplicate_process_advice(src)
         return self._check_handshake(src, hello)
 
-    def _check_handshake(self, src: NodeId, theirs: Handshake, dialled: bool = False) -> str | None:
+    def _check_handshake(self, src: NodeId, hello: Handshake, dialled: bool = False) -> str | None:
         """Check and record a peer's settings and report; return the reason to refuse it, if any."""
         if self.settings is None or src < 0:
-            return self._heard(src, theirs.report, dialled)
-        if (reason := self.settings.conflict(src, theirs.settings)) is not None:
+            return self._check_report(src, hello.report, dialled)
+        if (reason := self.settings.conflict(src, hello.settings)) is not None:
             self.refusals[src] = reason
-        elif (reason := self._heard(src, theirs.report, dialled)) is None:
-            self.settings.peers[src] = theirs.settings
+        elif (reason := self._check_report(src, hello.report, dialled)) is None:
+            self.settings.peers[src] = hello.settings
             self.settings.record(self.book.io_thread)
         return reason
 
-    def _heard(self, src: NodeId, report: PeerReport | None, dialled: bool = False) -> str | None:
+    def _check_report(
+        self, src: NodeId, report: PeerReport | None, dialled: bool = False
+    ) -> str | None:
         """Check and record the status report of the peer `src`.
 
         Return the reason if this node must refuse that peer, and otherwise None.
@@ -431,57 +452,57 @@ class PeerLinks:
         reason = None
         if src < 0:  # a client, which stores nothing
             report = None
-        elif (0 if report is None else report.knows) < self.level():
+        elif (0 if report is None else report.supported_level) < self.level():
             reason = (
                 f"n{src} runs an older version, which does not know what this cluster stores: "
                 "upgrade it"
             )
         elif report is not None and self.gate is not None:
-            reason = self.gate.heard(src, report.introduction, dialled)
-        self._unreached.pop(src, None)
+            reason = self.gate.check_peer(src, report.introduction, dialled)
+        self._failed_dials.pop(src, None)
         if reason is not None:
             self.refusals[src] = reason
         elif report is None:
             self.reports.pop(src, None)
         else:
             self.reports[src] = report
-            if report.writes:
-                self._writing_s[src] = asyncio.get_running_loop().time()
-            if report.held_up and src in self._outbound:  # it lives, but reads no pings
-                self._outbound[src].heard_s = asyncio.get_running_loop().time()
+            if report.busy:
+                self._busy_report_s[src] = asyncio.get_running_loop().time()
+            if report.loop_blocked and src in self._outbound:  # it lives, but reads no pings
+                self._outbound[src].last_received_s = asyncio.get_running_loop().time()
             self.on_report(src, report)
         return reason
 
-    def objection_to_origin(self, hello: Handshake, address: object) -> tuple[str, str] | None:
-        said = None if hello.report is None else hello.report.introduction
-        if self.gate is None or said is None or not said.cluster:
+    def check_predecessor(self, hello: Handshake, address: object) -> tuple[str, str] | None:
+        introduction = None if hello.report is None else hello.report.introduction
+        if self.gate is None or introduction is None or not introduction.cluster:
             return None
         origins = self.gate.admission.identity.origins
-        origin = next((each for each in origins if each.id == said.cluster), None)
+        origin = next((each for each in origins if each.id == introduction.cluster), None)
         if origin is None:
             return None
-        at = address[0] if isinstance(address, tuple) else address
+        host = address[0] if isinstance(address, tuple) else address
         reason = predecessor_advice(
-            f"n{hello.identity.node} at {at}", origin, self.identity.cluster
+            f"n{hello.identity.node} at {host}", origin, self.identity.cluster
         )
         self.predecessors[reason] = asyncio.get_running_loop().time()
         return reason, self.identity.cluster if origin.lost else ""
 
     def on_successor(self, peer: NodeId, name: str) -> None:
         if self.gate is not None:
-            self.gate.heard_of_successor(peer, name)
+            self.gate.on_successor_claim(peer, name)
 
     def on_inbound(self, src: NodeId, inbound: InboundConnection, hello: Handshake) -> None:
-        older = self._inbound.get(src)
-        if older is not None:
-            older.close()  # a peer dials again when its earlier connection has timed out
+        existing = self._inbound.get(src)
+        if existing is not None:
+            existing.close()  # a peer dials again when its earlier connection has timed out
         self._inbound[src] = inbound
-        self.arrivals += 1
+        self.inbound_count += 1
         inbound.pause(self._paused)
         log.info("peer connected", node=src)
-        if src in self._nudges:
-            self._nudges[src].set()
-        self._learn(src, hello.places)
+        if src in self._redial_events:
+            self._redial_events[src].set()
+        self._merge_addresses(src, hello.addresses)
 
     def on_inbound_lost(self, src: NodeId, inbound: InboundConnection) -> None:
         if self._inbound.get(src) is inbound:
@@ -497,7 +518,7 @@ class PeerLinks:
             raise FrameError(f"a frame of kind {kind} from a client")
         if kind == frames.BOOK:
             try:
-                self._learn(src, books.decode(payload))
+                self._merge_addresses(src, books.decode(payload))
             except AddressBookError as error:
                 raise FrameError(str(error)) from error
         elif kind == frames.REPORT:
@@ -507,22 +528,22 @@ class PeerLinks:
 
     def _on_report(self, src: NodeId, payload: bytes) -> None:
         try:
-            reason = self._heard(src, reports.decode(payload))
+            reason = self._check_report(src, reports.decode(payload))
         except ReportError as error:
             raise FrameError(str(error)) from error
         if reason is not None:  # since the handshake one of the two has learned new facts
-            self._complain("peer refused", src, reason)
+            self._warn_once("peer refused", src, reason)
             self._disconnect(src)
 
-    def _forget_keys(self, ids: Iterable[NodeId]) -> None:
+    def _on_keyring_change(self, ids: Iterable[NodeId]) -> None:
         """Handle a change of the keyring: disconnect the nodes `ids`, whose keys were replaced, and
         accept the new keys from now on.
         """
         if isinstance(self._server, TlsListener) and self.keyring is not None:
-            self._server.tls = self.keyring.context(serving=True)
+            self._server.tls = self.keyring.context(server_side=True)
         for id in ids:
             self._disconnect(id)
-        self.on_keys()
+        self.on_keys_changed()
 
     def _disconnect(self, peer: NodeId) -> None:
         """Close the inbound and the outbound connection with `peer`.
@@ -536,45 +557,45 @@ class PeerLinks:
     def on_welcome(self, peer: NodeId, welcome: Handshake) -> None:
         assert self._receiver is not None
         if (reason := self._check_handshake(peer, welcome, dialled=True)) is not None:
-            self._complain("peer refused", peer, reason)
+            self._warn_once("peer refused", peer, reason)
             self._disconnect(peer)
             return
         if self.refusals.pop(peer, None) is not None:
-            self._complaints.clear()  # so that a later problem is logged again
+            self._last_warnings.clear()  # so that a later problem is logged again
         inbound = self._inbound.get(peer)
         if inbound is not None and inbound.disk != disk_of(welcome):
             inbound.close()  # it only claims to be `peer`, which was just met at its own address
-        self._learn(peer, welcome.places)
+        self._merge_addresses(peer, welcome.addresses)
         self._receiver.on_linked(peer)
 
     def on_refusing(self, src: NodeId, address: object, reason: str) -> None:
-        self._complain("handshake refused", src, reason, peer=address)
+        self._warn_once("handshake refused", src, reason, peer=address)
 
     def on_refused(self, peer: NodeId, reason: str) -> None:
         self.refusals[peer] = reason
-        self._complain("refused by peer", peer, reason)
+        self._warn_once("refused by peer", peer, reason)
 
-    def _complain(self, event: str, node: NodeId, reason: str, **more: object) -> None:
+    def _warn_once(self, event: str, node: NodeId, reason: str, **fields: object) -> None:
         """Log a warning about `node`, unless the last warning for this `event` and node had the
         same `reason`.
         """
-        if self._complaints.get((event, node)) != reason:
-            self._complaints[event, node] = reason
-            log.warning(event, node=node, reason=reason, **more)
+        if self._last_warnings.get((event, node)) != reason:
+            self._last_warnings[event, node] = reason
+            log.warning(event, node=node, reason=reason, **fields)
 
     def on_pong(self, peer: NodeId, rtt_s: float) -> None:
         smoothed = self.rtt_ms.get(peer, rtt_s * 1000)
-        self.rtt_ms[peer] = smoothed + (rtt_s * 1000 - smoothed) / 4
+        self.rtt_ms[peer] = smoothed + (rtt_s * 1000 - smoothed) * RTT_GAIN
 
 
-def lately(moment_s: float) -> bool:
-    """Return whether `moment_s`, a time on the event loop's clock, is less than `LATELY_S` seconds
+def is_recent(moment_s: float) -> bool:
+    """Return whether `moment_s`, a time on the event loop's clock, is less than `RECENT_S` seconds
     ago.
     """
-    return asyncio.get_running_loop().time() - moment_s < LATELY_S
+    return asyncio.get_running_loop().time() - moment_s < RECENT_S
 
 
-def runs_already(id: NodeId) -> str:
+def duplicate_process_advice(id: NodeId) -> str:
     """Return the error message for a process that connects as node `id` while another process
     already runs as that node.
     """
@@ -608,7 +629,7 @@ def unknown_key_advice(peer: NodeId) -> str:
     )
 
 
-def unknown(client: NodeId, peer: NodeId) -> str:
+def unknown_client_advice(client: NodeId, peer: NodeId) -> str:
     """Return an error message which says that `peer` probably does not know the key of `client`.
 
     Use it when the peer has closed the connection without a reply.  In TLS 1.3 a client gets no

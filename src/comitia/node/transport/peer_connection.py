@@ -19,10 +19,14 @@ HANDSHAKE_TIMEOUT_S = 5.0
 """How long the other side may take to identify itself."""
 MAX_UNIDENTIFIED = 64
 """The most connections whose other side is still unidentified."""
-SILENCE_S = 5.0
+SILENCE_TIMEOUT_S = 5.0
 """A peer that gives no sign of life for this long is dialled again."""
-SIGN_S = 0.1
+KEEPALIVE_INTERVAL_S = 0.1
 """How often a peer gives a sign of life while a large message delays its answers to pings."""
+PING_BYTES = 8
+"""A ping holds its sender's time in microseconds, and the pong repeats it."""
+MAX_REASON_BYTES, MAX_NAME_BYTES = 500, 100
+"""The reason of a refusal and the name of a successor are cut to these lengths."""
 
 log = Logger("comitia.links")
 
@@ -36,15 +40,15 @@ class ConnectionOwner(Protocol):
     bad_bytes: int
     closed: bool
 
-    def greet(self, to: NodeId, nonce: bytes) -> bytes:
+    def encode_handshake(self, to: NodeId, nonce: bytes) -> bytes:
         """Return this node's encoded handshake for the peer `to`."""
 
-    def objection(self, src: NodeId, hello: Handshake) -> str | None:
+    def check_hello(self, src: NodeId, hello: Handshake) -> str | None:
         """Check the handshake `hello` of a connection from `src`; return the reason to refuse it,
         or None.
         """
 
-    def objection_to_origin(self, hello: Handshake, address: object) -> tuple[str, str] | None:
+    def check_predecessor(self, hello: Handshake, address: object) -> tuple[str, str] | None:
         """Check whether the handshake `hello` comes from a node of the old cluster from which this
         cluster was restored.
 
@@ -58,9 +62,9 @@ class ConnectionOwner(Protocol):
         cluster `name` was restored from its data, and has replaced it.
         """
 
-    def unproved(self, said: Handshake, transport: asyncio.Transport) -> str | None:
+    def authentication_error(self, hello: Handshake, transport: asyncio.Transport) -> str | None:
         """Check that the other end of `transport` is authenticated as the node that its handshake
-        `said` claims to be.
+        `hello` claims to be.
 
         Return None if it is, and otherwise the reason to refuse it.
         """
@@ -101,10 +105,10 @@ class PeerConnection(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         self.ready = False
         """Whether the other side accepts frames."""
-        self.waiting: list[bytes] = []
+        self.unsent_frames: list[bytes] = []
         self._loop = asyncio.get_running_loop()
 
-    def queued(self) -> int:
+    def buffered_bytes(self) -> int:
         """Return the number of bytes in the asyncio transport's write buffer.
 
         Frames that have not been passed to the transport by `flush` yet are not counted.
@@ -114,8 +118,10 @@ class PeerConnection(asyncio.Protocol):
     def flush(self) -> None:
         """Write all buffered frames with a single call."""
         assert self.transport is not None
-        data = self.waiting[0] if len(self.waiting) == 1 else b"".join(self.waiting)
-        self.waiting.clear()
+        data = (
+            self.unsent_frames[0] if len(self.unsent_frames) == 1 else b"".join(self.unsent_frames)
+        )
+        self.unsent_frames.clear()
         if not self.transport.is_closing():
             self.transport.write(data)
 
@@ -136,13 +142,13 @@ class InboundConnection(PeerConnection):
         self._links = links
         self._reader = FrameReader()
         self.src: NodeId | None = None
-        self._deadline: asyncio.TimerHandle | None = None
+        self._handshake_timer: asyncio.TimerHandle | None = None
         self.nonce = b""
         self.disk: bytes | None = None
         """The disk id of the peer; None if its version has no disk identities."""
-        self.heard_s = self.arriving_s = self._signed_s = 0.0
+        self.last_received_s = self.partial_frame_s = self._keepalive_sent_s = 0.0
         """When data last arrived; and when data last arrived that left a frame incomplete."""
-        self._pong = b""
+        self._last_pong = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports do not inherit from asyncio's.
@@ -157,37 +163,37 @@ class InboundConnection(PeerConnection):
             del unidentified[oldest]
             oldest.close()
         unidentified[self] = None
-        self._deadline = self._loop.call_later(HANDSHAKE_TIMEOUT_S, transport.abort)
+        self._handshake_timer = self._loop.call_later(HANDSHAKE_TIMEOUT_S, transport.abort)
 
     def connection_lost(self, error: Exception | None) -> None:
         self._links.unidentified.pop(self, None)
-        if self._deadline is not None:
-            self._deadline.cancel()
+        if self._handshake_timer is not None:
+            self._handshake_timer.cancel()
         if self.src is not None:
             self._links.on_inbound_lost(self.src, self)
 
     def data_received(self, data: bytes) -> None:
         assert self.transport is not None
-        self.heard_s = self._loop.time()
+        self.last_received_s = self._loop.time()
         try:
             for kind, payload in self._reader.feed(data):
                 if self.transport.is_closing():
                     return
                 if self.src is None:
-                    self._greeted(kind, payload)
+                    self._on_hello(kind, payload)
                 elif kind == frames.PING:
-                    self._pong = frames.frame(frames.PONG, payload[:8])
-                    self.transport.write(self._pong)
+                    self._last_pong = frames.frame(frames.PONG, payload[:PING_BYTES])
+                    self.transport.write(self._last_pong)
                 else:
                     self._links.on_frame(self.src, kind, payload)
-            self._show_life()
+            self._send_keepalive()
         except (FrameError, HandshakeError) as error:
             self._links.bad_bytes += 1
             peer = self.transport.get_extra_info("peername")
             log.warning("connection closed", peer=peer, node=self.src, reason=str(error))
             self.transport.abort()
 
-    def _show_life(self) -> None:
+    def _send_keepalive(self) -> None:
         """While a large frame is arriving, resend the last pong at intervals as a keepalive.
 
         The peer's pings are queued behind the large frame and get no answer, so the peer would
@@ -195,12 +201,15 @@ class InboundConnection(PeerConnection):
         """
         assert self.transport is not None
         if not self._reader.unfinished:
-            self._signed_s = self.heard_s
+            self._keepalive_sent_s = self.last_received_s
             return
-        self.arriving_s = self.heard_s
-        if self.heard_s - self._signed_s > SIGN_S and not self.transport.is_closing():
-            self._signed_s = self.heard_s
-            self.transport.write(self._pong)
+        self.partial_frame_s = self.last_received_s
+        if (
+            self.last_received_s - self._keepalive_sent_s > KEEPALIVE_INTERVAL_S
+            and not self.transport.is_closing()
+        ):
+            self._keepalive_sent_s = self.last_received_s
+            self.transport.write(self._last_pong)
 
     def pause(self, paused: bool) -> None:
         """Pause reading from the connection if `paused` is true; otherwise resume it."""
@@ -210,18 +219,18 @@ class InboundConnection(PeerConnection):
         elif not paused and not self.transport.is_closing():
             self.transport.resume_reading()
 
-    def _greeted(self, kind: int, payload: bytes) -> None:
+    def _on_hello(self, kind: int, payload: bytes) -> None:
         assert self.transport is not None
         if kind != frames.HELLO:
             raise FrameError(f"a frame of kind {kind} before the handshake")
         hello = handshake.decode(payload)
         address = self.transport.get_extra_info("peername")
-        origin = self._links.objection_to_origin(hello, address)
-        if origin is not None and origin[1] and hello.heeds:
+        origin = self._links.check_predecessor(hello, address)
+        if origin is not None and origin[1] and hello.supports_successor:
             self.transport.write(frames.frame(frames.SUCCESSOR, origin[1].encode()))
         reason = origin[0] if origin else handshake.objection(hello, self._links.identity)
-        reason = reason or self._links.unproved(hello, self.transport)
-        reason = reason or self._links.objection(hello.identity.node, hello)
+        reason = reason or self._links.authentication_error(hello, self.transport)
+        reason = reason or self._links.check_hello(hello.identity.node, hello)
         if reason is not None:
             self._links.on_refusing(hello.identity.node, address, reason)
             self.transport.write(frames.frame(frames.REFUSED, reason.encode()))
@@ -231,9 +240,9 @@ class InboundConnection(PeerConnection):
         self.disk = handshake.disk_of(hello)
         self._reader.limit = frames.LIMIT
         self._links.unidentified.pop(self, None)
-        if self._deadline is not None:
-            self._deadline.cancel()
-        welcome = self._links.greet(self.src, hello.nonce)
+        if self._handshake_timer is not None:
+            self._handshake_timer.cancel()
+        welcome = self._links.encode_handshake(self.src, hello.nonce)
         self.transport.write(frames.frame(frames.WELCOME, welcome))
         self.ready = self.src < 0
         self._links.on_inbound(self.src, self, hello)
@@ -248,20 +257,20 @@ class OutboundConnection(PeerConnection):
         self._reader = FrameReader()
         self.welcomed = self.answered = False
         """Whether the peer accepts this node's identity; whether it has said anything at all."""
-        self.reports = False
+        self.supports_reports = False
         """Whether the peer understands reports."""
         self.lost: asyncio.Future[None] = self._loop.create_future()
-        self.heard_s = self._pinged_s = self._loop.time()
-        self.taking_s = 0.0
+        self.last_received_s = self._pinged_s = self._loop.time()
+        self.last_keepalive_s = 0.0
         """When the peer last said that a large message was still arriving."""
-        self._pong = b""
+        self._last_pong = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports do not inherit from asyncio's.
         self.transport = transport = cast(asyncio.Transport, transport)
         no_delay(transport)
         transport.write(
-            frames.frame(frames.HELLO, self._links.greet(self._peer, self._links.nonce))
+            frames.frame(frames.HELLO, self._links.encode_handshake(self._peer, self._links.nonce))
         )
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -271,42 +280,43 @@ class OutboundConnection(PeerConnection):
 
     def data_received(self, data: bytes) -> None:
         assert self.transport is not None
-        self.heard_s = self._loop.time()
+        self.last_received_s = self._loop.time()
         try:
             for kind, payload in self._reader.feed(data):
-                self._answered(kind, payload)
+                self._on_reply(kind, payload)
         except (FrameError, HandshakeError) as error:
             self._links.bad_bytes += 1
             log.warning("connection closed", node=self._peer, reason=str(error))
             self.transport.abort()
 
-    def _answered(self, kind: int, payload: bytes) -> None:
+    def _on_reply(self, kind: int, payload: bytes) -> None:
         self.answered = True
-        if kind == frames.PONG and len(payload) == 8:
+        if kind == frames.PONG and len(payload) == PING_BYTES:
             pinged_s = int.from_bytes(payload, "big") / 1e6
-            if payload == self._pong:
-                self.taking_s = self.heard_s
-            elif self.taking_s < pinged_s:  # otherwise the ping has waited behind a large message
-                self._links.on_pong(self._peer, self.heard_s - pinged_s)
-            self._pong = payload
+            if payload == self._last_pong:
+                self.last_keepalive_s = self.last_received_s
+            # Otherwise the ping has waited behind a large message.
+            elif self.last_keepalive_s < pinged_s:
+                self._links.on_pong(self._peer, self.last_received_s - pinged_s)
+            self._last_pong = payload
         elif kind == frames.WELCOME and not self.ready:
             welcome = handshake.decode(payload)
             if welcome.identity.node != self._peer or welcome.nonce != self._links.nonce:
                 raise HandshakeError(f"n{welcome.identity.node} answered in place of n{self._peer}")
             assert self.transport is not None
-            if (reason := self._links.unproved(welcome, self.transport)) is not None:
+            if (reason := self._links.authentication_error(welcome, self.transport)) is not None:
                 raise HandshakeError(reason)
             self.ready = self.welcomed = True
-            self.reports = welcome.report is not None
+            self.supports_reports = welcome.report is not None
             self._reader.limit = frames.LIMIT
             # Ping before any message, so that the peer has a pong to repeat during a large one.
             self.ping(self._links.report())
             self._links.on_welcome(self._peer, welcome)
         elif kind == frames.REFUSED:
-            reason = payload[:500].decode(errors="replace")
+            reason = payload[:MAX_REASON_BYTES].decode(errors="replace")
             self._links.on_refused(self._peer, reason)
         elif kind == frames.SUCCESSOR:
-            self._links.on_successor(self._peer, payload[:100].decode(errors="replace"))
+            self._links.on_successor(self._peer, payload[:MAX_NAME_BYTES].decode(errors="replace"))
         elif kind == frames.APPLICATION and self.ready and self._links.identity.node < 0:
             self._links.on_frame(self._peer, kind, payload)
         else:
@@ -317,29 +327,30 @@ class OutboundConnection(PeerConnection):
         """Whether the peer has closed the connection after the TLS handshake without sending
         anything.
         """
-        silent_s = self._loop.time() - self.heard_s
-        return self.lost.done() and not self.answered and silent_s < SILENCE_S
+        silent_s = self._loop.time() - self.last_received_s
+        return self.lost.done() and not self.answered and silent_s < SILENCE_TIMEOUT_S
 
     def ping(self, report: bytes) -> None:
         """Send the peer a ping, together with this node's status `report`.
 
-        If the peer has been silent for `SILENCE_S` seconds, abort the connection instead.
+        If the peer has been silent for `SILENCE_TIMEOUT_S` seconds, abort the connection instead.
         """
         assert self.transport is not None
         now_s = self._loop.time()
-        if now_s - self._pinged_s > SILENCE_S / 2:  # this node was stalled, and sent no pings
-            self.heard_s = now_s
+        # This node was stalled, and sent no pings.
+        if now_s - self._pinged_s > SILENCE_TIMEOUT_S / 2:
+            self.last_received_s = now_s
         self._pinged_s = now_s
-        if now_s - self.heard_s > SILENCE_S:
+        if now_s - self.last_received_s > SILENCE_TIMEOUT_S:
             self.transport.abort()
         elif self.ready:
-            ping = frames.frame(frames.PING, int(now_s * 1e6).to_bytes(8, "big"))
-            told = frames.frame(frames.REPORT, report) if self.reports else b""
-            self.transport.write(ping + told)  # together they wake the peer once
+            ping = frames.frame(frames.PING, int(now_s * 1e6).to_bytes(PING_BYTES, "big"))
+            report_frame = frames.frame(frames.REPORT, report) if self.supports_reports else b""
+            self.transport.write(ping + report_frame)  # together they wake the peer once
 
     def send_report(self) -> None:
         """Send this node's status report to the peer, if the peer's version supports reports."""
-        if self.ready and self.reports and self.transport is not None:
+        if self.ready and self.supports_reports and self.transport is not None:
             self.transport.write(frames.frame(frames.REPORT, self._links.report()))
 
 

@@ -53,27 +53,27 @@ class PeerReport(Record):
     linked: tuple[NodeId, ...] | None = None
     """The members to which the sender is connected; None from a version that does not report them.
     """
-    knows: int = 0
+    supported_level: int = 0
     """The newest feature level that the sender supports: see `Application.supported_level`."""
     served: Address | None = None
     """The address for its Redis clients; None if it only serves its own machine."""
-    certified_s: float = 0.0
+    certificate_expiry_s: float = 0.0
     """When the sender's certificate expires, in seconds since 1970; 0 if it has none."""
-    writes: bool = False
+    busy: bool = False
     """Whether the sender's disk or application is in a long operation that is making progress."""
-    doors: tuple[tuple[str, Address], ...] = ()
+    service_addresses: tuple[tuple[str, Address], ...] = ()
     """The addresses of its other front ends, by name."""
     passwords: tuple[bytes, ...] | None = None
     """Fingerprints of the sender's client passwords; None from a version that does not report them.
     """
-    began: int | None = None
+    last_slot_at_start: int | None = None
     """The last slot in the sender's log when its process started, for `disk_skew.py`.
 
     None from an older version, and in protocols without a log or with Byzantine members.
     """
     ahead_of: tuple[NodeId, ...] = ()
     """A majority whose disks are older copies than the sender's; usually empty."""
-    held_up: bool = False
+    loop_blocked: bool = False
     """Whether the sender's application is blocking its event loop; it reports again afterwards."""
     memory: MemoryReport | None = None
     """The sender's memory limit and quotas; None from a version without quotas."""

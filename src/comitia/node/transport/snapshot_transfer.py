@@ -1,9 +1,9 @@
 """Sends snapshots to peers that lag far behind.  Transfers are chunked, and can be resumed.
 
 sender                              receiver
-  OFFER(which, message)       ->
-                              <-      PROGRESS(which, bytes that are here)
-  CHUNK(which, offset, data)  ->      ... and a PROGRESS for each
+  OFFER(id, message)          ->
+                              <-      PROGRESS(id, received bytes)
+  CHUNK(id, offset, data)     ->      ... and a PROGRESS for each
                                       all here: checked, synced, renamed, handed over
 
 A receiver that has caught up to the snapshot's slot by itself declines it at once, even in the
@@ -33,10 +33,10 @@ from comitia.node.storage.merkle import PIECE_BYTES, MerkleTree, verify_piece
 from comitia.node.storage.snapshots import (
     SnapshotError,
     SnapshotId,
+    is_sync_due,
     open_complete,
     read_chunks,
     snapshot_path,
-    to_sync,
 )
 from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.node.transport import frames
@@ -56,12 +56,12 @@ log = Logger("comitia.snapshots")
 
 
 class Offer(Record):
-    which: SnapshotId
+    snapshot: SnapshotId
     message: bytes
 
 
 class Chunk(Record):
-    which: SnapshotId
+    snapshot: SnapshotId
     offset: int
     data: bytes
     path: tuple[bytes, ...] = ()
@@ -69,27 +69,27 @@ class Chunk(Record):
 
 
 class Progress(Record):
-    which: SnapshotId
-    here: int
+    snapshot: SnapshotId
+    received_bytes: int
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_offer = msgspec.msgpack.Decoder(Offer).decode
-_chunk = msgspec.msgpack.Decoder(Chunk).decode
-_progress = msgspec.msgpack.Decoder(Progress).decode
+_decode_offer = msgspec.msgpack.Decoder(Offer).decode
+_decode_chunk = msgspec.msgpack.Decoder(Chunk).decode
+_decode_progress = msgspec.msgpack.Decoder(Progress).decode
 
 
 class OutgoingSnapshot:
     """The progress of a snapshot that is being sent to one peer."""
 
-    def __init__(self, which: SnapshotId, message: bytes, fd: int, now_s: float) -> None:
-        self.which, self.message, self.fd = which, message, fd
+    def __init__(self, snapshot: SnapshotId, message: bytes, fd: int, now_s: float) -> None:
+        self.snapshot, self.message, self.fd = snapshot, message, fd
         self.tree: MerkleTree | None = None
         """The proofs of the pieces, if members may be Byzantine."""
         self.sent = self.acknowledged = 0
-        self.asked = True
+        self.offer_pending = True
         self.progress_s = now_s
-        self.newest = which.slot
+        self.newest_slot = snapshot.slot
         """The slot of the sender's newest snapshot, which may be later than the one being sent."""
 
 
@@ -105,8 +105,8 @@ class IncomingSnapshot:
         self.progress_s = now_s
         self.offer, self.path, self.digest = offer, path, digest
         self.fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
-        self.here = 0
-        self.checking = self.stopped = False
+        self.received_bytes = 0
+        self.verifying = self.stopped = False
         self.error: OSError | None = None
         """The error that prevented a part from becoming durable; the disk reports it only once."""
 
@@ -115,11 +115,11 @@ class IncomingSnapshot:
 
         If members may be Byzantine, its Merkle proof must be valid too.
         """
-        which, here = self.offer.which, self.here
-        if chunk.offset != here or here + len(chunk.data) > which.size:
+        snapshot, received_bytes = self.offer.snapshot, self.received_bytes
+        if chunk.offset != received_bytes or received_bytes + len(chunk.data) > snapshot.size:
             return False
         return not self.digest or verify_piece(
-            chunk.data, here, which.size, chunk.path, self.digest
+            chunk.data, received_bytes, snapshot.size, chunk.path, self.digest
         )
 
 
@@ -130,38 +130,43 @@ class SnapshotTransfers:
         self,
         links: PeerLinks,
         directory: Path,
-        arrived: Callable[[NodeId, bytes, Slot, bytes], None],
-        expected: Callable[[NodeId, bytes], bytes | None] = lambda src, message: b"",
-        here: Callable[[], Slot] = lambda: 0,
-        needless: Callable[[NodeId, bytes], None] = lambda src, message: None,
-        describes: Callable[[bytes, Slot], bool] = lambda message, slot: True,
+        on_received: Callable[[NodeId, bytes, Slot, bytes], None],
+        expected_digest: Callable[[NodeId, bytes], bytes | None] = lambda src, message: b"",
+        last_covered_slot: Callable[[], Slot] = lambda: 0,
+        on_declined: Callable[[NodeId, bytes], None] = lambda src, message: None,
+        describes_slot: Callable[[bytes, Slot], bool] = lambda message, slot: True,
         kinds: tuple[int, int, int] = (frames.OFFER, frames.CHUNK, frames.PROGRESS),
     ) -> None:
         """The host supplies these callbacks:
 
-        - `arrived(src, message, slot, digest)` is called when a snapshot is complete; `accept`
+        - `on_received(src, message, slot, digest)` is called when a snapshot is complete; `accept`
           installs it.
-        - `expected(src, message)` returns the digest that the snapshot must have, b"" for any, or
-          None if the node does not want it.
-        - `here()` returns the slot up to which this node needs no snapshot.
-        - `needless(src, message)` is called for a declined offer, unless members may be Byzantine.
-        - `describes(message, slot)` returns whether the message is about that slot.
+        - `expected_digest(src, message)` returns the digest that the snapshot must have, b"" for
+          any, or None if the node does not want it.
+        - `last_covered_slot()` returns the slot up to which this node needs no snapshot.
+        - `on_declined(src, message)` is called for a declined offer, unless members may be
+          Byzantine.
+        - `describes_slot(message, slot)` returns whether the message is about that slot.
         """
         self._offer_kind, self._chunk_kind, self._progress_kind = kinds
-        self._describes = describes
-        self._links, self._directory, self._arrived = links, directory, arrived
-        self._expected, self._here, self._needless = expected, here, needless
-        self._sending: dict[NodeId, OutgoingSnapshot] = {}
-        self._receiving: dict[NodeId, IncomingSnapshot] = {}
-        self._done: dict[NodeId, tuple[SnapshotId, bytes]] = {}  # with their digests
+        self._describes_slot = describes_slot
+        self._links, self._directory, self._on_received = links, directory, on_received
+        self._expected_digest, self._last_covered_slot, self._on_declined = (
+            expected_digest,
+            last_covered_slot,
+            on_declined,
+        )
+        self._outgoing: dict[NodeId, OutgoingSnapshot] = {}
+        self._incoming: dict[NodeId, IncomingSnapshot] = {}
+        self._completed: dict[NodeId, tuple[SnapshotId, bytes]] = {}  # with their digests
         self._tasks: set[asyncio.Task[None]] = set()
-        self.files = IOThread("pieces of snapshots")
-        self.checking = IOThread("whole snapshots")
+        self.io_thread = IOThread("pieces of snapshots")
+        self.verify_thread = IOThread("whole snapshots")
 
     @property
     def receiving(self) -> bool:
         """Return whether a snapshot is arriving."""
-        return bool(self._receiving)
+        return bool(self._incoming)
 
     def send(self, to: NodeId, message: bytes, slot: Slot) -> None:
         """Begin to send the snapshot of `slot` to the peer `to`, together with the protocol's
@@ -171,25 +176,25 @@ class SnapshotTransfers:
         SnapshotError, OSError.
         """
         now_s = asyncio.get_running_loop().time()
-        sending = self._sending.get(to)
-        if sending is not None:
-            sending.newest = slot
-            if sending.which.slot == slot and sending.message != message:
-                sending.message = message  # the same snapshot, but the message of a later leader
-            elif now_s - sending.progress_s < STALLED_S:
+        outgoing = self._outgoing.get(to)
+        if outgoing is not None:
+            outgoing.newest_slot = slot
+            if outgoing.snapshot.slot == slot and outgoing.message != message:
+                outgoing.message = message  # the same snapshot, but the message of a later leader
+            elif now_s - outgoing.progress_s < STALLED_S:
                 return
-            if sending.which.slot == slot or not self._is_unwanted(sending):
-                self._send_offer(to, sending)
+            if outgoing.snapshot.slot == slot or not self._is_unwanted(outgoing):
+                self._send_offer(to, outgoing)
                 return
-            self._close(sending.fd)
-            del self._sending[to]
+            self._close(outgoing.fd)
+            del self._outgoing[to]
         path = snapshot_path(self._directory, slot)
-        which, fd = self.files.run_blocking(partial(open_complete, path, slot))
-        sending = self._sending[to] = OutgoingSnapshot(which, message, fd, now_s)
-        log.info("sending snapshot", node=to, slot=slot, bytes=which.size)
+        snapshot, fd = self.io_thread.run_blocking(partial(open_complete, path, slot))
+        outgoing = self._outgoing[to] = OutgoingSnapshot(snapshot, message, fd, now_s)
+        log.info("sending snapshot", node=to, slot=slot, bytes=snapshot.size)
         if self._links.byzantine:
-            self._begin(self._prove(to, sending, os.fdopen(os.dup(fd), "rb")))
-        self._send_offer(to, sending)
+            self._spawn(self._build_tree_and_offer(to, outgoing, os.fdopen(os.dup(fd), "rb")))
+        self._send_offer(to, outgoing)
 
     def fraction_sent(self, within_s: float) -> float | None:
         """Return how far the slowest outgoing transfer is, from 0 to 1; None if there is none.
@@ -198,8 +203,8 @@ class SnapshotTransfers:
         """
         since_s = asyncio.get_running_loop().time() - within_s
         fractions = [
-            each.acknowledged / each.which.size
-            for peer, each in self._sending.items()
+            each.acknowledged / each.snapshot.size
+            for peer, each in self._outgoing.items()
             if each.progress_s > since_s and peer in self._links.connected
         ]
         return min(fractions, default=None)
@@ -207,42 +212,44 @@ class SnapshotTransfers:
     def is_sending(self, to: NodeId, within_s: float) -> bool:
         """Return whether a transfer to the peer `to` was active within `within_s`."""
         since_s = asyncio.get_running_loop().time() - within_s
-        return to in self._sending and self._sending[to].progress_s > since_s
+        return to in self._outgoing and self._outgoing[to].progress_s > since_s
 
     def stop_sending(self) -> None:
         """Abort all outgoing transfers; a later `send` begins anew, or where the peer has got."""
-        for peer, sending in list(self._sending.items()):
-            self._end(peer, sending)
+        for peer, outgoing in list(self._outgoing.items()):
+            self._end_outgoing(peer, outgoing)
 
-    def _is_unwanted(self, sending: OutgoingSnapshot) -> bool:
-        """Return whether the peer has not taken up the offer of the snapshot `sending`, so that a
+    def _is_unwanted(self, outgoing: OutgoingSnapshot) -> bool:
+        """Return whether the peer has not taken up the offer of the snapshot `outgoing`, so that a
         newer snapshot may be offered instead.
 
         A peer does not answer an offer if it is down, is receiving another snapshot, or cannot
         verify the offer's digest.
         """
-        in_vain = self._links.byzantine or not sending.acknowledged
-        return in_vain and self._is_ready(sending) and sending.asked
+        replaceable = self._links.byzantine or not outgoing.acknowledged
+        return replaceable and self._is_ready(outgoing) and outgoing.offer_pending
 
-    def _begin(self, work: Coroutine[Any, Any, None]) -> None:
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _prove(self, to: NodeId, sending: OutgoingSnapshot, file: BinaryIO) -> None:
+    async def _build_tree_and_offer(
+        self, to: NodeId, outgoing: OutgoingSnapshot, file: BinaryIO
+    ) -> None:
         """Build the Merkle tree of an outgoing snapshot in a thread, then offer the snapshot to the
         peer `to`.
 
         The tree supplies the proof that accompanies each chunk.
         """
         try:
-            sending.tree = await self.checking.run_async(partial(_tree_of, file))
+            outgoing.tree = await self.verify_thread.run_async(partial(_build_tree, file))
         except OSError as error:
             log.error("cannot send a snapshot", node=to, error=str(error))
-            self._close(sending.fd)
-            del self._sending[to]  # a later `send` tries again
+            self._close(outgoing.fd)
+            del self._outgoing[to]  # a later `send` tries again
         else:
-            self._send_offer(to, sending)
+            self._send_offer(to, outgoing)
             self._links.flush()
 
     def on_linked(self, peer: NodeId) -> None:
@@ -251,228 +258,241 @@ class SnapshotTransfers:
 
         Frames on the old connection may have been lost.
         """
-        if (sending := self._sending.get(peer)) is not None:
-            self._send_offer(peer, sending)
+        if (outgoing := self._outgoing.get(peer)) is not None:
+            self._send_offer(peer, outgoing)
 
-    def _is_ready(self, sending: OutgoingSnapshot) -> bool:
+    def _is_ready(self, outgoing: OutgoingSnapshot) -> bool:
         """Return whether an outgoing snapshot can be offered to the peer.
 
         If members may be Byzantine, its Merkle tree must be built first.
         """
-        return sending.tree is not None or not self._links.byzantine
+        return outgoing.tree is not None or not self._links.byzantine
 
-    def _send_offer(self, to: NodeId, sending: OutgoingSnapshot) -> None:
-        if not self._is_ready(sending):
-            return  # `_prove` sends the offer when the tree is built
-        sending.asked, sending.progress_s = True, asyncio.get_running_loop().time()
-        self._links.send(to, self._offer_kind, _encode(Offer(sending.which, sending.message)))
+    def _send_offer(self, to: NodeId, outgoing: OutgoingSnapshot) -> None:
+        if not self._is_ready(outgoing):
+            return  # `_build_tree_and_offer` sends the offer when the tree is built
+        outgoing.offer_pending, outgoing.progress_s = True, asyncio.get_running_loop().time()
+        self._links.send(to, self._offer_kind, _encode(Offer(outgoing.snapshot, outgoing.message)))
 
     def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
         """Handle an OFFER, CHUNK or PROGRESS.  Raises FrameError."""
         try:
             if kind == self._offer_kind:
-                self._on_offer(src, _offer(payload))
+                self._on_offer(src, _decode_offer(payload))
             elif kind == self._chunk_kind:
-                self._on_chunk(src, _chunk(payload))
+                self._on_chunk(src, _decode_chunk(payload))
             else:
                 assert kind == self._progress_kind
-                self._on_progress(src, _progress(payload))
+                self._on_progress(src, _decode_progress(payload))
         except msgspec.MsgspecError as error:
             raise FrameError(f"no frame of a snapshot: {error}") from error
 
     def _on_progress(self, src: NodeId, progress: Progress) -> None:
-        sending = self._sending.get(src)
-        if sending is None or sending.which != progress.which or not self._is_ready(sending):
+        outgoing = self._outgoing.get(src)
+        if (
+            outgoing is None
+            or outgoing.snapshot != progress.snapshot
+            or not self._is_ready(outgoing)
+        ):
             return
-        if sending.asked:
-            sending.asked, sending.sent = False, min(progress.here, sending.which.size)
-        sending.acknowledged = max(0, min(progress.here, sending.sent))
-        sending.progress_s = asyncio.get_running_loop().time()
-        if progress.here > sending.which.size:  # the receiver has given it to its node
-            needed = sending.acknowledged == sending.which.size
-            self._end(src, sending)
-            told = "snapshot sent" if needed else "snapshot not needed"
-            log.info(told, node=src, slot=sending.which.slot)
+        if outgoing.offer_pending:
+            outgoing.offer_pending, outgoing.sent = (
+                False,
+                min(progress.received_bytes, outgoing.snapshot.size),
+            )
+        outgoing.acknowledged = max(0, min(progress.received_bytes, outgoing.sent))
+        outgoing.progress_s = asyncio.get_running_loop().time()
+        # The receiver has given it to its node.
+        if progress.received_bytes > outgoing.snapshot.size:
+            needed = outgoing.acknowledged == outgoing.snapshot.size
+            self._end_outgoing(src, outgoing)
+            event = "snapshot sent" if needed else "snapshot not needed"
+            log.info(event, node=src, slot=outgoing.snapshot.slot)
             return
-        if not progress.here and sending.newest > sending.which.slot:
-            self._end(src, sending)  # the next `send` begins with the newest
+        if not progress.received_bytes and outgoing.newest_slot > outgoing.snapshot.slot:
+            self._end_outgoing(src, outgoing)  # the next `send` begins with the newest
             return
-        while sending.sent < min(sending.acknowledged + WINDOW_BYTES, sending.which.size):
+        while outgoing.sent < min(outgoing.acknowledged + WINDOW_BYTES, outgoing.snapshot.size):
             try:
-                data = self.files.run_blocking(
-                    partial(os.pread, sending.fd, PIECE_BYTES, sending.sent)
+                data = self.io_thread.run_blocking(
+                    partial(os.pread, outgoing.fd, PIECE_BYTES, outgoing.sent)
                 )
             except OSError as error:
                 log.error("cannot send a snapshot", node=src, error=str(error))
                 return  # a later offer asks where to continue
-            path = () if sending.tree is None else sending.tree.path(sending.sent)
-            chunk = Chunk(sending.which, sending.sent, data, path)
+            proof = () if outgoing.tree is None else outgoing.tree.path(outgoing.sent)
+            chunk = Chunk(outgoing.snapshot, outgoing.sent, data, proof)
             if not data or not self._links.send(src, self._chunk_kind, _encode(chunk)):
                 return
-            sending.sent += len(data)
+            outgoing.sent += len(data)
 
-    def _end(self, to: NodeId, sending: OutgoingSnapshot) -> None:
-        self._close(sending.fd)
-        del self._sending[to]
+    def _end_outgoing(self, to: NodeId, outgoing: OutgoingSnapshot) -> None:
+        self._close(outgoing.fd)
+        del self._outgoing[to]
 
     def _decline(self, src: NodeId, offer: Offer) -> None:
         """Notify the peer `src` that this node does not need the snapshot in `offer`, and abort any
         download from that peer.
         """
-        receiving = self._receiving.get(src)
-        if receiving is not None and not receiving.checking:
-            self._abort(src, receiving)
-        self._send_progress(src, offer.which, offer.which.size + 1)
+        incoming = self._incoming.get(src)
+        if incoming is not None and not incoming.verifying:
+            self._abort_incoming(src, incoming)
+        self._send_progress(src, offer.snapshot, offer.snapshot.size + 1)
         if not self._links.byzantine:
-            self._needless(src, offer.message)
+            self._on_declined(src, offer.message)
 
-    def _is_busy(self, src: NodeId) -> bool:
+    def _receives_from_another(self, src: NodeId) -> bool:
         """Return whether a snapshot that this node needs is arriving from a member other than
         `src`.
         """
         now_s = asyncio.get_running_loop().time()
         return any(
             peer != src
-            and (other.checking or now_s - other.progress_s < 2 * STALLED_S)
-            and self._expected(peer, other.offer.message) is not None
-            for peer, other in self._receiving.items()
+            and (other.verifying or now_s - other.progress_s < 2 * STALLED_S)
+            and self._expected_digest(peer, other.offer.message) is not None
+            for peer, other in self._incoming.items()
         )
 
     def _on_offer(self, src: NodeId, offer: Offer) -> None:
-        which = offer.which
-        if which.slot <= self._here():
+        snapshot = offer.snapshot
+        if snapshot.slot <= self._last_covered_slot():
             self._decline(src, offer)
             return
-        if not self._describes(offer.message, which.slot):
+        if not self._describes_slot(offer.message, snapshot.slot):
             return
-        receiving = self._receiving.get(src)
-        if receiving is not None and receiving.offer.which == which:
-            receiving.offer = offer
-            self._send_progress(src, which, receiving.here)
+        incoming = self._incoming.get(src)
+        if incoming is not None and incoming.offer.snapshot == snapshot:
+            incoming.offer = offer
+            self._send_progress(src, snapshot, incoming.received_bytes)
             return
-        done, content = self._done.get(src, (None, b""))
-        here = self._received(src, which.slot), snapshot_path(self._directory, which.slot)
-        if done == which and any(path.exists() for path in here):
-            self._hand_over(src, offer, content)
+        completed, completed_digest = self._completed.get(src, (None, b""))
+        paths = (
+            self._received_path(src, snapshot.slot),
+            snapshot_path(self._directory, snapshot.slot),
+        )
+        if completed == snapshot and any(path.exists() for path in paths):
+            self._hand_over(src, offer, completed_digest)
             return
-        digest = self._expected(src, offer.message)
+        digest = self._expected_digest(src, offer.message)
         if digest is None and not self._links.byzantine:
             self._decline(src, offer)
             return
-        if digest is None or (receiving is not None and receiving.checking):
+        if digest is None or (incoming is not None and incoming.verifying):
             return
-        if not self._links.byzantine and self._is_busy(src):
+        if not self._links.byzantine and self._receives_from_another(src):
             return  # it will offer it again
         if digest:
-            for peer, begun in self._receiving.items():
-                if begun.digest == digest:
-                    self._resume_from(src, offer, peer, begun)
+            for peer, download in self._incoming.items():
+                if download.digest == digest:
+                    self._resume_from(src, offer, peer, download)
                     return
-        if not self._has_room(which, src):
+        if not self._has_room(snapshot, src):
             return
-        if receiving is not None:
-            self._abort(src, receiving)
-        if done is not None:
-            del self._done[src]
-            old = self._received(src, done.slot)
-            self.files.submit(lambda: old.unlink(missing_ok=True))
-        path = self._received(src, which.slot).with_suffix(datadir.RECEIVING_SUFFIX)
+        if incoming is not None:
+            self._abort_incoming(src, incoming)
+        if completed is not None:
+            del self._completed[src]
+            old = self._received_path(src, completed.slot)
+            self.io_thread.submit(lambda: old.unlink(missing_ok=True))
+        path = self._received_path(src, snapshot.slot).with_suffix(datadir.RECEIVING_SUFFIX)
         now_s = asyncio.get_running_loop().time()
         try:
-            self._receiving[src] = self.files.run_blocking(
+            self._incoming[src] = self.io_thread.run_blocking(
                 lambda: IncomingSnapshot(offer, path, digest, now_s)
             )
         except OSError as error:
             log.error("cannot receive a snapshot", node=src, error=str(error))
             return
         mark("transfer.begun")
-        log.info("receiving snapshot", node=src, slot=which.slot, bytes=which.size)
-        self._send_progress(src, which, 0)
+        log.info("receiving snapshot", node=src, slot=snapshot.slot, bytes=snapshot.size)
+        self._send_progress(src, snapshot, 0)
 
     def _resume_from(
-        self, src: NodeId, offer: Offer, peer: NodeId, begun: IncomingSnapshot
+        self, src: NodeId, offer: Offer, peer: NodeId, download: IncomingSnapshot
     ) -> None:
-        """Switch the partial snapshot download `begun` from its old sender, `peer`, to the new
+        """Switch the partial snapshot `download` from its old sender, `peer`, to the new
         sender `src`.
 
         Do nothing if all its bytes have arrived already.
         """
-        if begun.checking:
+        if download.verifying:
             return
-        del self._receiving[peer]
-        if (other := self._receiving.get(src)) is not None:
-            self._abort(src, other)
-        begun.offer, self._receiving[src] = offer, begun
-        self._send_progress(src, offer.which, begun.here)
+        del self._incoming[peer]
+        if (other := self._incoming.get(src)) is not None:
+            self._abort_incoming(src, other)
+        download.offer, self._incoming[src] = offer, download
+        self._send_progress(src, offer.snapshot, download.received_bytes)
 
-    def _has_room(self, which: SnapshotId, src: NodeId) -> bool:
-        """Return whether the snapshot `which`, offered by the peer `src`, fits on the disk.
+    def _has_room(self, snapshot: SnapshotId, src: NodeId) -> bool:
+        """Return whether `snapshot`, offered by the peer `src`, fits on the disk.
 
         A sender that may be Byzantine could try to fill the disk, and gets only half of the space.
         """
         byzantine = self._links.byzantine
-        if not byzantine and which.size < SEGMENT_BYTES:
+        if not byzantine and snapshot.size < SEGMENT_BYTES:
             return True
-        free = self.files.run_blocking(lambda: disk.free_bytes(self._directory.parent))
-        for peer, other in self._receiving.items():
+        free = self.io_thread.run_blocking(lambda: disk.free_bytes(self._directory.parent))
+        for peer, other in self._incoming.items():
             if peer != src:
-                free -= other.offer.which.size - other.here
-        if which.size <= (free // 2 if byzantine else free - SEGMENT_BYTES):
+                free -= other.offer.snapshot.size - other.received_bytes
+        if snapshot.size <= (free // 2 if byzantine else free - SEGMENT_BYTES):
             return True
-        log.error("snapshot too large", node=src, slot=which.slot, bytes=which.size, free=free)
+        log.error(
+            "snapshot too large", node=src, slot=snapshot.slot, bytes=snapshot.size, free=free
+        )
         return False
 
-    def _send_progress(self, src: NodeId, which: SnapshotId, here: int) -> None:
-        self._links.send(src, self._progress_kind, _encode(Progress(which, here)))
+    def _send_progress(self, src: NodeId, snapshot: SnapshotId, received_bytes: int) -> None:
+        self._links.send(src, self._progress_kind, _encode(Progress(snapshot, received_bytes)))
 
     def _on_chunk(self, src: NodeId, chunk: Chunk) -> None:
-        receiving = self._receiving.get(src)
-        if receiving is None or receiving.offer.which != chunk.which or receiving.checking:
+        incoming = self._incoming.get(src)
+        if incoming is None or incoming.offer.snapshot != chunk.snapshot or incoming.verifying:
             return
-        if chunk.which.slot <= self._here():
-            self._decline(src, receiving.offer)
+        if chunk.snapshot.slot <= self._last_covered_slot():
+            self._decline(src, incoming.offer)
             return
-        receiving.progress_s = asyncio.get_running_loop().time()
-        if not receiving.accepts(chunk):
-            self._send_progress(src, chunk.which, receiving.here)
+        incoming.progress_s = asyncio.get_running_loop().time()
+        if not incoming.accepts(chunk):
+            self._send_progress(src, chunk.snapshot, incoming.received_bytes)
             return
         try:
-            receiving.here += self.files.run_blocking(
-                lambda: disk.pwrite(receiving.fd, chunk.data, chunk.offset)
+            incoming.received_bytes += self.io_thread.run_blocking(
+                lambda: disk.pwrite(incoming.fd, chunk.data, chunk.offset)
             )
-            if to_sync(chunk.offset, receiving.here - chunk.offset):
-                self.checking.submit(partial(_sync, receiving, os.dup(receiving.fd)))
+            if is_sync_due(chunk.offset, incoming.received_bytes - chunk.offset):
+                self.verify_thread.submit(partial(_sync, incoming, os.dup(incoming.fd)))
         except OSError as error:
             log.error("cannot receive a snapshot", node=src, error=str(error))
-            self._abort(src, receiving)
+            self._abort_incoming(src, incoming)
             return
-        self._send_progress(src, chunk.which, receiving.here)
-        if receiving.here == chunk.which.size:
-            receiving.checking = True
-            self._begin(self._complete(src, receiving))
+        self._send_progress(src, chunk.snapshot, incoming.received_bytes)
+        if incoming.received_bytes == chunk.snapshot.size:
+            incoming.verifying = True
+            self._spawn(self._complete(src, incoming))
 
-    async def _complete(self, src: NodeId, receiving: IncomingSnapshot) -> None:
-        which = receiving.offer.which
-        path = self._received(src, which.slot)
+    async def _complete(self, src: NodeId, incoming: IncomingSnapshot) -> None:
+        snapshot = incoming.offer.snapshot
+        path = self._received_path(src, snapshot.slot)
         try:
-            await self.checking.run_async(lambda: _finish(receiving, path))
+            await self.verify_thread.run_async(lambda: _finish(incoming, path))
         except (OSError, SnapshotError) as error:
-            log.error("snapshot dropped", node=src, slot=which.slot, error=str(error))
-            self._abort(src, receiving)
+            log.error("snapshot dropped", node=src, slot=snapshot.slot, error=str(error))
+            self._abort_incoming(src, incoming)
             return
-        self._close(receiving.fd)
-        del self._receiving[src]
-        self._done[src] = which, receiving.digest
+        self._close(incoming.fd)
+        del self._incoming[src]
+        self._completed[src] = snapshot, incoming.digest
         mark("transfer.received")
-        log.info("snapshot received", node=src, slot=which.slot, bytes=which.size)
-        self._hand_over(src, receiving.offer, receiving.digest)
+        log.info("snapshot received", node=src, slot=snapshot.slot, bytes=snapshot.size)
+        self._hand_over(src, incoming.offer, incoming.digest)
 
     def _hand_over(self, src: NodeId, offer: Offer, digest: bytes) -> None:
-        self._arrived(src, offer.message, offer.which.slot, digest)
-        self._send_progress(src, offer.which, offer.which.size + 1)
+        self._on_received(src, offer.message, offer.snapshot.slot, digest)
+        self._send_progress(src, offer.snapshot, offer.snapshot.size + 1)
         self._links.flush()
 
-    def _received(self, src: NodeId, slot: Slot) -> Path:
+    def _received_path(self, src: NodeId, slot: Slot) -> Path:
         return self._directory / f"{slot:016x}-from-{src}{datadir.RECEIVED_SUFFIX}"
 
     def holds(self, src: NodeId, slot: Slot) -> bool:
@@ -481,7 +501,7 @@ class SnapshotTransfers:
 
         Such a snapshot is discarded when `src` begins to send another.
         """
-        return src in self._done and self._done[src][0].slot == slot
+        return src in self._completed and self._completed[src][0].slot == slot
 
     def accept(self, src: NodeId, slot: Slot) -> None:
         """Give the snapshot file received from `src` its final name.  Raises OSError.
@@ -489,20 +509,20 @@ class SnapshotTransfers:
         Call this only when the node installs the snapshot.  An earlier rename could overwrite a
         valid snapshot file with a forged one.
         """
-        path = self._received(src, slot)
+        path = self._received_path(src, slot)
 
         def move() -> None:
             if path.exists():
                 path.rename(snapshot_path(self._directory, slot))
                 sync_directory(self._directory)
 
-        self.files.run_blocking(move)
+        self.io_thread.run_blocking(move)
 
-    def _abort(self, src: NodeId, receiving: IncomingSnapshot) -> None:
-        self._close(receiving.fd)
+    def _abort_incoming(self, src: NodeId, incoming: IncomingSnapshot) -> None:
+        self._close(incoming.fd)
         mark("transfer.aborted")
-        self.files.submit(lambda: receiving.path.unlink(missing_ok=True))
-        del self._receiving[src]
+        self.io_thread.submit(lambda: incoming.path.unlink(missing_ok=True))
+        del self._incoming[src]
 
     def _close(self, fd: int) -> None:
         """Close `fd` on the I/O thread, after the work that is already queued there.
@@ -510,25 +530,25 @@ class SnapshotTransfers:
         Closing it at once would let the operating system reuse the descriptor number, and the
         queued reads or writes could then go to another file.
         """
-        self.files.submit(partial(os.close, fd))
+        self.io_thread.submit(partial(os.close, fd))
 
     async def close(self) -> None:
         """Abort all snapshot transfers, and close their files."""
-        for receiving in self._receiving.values():
-            receiving.stopped = True
+        for incoming in self._incoming.values():
+            incoming.stopped = True
         for task in self._tasks:
             task.cancel()
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=2 * CLOSING_S)
-        transfers: list[Any] = [*self._sending.values(), *self._receiving.values()]
+        transfers: list[Any] = [*self._outgoing.values(), *self._incoming.values()]
         for transfer in transfers:
             self._close(transfer.fd)
-        self._sending.clear()
-        self._receiving.clear()
-        self.files.drain()
+        self._outgoing.clear()
+        self._incoming.clear()
+        self.io_thread.drain()
 
 
-def _tree_of(file: BinaryIO) -> MerkleTree:
+def _build_tree(file: BinaryIO) -> MerkleTree:
     tree = MerkleTree()
     with file:
         while data := file.read(PIECE_BYTES):
@@ -537,25 +557,25 @@ def _tree_of(file: BinaryIO) -> MerkleTree:
     return tree
 
 
-def _sync(receiving: IncomingSnapshot, fd: int) -> None:
+def _sync(incoming: IncomingSnapshot, fd: int) -> None:
     """Sync a partly received snapshot file through `fd`, and close `fd`; store any error in
-    `receiving.error`.
+    `incoming.error`.
 
     `fd` is a duplicate descriptor, because aborting the transfer closes the original.
     """
     try:
         sync(fd)
     except OSError as error:
-        receiving.error = error
+        incoming.error = error
     finally:
         os.close(fd)
 
 
-def _finish(receiving: IncomingSnapshot, path: Path) -> None:
-    sync(receiving.fd)
-    if receiving.error is not None:
-        raise receiving.error
-    for _ in read_chunks(receiving.path):  # checks the whole file
-        if receiving.stopped:
+def _finish(incoming: IncomingSnapshot, path: Path) -> None:
+    sync(incoming.fd)
+    if incoming.error is not None:
+        raise incoming.error
+    for _ in read_chunks(incoming.path):  # checks the whole file
+        if incoming.stopped:
             raise SnapshotError("this node stops")
-    receiving.path.rename(path)
+    incoming.path.rename(path)

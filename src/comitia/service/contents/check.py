@@ -81,7 +81,7 @@ class ContentCheck:
         self._host.repair.on_frame = lambda src, kind, payload: None
         await self._tasks.close()
         await self._repair.transfers.close()
-        self._repair.transfers.checking.drain()
+        self._repair.transfers.verify_thread.drain()
 
     def _tick(self) -> None:
         self._host.repair.update()
@@ -106,7 +106,9 @@ class ContentCheck:
         if self._confirmation_task is None or not (source := host.repair.record.source):
             return False
         outdated_members = {
-            id for id, report in host.links.reports.items() if report.knows < COMPARING_LEVEL
+            id
+            for id, report in host.links.reports.items()
+            if report.supported_level < COMPARING_LEVEL
         }
         witnesses = {*host.view.voters} - {host.id, source} - outdated_members
         if time.monotonic() > self._started_s + CONNECT_S:
@@ -140,7 +142,7 @@ class ContentCheck:
     @property
     def doubtful(self) -> bool:
         """Whether some data of this member are damaged or disputed."""
-        return self._host.repair.doubt is not None
+        return self._host.repair.copy_refusal is not None
 
     def _on_damage(self) -> None:
         damaged = self._host.repair.damaged

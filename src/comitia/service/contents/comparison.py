@@ -133,7 +133,7 @@ class Comparison:
         host, marker = self._host, request.marker
         if (
             host.view.leader != host.id
-            or host.no_writes
+            or host.write_refusal
             or time.monotonic() < self._next_proposal_s
         ):
             return

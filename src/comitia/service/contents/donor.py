@@ -57,7 +57,7 @@ class Donor:
         send(self._host, src, FetchReply(fetch.attempt, self._refusal))
 
     async def _supply(self, to: NodeId, fetch: Fetch) -> None:
-        host, thread, slot = self._host, self._transfers.checking, 0
+        host, thread, slot = self._host, self._transfers.verify_thread, 0
         try:
             installs = host.repair.installs
             while host.applied <= fetch.after:
@@ -68,7 +68,7 @@ class Donor:
                 raise SnapshotError("its own state was replaced meanwhile")
             self._check_confirmed(fetch)
             while time.monotonic() < self._last_fetch_s + SILENT_S:
-                if doubt := host.repair.doubt:
+                if doubt := host.repair.copy_refusal:
                     raise SnapshotError(doubt)
                 self._transfers.send(to, b"", slot)
                 host.wake()
@@ -83,7 +83,7 @@ class Donor:
             thread.submit(partial(path.unlink, missing_ok=True))
 
     async def _take_snapshot(self) -> Slot:
-        host, thread = self._host, self._transfers.checking
+        host, thread = self._host, self._transfers.verify_thread
         await thread.run_async(partial(self._directory.mkdir, exist_ok=True))
         needed_bytes = sum(host.application.files.sizes.values()) + RESERVE_BYTES
         if (
@@ -109,7 +109,7 @@ async def write_snapshot(
 ) -> Slot:
     """Write `chunks` as a snapshot file, and return its slot.  Raises OSError."""
     slot, first_chunk = await anext(chunks)
-    writer = await thread.run_async(lambda: SnapshotWriter(directory, slot, compared=False))
+    writer = await thread.run_async(lambda: SnapshotWriter(directory, slot, with_digest=False))
     try:
         await thread.run_async(partial(writer.add, first_chunk))
         async for _, chunk in chunks:

@@ -51,8 +51,8 @@ class Repair:
             host.links,
             self._directory,
             self._on_snapshot,
-            expected=lambda src, message: b"" if src == self._donor else None,
-            here=lambda: self._fetch.after,
+            expected_digest=lambda src, message: b"" if src == self._donor else None,
+            last_covered_slot=lambda: self._fetch.after,
             kinds=frames.REPAIR,
         )
         self.progress = ""
@@ -93,14 +93,17 @@ class Repair:
 
     async def _save_damaged_copy(self, damage: Damage) -> None:
         """Save a wrong copy that is in memory.  Files are moved when the member restarts."""
-        machine, thread = services_of(self._machine).get(damage.service), self.transfers.checking
+        machine, thread = (
+            services_of(self._machine).get(damage.service),
+            self.transfers.verify_thread,
+        )
         if machine is None or (
             isinstance(machine, FileOwner) and machine.uses_files and machine.files_survive
         ):
             return
         try:
             directory = await thread.run_async(
-                partial(self._host.repair.make_kept_directory, damage)
+                partial(self._host.repair.make_quarantine_directory, damage)
             )
             if not await thread.run_async(
                 lambda: any(directory.glob(f"*{datadir.SNAPSHOT_SUFFIX}"))
@@ -134,11 +137,11 @@ class Repair:
     async def _repair_from(self, donor: NodeId) -> None:
         host = self._host
         self.progress = f"fetching a snapshot from n{donor}"
-        await self.transfers.files.run_async(partial(self._directory.mkdir, exist_ok=True))
+        await self.transfers.io_thread.run_async(partial(self._directory.mkdir, exist_ok=True))
         self._fetch = Fetch(host.applied, tuple(host.repair.damaged), host.now_ms())
         self._donor, self._received_slot, self._refusal = donor, 0, ""
         self._last_reply_s = time.monotonic()
-        host.repair.replay = None if host.restarts else []
+        host.repair.replay = None if host.can_restart else []
         while not self._received_slot:
             if not host.repair.damaged:
                 return  # the protocol has installed a snapshot meanwhile
@@ -154,7 +157,7 @@ class Repair:
                 await self._save_damaged_copy(damage)
             await host.repair.adopt(path, self._received_slot)
         finally:
-            self.transfers.files.submit(partial(path.unlink, missing_ok=True))
+            self.transfers.io_thread.submit(partial(path.unlink, missing_ok=True))
 
     def on_reply(self, src: NodeId, reply: FetchReply) -> None:
         """Note that the donor is at work, or has given up."""

@@ -141,7 +141,7 @@ class StalledService:
     async def read_journal(self, read: Callable[[Iterator[Entry]], T]) -> T:
         """Pass the whole journal to `read`, in a thread."""
         base, recent = self._supervisor.base, self._entries(self._supervisor.history.after(0))
-        with self._host.compaction.keeping(base):
+        with self._host.compaction.pinned(base):
             return await self._thread.run_async(
                 lambda: read(
                     chain.from_iterable(chain(self._open_backlog(base).entries(after=0), recent))
@@ -266,7 +266,7 @@ class StalledService:
         events = self._supervisor.history.after(slot or 0)
         chunks = self._entries(events)
         if slot is None or slot < base:
-            with host.compaction.keeping(base):
+            with host.compaction.pinned(base):
                 backlog = await self._thread.run_async(partial(self._open_backlog, base))
                 if slot is None:
                     replay.skipped = {*backlog.header.skipped, *self._skipped(events)}
@@ -291,13 +291,13 @@ class StalledService:
         self._raise_if_interrupted()
         if replay.working_directory is None:
             self._free_state()
-        elif backlog.directory is None and self._host.compaction.durable < base:
+        elif backlog.directory is None and self._host.compaction.durable_slot < base:
             raise _Interrupted  # after a crash, the older checkpoint would need the replaced files
         opens_files = isinstance(self._machine, FileOwner) and not self._machine.files_survive
         if opens_files or size > delivery.RESTORED_BYTES:
-            await self._thread.run_async(partial(self._cpu_timer.of, replay.restore, backlog))
+            await self._thread.run_async(partial(self._cpu_timer.measure, replay.restore, backlog))
         else:
-            self._cpu_timer.of(replay.restore, backlog)
+            self._cpu_timer.measure(replay.restore, backlog)
 
     def _free_state(self) -> None:
         """Empty a machine in memory, because two of its states may not fit."""
@@ -321,7 +321,7 @@ class StalledService:
     async def _step(self, replay: Replay, steps: Iterator[bool]) -> bool | None:
         replay.in_thread = self._needs_thread
         if not replay.in_thread:
-            return self._cpu_timer.of(lambda: next(steps, None))
+            return self._cpu_timer.measure(lambda: next(steps, None))
         is_waiting = await run_slice(self._thread, steps, self._cpu_timer, self._close_files)
         self._raise_if_interrupted()
         replay.store_replies()

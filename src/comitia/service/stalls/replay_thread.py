@@ -22,7 +22,7 @@ async def run_slice(
     No signal can interrupt a runaway batch there, so `abort` must make the machine raise.
     """
     memory, began_s = runaway.MemoryGuard(), _other_threads_s()
-    running = asyncio.ensure_future(thread.run_async(partial(cpu_timer.of, _run_steps, steps)))
+    running = asyncio.ensure_future(thread.run_async(partial(cpu_timer.measure, _run_steps, steps)))
     try:
         while not (await asyncio.wait([running], timeout=WATCH_S))[0]:
             memory.check()

@@ -264,7 +264,7 @@ class Supervisor(Supervision):
     def may_send_snapshot(self, peer: NodeId) -> bool:
         """Return False if the snapshot may have a backlog, which `peer` cannot read."""
         report = self.host.links.reports.get(peer)
-        if report is not None and report.knows >= BACKLOG_LEVEL:
+        if report is not None and report.supported_level >= BACKLOG_LEVEL:
             return True
         if self.host.snapshot_slot not in self._backlog_slots:
             return True

@@ -95,7 +95,7 @@ class DiskWaiter:
             # The member's watchdog counts processor time, so it does not notice this wait.
             if self._waited_s >= NOTIFY_S and round * NOTIFY_S < HUNG_S:  # later, another may lead
                 self._waited_s = 0.0
-                self._host.at_work()
+                self._host.report_busy()
             if ended:
                 return True
         return False

@@ -42,7 +42,7 @@ def init(directory: Path, nodes: tuple[str, ...], days: int) -> None:
             id = number_of(f"n{name}" if name.isdecimal() else name)
             wanted[id] = (*wanted.get(id, ()), *filter(None, hosts.split(",")))
         authority = CertificateAuthority(directory)
-        known = authority.known
+        known = authority.certified_hosts
         wanted = {id: hosts or known.get(id, ()) for id, hosts in wanted.items()} or known
         wanted = wanted or dict.fromkeys((1, 2, 3), ())
         authority.certify(wanted, days)
