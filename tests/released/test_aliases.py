@@ -17,7 +17,7 @@ from comitia.check import Counterexample, Outcome, Report, World, space_of
 from comitia.kernel import ByzantineFaults, Invariant, Model, Out, Protocol
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
-from comitia.protocols import raft
+from comitia.protocols import pbft, raft
 from comitia.protocols.pbft import PbftReplica
 from comitia.service.replicated import ReplicatedService
 
@@ -141,6 +141,14 @@ def test_a_subclass_of_pbft_overrides_every_renamed_method_under_its_old_name() 
     assert {"be_patient", "believed", "is_genuine", "may_ask"} <= overrides.keys()
     older = type("Older", (PbftReplica,), overrides)
     assert {old: getattr(older, METHODS[old]) for old in overrides} == overrides
+
+
+def test_a_pbft_replica_has_its_volatile_attributes_under_their_old_names() -> None:
+    replica = pbft.PROTOCOL.make(1, (1, 2, 3, 4))
+    replica.failures += 2
+    assert replica.consecutive_view_changes == 2
+    for old in vars(PbftReplica).keys() & METHODS.keys():
+        assert getattr(replica, old) == getattr(replica, METHODS[old])
 
 
 def test_an_attribute_is_read_set_and_overridden_under_its_old_name() -> None:

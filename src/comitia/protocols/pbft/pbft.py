@@ -4,6 +4,7 @@ at the end of each event-loop turn.
 
 from __future__ import annotations
 
+from comitia._deprecated.members import old_attributes
 from comitia.kernel import Clients, Message, NodeId, Out, Request
 from comitia.protocols.pbft.authenticators import Authenticators
 from comitia.protocols.pbft.checkpoints import Checkpoints
@@ -28,6 +29,12 @@ from comitia.protocols.pbft.view_change import ViewChanges
 from comitia.protocols.pbft.view_change_macs import AcknowledgedViewChanges
 
 
+@old_attributes(
+    "accounts", "arrived", "asked", "awaited", "begun", "claims", "entered_at", "executed_before",
+    "failures", "first_keys", "foreseen", "guests", "kept", "last", "looks", "lows", "moments",
+    "offered", "offers", "question_due", "resumed", "saves", "successors", "tellings", "timed",
+    "told", "views_told", "waits", "whereabouts", "wished",
+)  # fmt: skip
 class PbftReplica(
     Requests,
     NormalCase,
