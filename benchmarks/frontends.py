@@ -1,12 +1,12 @@
-"""Compares the ZooKeeper and etcd front ends with three servers of each original system.
+"""Compares the ZooKeeper and etcd services with three servers of each original system.
 
-    python benchmarks/frontends.py [--rounds 3] [--seconds 2] [--door zookeeper] [--quick]
+    python benchmarks/frontends.py [--rounds 3] [--seconds 2] [--service zookeeper] [--quick]
 
 64 clients are spread over the three members, and each has one request of 100 bytes in flight.
 ZooKeeper's reads may be stale; its clients get close to a linearizable read by sending `sync`
 first, so Comitia's read is compared with that pair.  An update is the transaction with which
-Kubernetes writes an object.  The same writes also go to Comitia's Redis front end, which has the
-simplest protocol and keeps no history: that shows the cost of the other two front ends.  To measure
+Kubernetes writes an object.  The same writes also go to Comitia's Redis service, which has the
+simplest protocol and keeps no history: that shows the cost of the other two services.  To measure
 the failover time, the leader is killed, and clients of the other members try a write every 25 ms
 until one succeeds.
 
@@ -168,7 +168,7 @@ def failover_s(servers: ServerLauncher, frontend: str) -> float:
 def compare(
     frontend: str, ours: ServerLauncher, theirs: ServerLauncher, rounds: int, seconds: float
 ) -> None:
-    """Measure one front end and its original, and print the figures and their ratios."""
+    """Measure one service and its original, and print the figures and their ratios."""
     for servers in (ours, theirs):
         servers.leader()
         asyncio.run(first_write(frontend, servers.ports))
@@ -210,9 +210,9 @@ def launch_zookeeper(directory: Path) -> ZooKeeperLauncher:
 
 
 def main() -> None:
-    """Compare each front end whose original is installed."""
+    """Compare each service whose original is installed."""
     parser = argument_parser(__doc__)
-    parser.add_argument("--door", choices=list(LOADS), help="only this front end")
+    parser.add_argument("--service", choices=list(LOADS), help="only this service")
     parser.add_argument("--rounds", type=int, default=3, help="how often each load is run")
     parser.add_argument("--seconds", type=float, default=2.0, help="how long each load lasts")
     parser.add_argument("--quick", action="store_true", help="one round of half a second")
@@ -224,7 +224,7 @@ def main() -> None:
         "etcd": (shutil.which("etcd"), lambda directory: EtcdLauncher(directory, 3)),
     }
     for frontend, (installed, launch) in originals.items():
-        if arguments.door not in (None, frontend):
+        if arguments.service not in (None, frontend):
             continue
         if not installed:
             print(f"\n{frontend} is not installed: apt install zookeeper etcd-server")

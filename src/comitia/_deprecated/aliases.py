@@ -2094,6 +2094,7 @@ METHODS: dict[str, str] = {
     "forget_accounts": "discard_view_change_messages",
     "forget_batches": "compact_archive",
     "former": "previous_configuration",
+    "frontend": "service",
     "glance": "read_local",
     "go_on": "try_complete_view_change",
     "guests": "nonmember_progress",

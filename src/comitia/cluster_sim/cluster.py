@@ -15,6 +15,7 @@ from typing import Any
 
 import apsw
 
+from comitia._deprecated.members import old_keywords
 from comitia.clients.streams import open_stream
 from comitia.cluster_sim.application import Application
 from comitia.cluster_sim.defects import Defect
@@ -128,17 +129,19 @@ class SimulatedCluster:
 
     # -- addresses and state --
 
-    def address(self, frontend: str, id: int) -> Address:
-        """Return the address at which member `id` serves the clients of `frontend`, or "admin"."""
-        if frontend == "admin":
+    @old_keywords("frontend")
+    def address(self, service: str, id: int) -> Address:
+        """Return the address at which member `id` serves the clients of `service`, or "admin"."""
+        if service == "admin":
             return Address(self.machine(id).host, HTTP_PORT)
-        if frontend not in self._frontends:
-            raise ValueError(f"no front end {frontend!r}; there are: {', '.join(self._frontends)}")
-        return Address(self.machine(id).host, FIRST_FRONTEND_PORT + self._frontends.index(frontend))
+        if service not in self._frontends:
+            raise ValueError(f"no service {service!r}; there are: {', '.join(self._frontends)}")
+        return Address(self.machine(id).host, FIRST_FRONTEND_PORT + self._frontends.index(service))
 
-    def targets(self, frontend: str, *ids: int) -> Callable[[], list[Address]]:
+    @old_keywords("frontend")
+    def targets(self, service: str, *ids: int) -> Callable[[], list[Address]]:
         """Return the `targets` for a client of `comitia.clients`: the members `ids`, or all."""
-        return lambda: [self.address(frontend, id) for id in ids or self._weighted_ids()]
+        return lambda: [self.address(service, id) for id in ids or self._weighted_ids()]
 
     @property
     def url(self) -> str:

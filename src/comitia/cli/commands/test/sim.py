@@ -58,7 +58,7 @@ def _option(text: str) -> tuple[str, Any]:
 @click.option(
     "--cluster",
     is_flag=True,
-    help="Simulate whole servers, with their storage, front ends and clients.",
+    help="Simulate whole servers, with their storage, services and clients.",
 )
 @click.option(
     "--service",
