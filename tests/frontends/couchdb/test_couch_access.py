@@ -23,6 +23,7 @@ USERS_ADMINS = 401, 401, 403, 403, 403, None
 TABLE = [
     ("GET", "/", None, EVERYBODY),
     ("GET", "/_up", None, EVERYBODY),
+    ("OPTIONS", "/_up", None, EVERYBODY),
     ("GET", "/_uuids", None, EVERYBODY),
     ("GET", "/_session", None, EVERYBODY),
     ("POST", "/_session", dict(zip(("name", "password"), ADMIN, strict=True)), EVERYBODY),
