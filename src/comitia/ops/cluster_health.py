@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from comitia.kernel.cluster_time import AGREE_MS, agreement
-from comitia.node.admin.fault_tolerance import silent, spare
-from comitia.node.admin.service_summary import ServiceSummary, services
+from comitia.node.admin.fault_tolerance import failures_tolerated, no_answer_message
+from comitia.node.admin.service_summary import ServiceSummary, summarize_services
 from comitia.node.admin.status import NodeStatus
 from comitia.ops.agreement import Agreement, agreement_of, repair_notes
 from comitia.system.operator_statistics import UNAVAILABLE
@@ -73,11 +73,11 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
     reference = _reference_node(found)
     members = sorted({*reference.voters, *reference.learners})
     troubles = _troubles(reference, members, found, failed)
-    tolerates = spare(reference.voters, troubles, reference.quorum)
+    tolerates = failures_tolerated(reference.voters, troubles, reference.quorum)
     if reference.tolerates is not None:
         tolerates = min(tolerates, reference.tolerates)
     stale_nodes = sorted({each for status in found.values() for each in status.revenants})
-    served = services(found, reference)
+    served = summarize_services(found, reference)
     data = agreement_of(found, reference)
     notes = [
         *data.disputes,
@@ -126,7 +126,10 @@ def _serves(reference: NodeStatus, found: Mapping[int, NodeStatus]) -> bool:
         *(peer.node for peer in reference.peers if peer.connected and not peer.refused),
     }
     led = not reference.led or reference.leader in up
-    return led and spare(reference.voters, set(reference.voters) - up, reference.quorum) >= 0
+    return (
+        led
+        and failures_tolerated(reference.voters, set(reference.voters) - up, reference.quorum) >= 0
+    )
 
 
 def _unreached(
@@ -180,7 +183,7 @@ def _troubles(
             reason = status.troubles.get(f"n{id}") or status.outside or status.disk
         if reason is None and status is None and reference.tolerates is None:
             reason = failed.get(id, "not reachable")  # older versions report no troubles
-        if reason == silent(id) and status is not None:  # it is up, so find the cause
+        if reason == no_answer_message(id) and status is not None:  # it is up, so find the cause
             refused = [peer.refused for peer in status.peers if peer.node == reference.node]
             apart = f"n{id} and n{reference.node} do not reach each other"
             reason = next(filter(None, refused), apart)

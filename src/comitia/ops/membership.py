@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import NamedTuple
 
-from comitia.node.admin.fault_tolerance import spare
+from comitia.node.admin.fault_tolerance import failures_tolerated
 from comitia.node.admin.status import NodeStatus
 from comitia.ops.admin_requests import ChangeOutcomeUnknown, ChangeRejected, request_change
 from comitia.ops.errors import OperationError
@@ -130,7 +130,7 @@ def plan_removal(nodes: tuple[str, ...], id: int) -> Plan:
         raise MembershipError(f"n{id} is the only voter")
     unhealthy = [other for other in sorted(voters) if f"n{other}" in status.troubles]
     quorum = quorum_size(len(voters), tolerated_faults(status, len(voters))) if status.quorum else 0
-    tolerated = max(0, spare(voters, unhealthy, quorum))
+    tolerated = max(0, failures_tolerated(voters, unhealthy, quorum))
     lines = [
         f"remove n{id}; {len(voters)} voters remain, {tolerated} of them may fail",
         *(f"  n{other} is in trouble: {status.troubles[f'n{other}']}" for other in unhealthy),

@@ -10,7 +10,7 @@ import msgspec
 
 from comitia.clients.admin import call
 from comitia.node.admin.integrity import Integrity, describe
-from comitia.node.admin.service_summary import size
+from comitia.node.admin.service_summary import format_size
 from comitia.node.admin.verification import Verification
 from comitia.node.content_report import ContentReport
 from comitia.ops.cluster_health import assess_health
@@ -147,7 +147,9 @@ def _check_files(checks: Mapping[int, MemberCheck], progress: Progress) -> Itera
             del running[id]
         read = sum(check.read_bytes for check in checks.values())
         total = sum(check.total_bytes for check in checks.values())
-        progress(f"checking files: {size(read)} of {size(total)}", read / max(total, 1) / 2)
+        progress(
+            f"checking files: {format_size(read)} of {format_size(total)}", read / max(total, 1) / 2
+        )
         time.sleep(POLL_S if running else 0)
 
 
@@ -159,7 +161,9 @@ def _file_findings(id: int, report: Integrity) -> Iterator[Finding]:
     for reason in files.skipped:
         yield _unchecked(id, reason)
     if not files.findings and not files.skipped:
-        yield Finding("sound", (id,), "", f"n{id}: its files are intact ({size(files.read_bytes)})")
+        yield Finding(
+            "sound", (id,), "", f"n{id}: its files are intact ({format_size(files.read_bytes)})"
+        )
 
 
 def _compare(able: Mapping[int, str], members: Sequence[int], progress: Progress) -> list[Finding]:

@@ -114,7 +114,10 @@ class ClusterInfo:
     @property
     def excluded(self) -> bool:
         """Whether this node takes no part in the cluster: it was removed, or not admitted yet."""
-        return self.id not in self.members or fault_tolerance.outside(self._host) is not None
+        return (
+            self.id not in self.members
+            or fault_tolerance.why_not_participating(self._host) is not None
+        )
 
     @property
     def not_applying(self) -> str | None:
@@ -135,7 +138,7 @@ class ClusterInfo:
 
         That is either this member or its leader.
         """
-        return fault_tolerance.full_disk(self._host)
+        return fault_tolerance.node_with_full_disk(self._host)
 
     def metrics(self) -> tuple[bytes, str]:
         """Return all metrics of this member in Prometheus' text format, and the content type."""

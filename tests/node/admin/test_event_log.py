@@ -43,7 +43,7 @@ def test_elections_members_and_disks_are_told_after_a_restart_too(
 
 
 def texts(events: EventLog) -> list[str]:
-    return [event.text for event in events.kept]
+    return [event.text for event in events.recent]
 
 
 @pytest.mark.parametrize("damage", [b"", b"{", b"\x00" * 50, b'{"at_ms": 1}\n'])

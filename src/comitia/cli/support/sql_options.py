@@ -16,7 +16,7 @@ import click
 from comitia.cli.support.progress import progress_bar
 from comitia.clients.admin import credentials
 from comitia.clients.sql.url import LONGEST_S, SCHEME, SqlTarget
-from comitia.node.admin.service_summary import size
+from comitia.node.admin.service_summary import format_size
 from comitia.ops.cluster_status import service_addresses
 from comitia.ops.migrate.interface import ClusterEndpoints
 from comitia.ops.migrate.sqlite import OnBytes, export_file, import_file
@@ -64,7 +64,7 @@ def import_database(
     with _copying(url, cluster, "the members check and install it") as (client, on_progress):
         copied = import_file(client, file, on_progress, replace=replace)
     database = client.target.options.database
-    _report(f"imported {file} ({size(copied)}) as the database {database}", copied, output)
+    _report(f"imported {file} ({format_size(copied)}) as the database {database}", copied, output)
 
 
 def export_database(
@@ -74,7 +74,7 @@ def export_database(
     with _copying(url, cluster, "writing it to disk") as (client, on_progress):
         copied = export_file(client, file, on_progress, replace=replace)
     database = client.target.options.database
-    _report(f"exported the database {database} to {file} ({size(copied)})", copied, output)
+    _report(f"exported the database {database} to {file} ({format_size(copied)})", copied, output)
 
 
 @contextlib.contextmanager
@@ -92,7 +92,10 @@ def _copying(
 
     def on_progress(done: int, total: int) -> None:
         stage = f"; {last_stage}" if total - done <= PIECE_BYTES else ""
-        bar.update(f"{size(done)} of {size(total)}{stage}", _BAR_STEPS * done // max(total, 1))
+        bar.update(
+            f"{format_size(done)} of {format_size(total)}{stage}",
+            _BAR_STEPS * done // max(total, 1),
+        )
 
     try:
         with stopping_like_ctrl_c(), progress_bar(_BAR_STEPS) as bar, contextlib.closing(client):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import typing
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +17,8 @@ from comitia.system.addresses import Address
 from comitia.system.logging import Logger
 
 if TYPE_CHECKING:
-    from comitia.node.node_state import NodeState
+    from comitia.kernel import Protocol
+    from comitia.node.transport.links import PeerLinks
 
 POLL_S = 0.005
 """How often a node that catches up checks its progress."""
@@ -32,6 +34,18 @@ class OperationRefused(Exception):
     """The node has refused an operator's request, which had no effect; the text says why."""
 
 
+class AdminHost(typing.Protocol):
+    """What `AdminOperations` needs from the `Host` that owns it."""
+
+    id: NodeId
+    protocol: Protocol
+    links: PeerLinks
+    applied: Slot
+
+    def request(self, request: Request) -> None:
+        """Pass `request` to the node."""
+
+
 class AdminOperations:
     """Sends operators' requests, such as membership changes, to the node and awaits the answers.
 
@@ -39,11 +53,11 @@ class AdminOperations:
     cannot collide with the tokens of the application's requests.
     """
 
-    def __init__(self, host: NodeState) -> None:
+    def __init__(self, host: AdminHost) -> None:
         self._host = host
         self._tokens = itertools.count(-1, -1)
-        self._waiting: dict[int, asyncio.Future[Any]] = {}
-        self._over = False
+        self._pending: dict[int, asyncio.Future[Any]] = {}
+        self._stopping = False
 
     async def reconfigure(self, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> None:
         """Change the cluster's membership to `voters` and `learners`.
@@ -51,9 +65,9 @@ class AdminOperations:
         Raises OperationRefused if the node refuses.  If this call is cancelled, the change may
         still happen.
         """
-        ring = self._host.links.keyring
-        keys = () if ring is None else ring.keys_of(voters)
-        await self._ask(lambda token: Reconfigure(token, voters, learners, keys))
+        keyring = self._host.links.keyring
+        keys = () if keyring is None else keyring.keys_of(voters)
+        await self._request(lambda token: Reconfigure(token, voters, learners, keys))
 
     async def reconfigure_with(
         self,
@@ -70,17 +84,19 @@ class AdminOperations:
         book = self._host.links.book
         if self._host.links.keyring is not None:
             self._host.links.keyring.renew()  # a new member's key may have just arrived
-        before = {place.id: place for place in book.entries}
+        before = {entry.id: entry for entry in book.entries}
         self._check_addresses(newcomers)
         try:
-            await self._reach(newcomers, before)
+            await self._wait_until_connected(newcomers, before)
             await self._check_quorum(voters)
             await self.reconfigure(voters, learners)
         except OperationRefused:
             # Their new addresses may be wrong: restore the earlier ones.
-            said = {place.id: place for place in book.entries if place.id in newcomers}
-            old = {id: before.get(id, replace(place, gone=True)) for id, place in said.items()}
-            book.update([old[id] for id in said if old[id] != said[id]], wall_ms())
+            current = {entry.id: entry for entry in book.entries if entry.id in newcomers}
+            restored = {
+                id: before.get(id, replace(entry, gone=True)) for id, entry in current.items()
+            }
+            book.update([restored[id] for id in current if restored[id] != current[id]], wall_ms())
             raise
 
     def _check_addresses(self, newcomers: Mapping[NodeId, Address | None]) -> None:
@@ -90,20 +106,23 @@ class AdminOperations:
         reuse it.
         """
         host = self._host
-        up = {host.id, *host.links.connected}
-        taken = {
-            place.peer.numeric: place.id
-            for place in host.links.book.entries
-            if place.id in up and not place.gone
+        reachable = {host.id, *host.links.connected}
+        id_by_address = {
+            entry.peer.numeric: entry.id
+            for entry in host.links.book.entries
+            if entry.id in reachable and not entry.gone
         }
         for id, address in newcomers.items():
-            if address is not None and (other := taken.setdefault(address.numeric, id)) != id:
+            if (
+                address is not None
+                and (other := id_by_address.setdefault(address.numeric, id)) != id
+            ):
                 raise OperationRefused(
                     f"n{other} is at {address}: name the address where the peers of n{id} reach "
                     "it; nothing was changed"
                 )
 
-    async def _reach(
+    async def _wait_until_connected(
         self, newcomers: Mapping[NodeId, Address | None], before: Mapping[NodeId, AddressEntry]
     ) -> None:
         """Wait until this node is connected to all `newcomers`, the nodes about to be added.
@@ -129,7 +148,7 @@ class AdminOperations:
             refused = [links.refusals[id] for id in missing if id in links.refusals]
             if refused or time.monotonic() > deadline_s:
                 tried = ", ".join(
-                    f"n{id} at {place.peer}" for id in missing if (place := book.entry(id))
+                    f"n{id} at {entry.peer}" for id in missing if (entry := book.entry(id))
                 )
                 raise OperationRefused(
                     refused[0]
@@ -145,19 +164,19 @@ class AdminOperations:
         Without such a quorum, the membership change would halt the cluster, which then could not
         even undo the change.
         """
-        links, lies = self._host.links, self._host.protocol.byzantine
+        links, byzantine = self._host.links, self._host.protocol.byzantine
         needed = len(voters) // 2 + 1
-        if lies is not None:
-            needed = quorum_size(len(voters), lies.max_faulty(len(voters)))
+        if byzantine is not None:
+            needed = quorum_size(len(voters), byzantine.max_faulty(len(voters)))
         deadline_s = time.monotonic() + REACH_S
         while True:
-            up = {self._host.id, *links.connected}.difference(links.refusals)
-            if len(up.intersection(voters)) >= needed:
+            reachable = {self._host.id, *links.connected}.difference(links.refusals)
+            if len(reachable.intersection(voters)) >= needed:
                 return
             if time.monotonic() > deadline_s:  # a newly started member is reached within this time
                 break
             await asyncio.sleep(POLL_S)
-        down = sorted(set(voters) - up)
+        down = sorted(set(voters) - reachable)
         reasons = "; ".join(links.refusals.get(id, f"n{id} does not answer") for id in down)
         raise OperationRefused(
             f"the cluster would stop: of the {len(voters)} voters that it would have, {len(down)} "
@@ -170,7 +189,7 @@ class AdminOperations:
         Raises OperationRefused if the node refuses.  If this call is cancelled, the transfer may
         still happen.
         """
-        await self._ask(lambda token: Transfer(token, to))
+        await self._request(lambda token: Transfer(token, to))
 
     async def catch_up(self) -> None:
         """Wait until this member has applied every write that was acknowledged before the call.
@@ -181,37 +200,37 @@ class AdminOperations:
         while slot is None or self._host.applied < slot:
             try:
                 if slot is None:
-                    slot = await self._ask(Read)
+                    slot = await self._request(Read)
             except OperationRefused as error:  # for instance between two leaders
                 log.debug("not caught up", reason=str(error))
             await asyncio.sleep(POLL_S)
 
-    def give_up(self) -> None:
+    def fail_pending(self) -> None:
         """Fail all pending and future requests with TimeoutError, because the node is stopping."""
-        self._over = True
-        for done in self._waiting.values():
-            if not done.done():
-                done.set_exception(TimeoutError())
+        self._stopping = True
+        for future in self._pending.values():
+            if not future.done():
+                future.set_exception(TimeoutError())
 
-    async def _ask(self, make: Callable[[int], Request]) -> Any:
-        if self._over:
+    async def _request(self, make_request: Callable[[int], Request]) -> Any:
+        if self._stopping:
             raise TimeoutError
         token = next(self._tokens)
-        done = self._waiting[token] = asyncio.get_running_loop().create_future()
+        future = self._pending[token] = asyncio.get_running_loop().create_future()
         try:
-            self._host.request(make(token))
-            return await done
+            self._host.request(make_request(token))
+            return await future
         finally:
-            del self._waiting[token]
+            del self._pending[token]
 
     def answered(self, token: int, result: object) -> None:
         """Deliver the node's answer `result` to the pending request that `token` identifies."""
-        done = self._waiting.get(token)
-        if done is not None and not done.done():
-            done.set_result(result)
+        future = self._pending.get(token)
+        if future is not None and not future.done():
+            future.set_result(result)
 
     def refused(self, token: int, reason: str) -> None:
         """Make the pending request that `token` identifies raise OperationRefused with `reason`."""
-        done = self._waiting.get(token)
-        if done is not None and not done.done():
-            done.set_exception(OperationRefused(reason))
+        future = self._pending.get(token)
+        if future is not None and not future.done():
+            future.set_exception(OperationRefused(reason))

@@ -19,7 +19,7 @@ import msgspec
 
 from comitia import __version__
 from comitia.kernel.cluster_time import AGREE_MS
-from comitia.node.admin.fault_tolerance import troubles_of
+from comitia.node.admin.fault_tolerance import local_troubles
 from comitia.node.admin.integrity import content_facts
 from comitia.node.admin.service_health import summaries
 from comitia.node.host import Host
@@ -58,25 +58,25 @@ class EventLog:
 
     def __init__(self, host: Host, path: Path) -> None:
         self._host, self._path = host, path
-        self.kept: deque[NodeEvent] = deque(read(path), maxlen=MAX_EVENTS)
+        self.recent: deque[NodeEvent] = deque(read(path), maxlen=MAX_EVENTS)
         """The recent events, oldest first."""
-        self._lines = len(self.kept)
-        self._known: dict[str, str] = {}
-        self._missed: dict[int, int] = {}  # how often in a row a member was not reached
+        self._lines_in_file = len(self.recent)
+        self._last_facts: dict[str, str] = {}
+        self._misses_by_peer: dict[int, int] = {}  # how often in a row a member was not reached
         self._timer = PeriodicTimer(lambda: POLL_S, self._check)
         self._writer = IOThread("events")
 
     def start(self) -> None:
         """Log that the node has started, and begin to poll the node's state for changes to log."""
-        self._note("start", f"started, version {__version__}")
-        self._host.file_checks.on_event = partial(self._note, "files")
+        self._record("start", f"started, version {__version__}")
+        self._host.file_checks.on_event = partial(self._record, "files")
         self._timer.start()
         self._check()
 
     def close(self) -> None:
         """Log the node's stop, and wait briefly for the file to be written."""
         if self._timer.stop():
-            self._note("stop", "stopped")
+            self._record("stop", "stopped")
             self._writer.drain(FLUSH_TIMEOUT_S)
 
     def _check(self) -> None:
@@ -88,11 +88,11 @@ class EventLog:
         `facts` maps a topic, such as the disk, to a description of its state; "" is the normal
         state.
         """
-        for about, text in facts.items():
-            before = self._known.get(about, "")
+        for topic, text in facts.items():
+            before = self._last_facts.get(topic, "")
             if text != before:
-                self._note(about.partition(" ")[0], text or f"no more: {before}")
-        self._known = facts
+                self._record(topic.partition(" ")[0], text or f"no more: {before}")
+        self._last_facts = facts
 
     def _facts(self) -> Iterator[tuple[str, str]]:
         host = self._host
@@ -100,51 +100,54 @@ class EventLog:
         if view.leader is not None:
             yield "leader", f"n{view.leader} leads, term {view.epoch}"
         else:  # at the start this is no news, and some protocols have no leader
-            yield "leader", self._known.get("leader", "") and "nobody leads"
+            yield "leader", self._last_facts.get("leader", "") and "nobody leads"
         learners = f"; learners {_names(view.learners)}" if view.learners else ""
         yield "members", f"voters {_names(view.voters)}{learners}"
         others = {*view.voters, *view.learners} - {host.id}
         connected = host.links.connected
         for id in sorted(others):
-            self._missed[id] = 0 if id in connected else self._missed.get(id, 0) + 1
+            self._misses_by_peer[id] = 0 if id in connected else self._misses_by_peer.get(id, 0) + 1
             yield (
                 f"peer n{id}",
-                f"n{id} is not reached" if self._missed[id] > TOLERATED_MISSES else "",
+                f"n{id} is not reached" if self._misses_by_peer[id] > TOLERATED_MISSES else "",
             )
         disk = host.storage.stuck or host.storage.space_warning
         yield "disk", f"the disk takes no writes: {disk}" if disk else ""
         error_ms = host.clocks.error_ms
-        ahead = "ahead" if error_ms > 0 else "behind"
-        yield "clock", f"the clock is {ahead} of the others'" if abs(error_ms) > AGREE_MS else ""
+        direction = "ahead" if error_ms > 0 else "behind"
+        yield (
+            "clock",
+            f"the clock is {direction} of the others'" if abs(error_ms) > AGREE_MS else "",
+        )
         for name, summary in summaries(host).items():
             alarms = ", ".join(summary.alarms)
             yield f"alarm {name}", alarms and f"{name} has the alarm {alarms}"
         yield from content_facts(host)
-        troubles = [each for each in troubles_of(host) if not each.startswith("the disk")]
+        troubles = [each for each in local_troubles(host) if not each.startswith("the disk")]
         yield "state", troubles[0] if troubles else ""
 
-    def _note(self, kind: str, text: str) -> None:
+    def _record(self, kind: str, text: str) -> None:
         event = NodeEvent(self._host.now_ms(), self._host.id, kind, text)
-        self.kept.append(event)
-        self._lines += 1
-        if self._lines > 2 * MAX_EVENTS:
-            self._lines = len(self.kept)
-            self._writer.submit(partial(_rewrite, self._path, [*self.kept]))
+        self.recent.append(event)
+        self._lines_in_file += 1
+        if self._lines_in_file > 2 * MAX_EVENTS:
+            self._lines_in_file = len(self.recent)
+            self._writer.submit(partial(_rewrite, self._path, [*self.recent]))
         else:
             self._writer.submit(partial(_append, self._path, event))
 
 
 def read(path: Path) -> list[NodeEvent]:
     """Return the events in the file at `path`, skipping damaged lines; none if it is unreadable."""
-    found = []
+    events = []
     try:
         lines = path.read_bytes().splitlines()
     except OSError:
         return []
     for line in lines:
         with contextlib.suppress(msgspec.MsgspecError):
-            found.append(_decode(line))
-    return found
+            events.append(_decode(line))
+    return events
 
 
 def _append(path: Path, event: NodeEvent) -> None:
@@ -153,9 +156,9 @@ def _append(path: Path, event: NodeEvent) -> None:
 
 
 def _rewrite(path: Path, events: list[NodeEvent]) -> None:
-    new = path.with_suffix(".new")
-    new.write_bytes(b"".join(_encode(event) + b"\n" for event in events))
-    new.replace(path)
+    temporary = path.with_suffix(".new")
+    temporary.write_bytes(b"".join(_encode(event) + b"\n" for event in events))
+    temporary.replace(path)
 
 
 def _names(ids: Iterable[int]) -> str:

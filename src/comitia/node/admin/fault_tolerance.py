@@ -35,20 +35,37 @@ class MemberHealth(Record):
 def health(host: Host) -> MemberHealth:
     """Return which members are unhealthy, and how many more may fail, as `host` sees it."""
     voters, learners = host.view.voters, host.view.learners
-    found = {id: trouble(host, id) for id in sorted({*voters, *learners})}
-    troubles = {id: reason for id, reason in found.items() if reason is not None}
-    apart = [
-        pair for pair in combinations(sorted(set(voters) - set(troubles)), 2) if cut(host, *pair)
+    reasons = {id: trouble(host, id) for id in sorted({*voters, *learners})}
+    troubles = {id: reason for id, reason in reasons.items() if reason is not None}
+    broken_links = [
+        pair
+        for pair in combinations(sorted(set(voters) - set(troubles)), 2)
+        if is_link_down(host, *pair)
     ]
-    while apart:  # until all the remaining ones reach each other: any majority of them can go on
-        one = max((id for pair in apart for id in pair), key=lambda id: sum(id in p for p in apart))
-        others = ", ".join(f"n{id}" for pair in apart if one in pair for id in pair if id != one)
-        troubles[one] = f"n{one} and {others} do not reach each other"
-        apart = [pair for pair in apart if one not in pair]
-    return MemberHealth(tuple(sorted(troubles.items())), spare(voters, troubles, host.view.quorum))
+    while (
+        broken_links
+    ):  # until all the remaining ones reach each other: any majority of them can go on
+        most_isolated = max(
+            (id for pair in broken_links for id in pair),
+            key=lambda id: sum(id in p for p in broken_links),
+        )
+        others = ", ".join(
+            f"n{id}"
+            for pair in broken_links
+            if most_isolated in pair
+            for id in pair
+            if id != most_isolated
+        )
+        troubles[most_isolated] = f"n{most_isolated} and {others} do not reach each other"
+        broken_links = [pair for pair in broken_links if most_isolated not in pair]
+    return MemberHealth(
+        tuple(sorted(troubles.items())), failures_tolerated(voters, troubles, host.view.quorum)
+    )
 
 
-def spare(voters: Collection[NodeId], failed: Collection[NodeId], quorum: int = 0) -> int:
+def failures_tolerated(
+    voters: Collection[NodeId], failed: Collection[NodeId], quorum: int = 0
+) -> int:
     """Return how many more voters may fail before fewer than `quorum` of them are left.
 
     A `quorum` of 0 means a majority.  The result is negative if too many have `failed` already.
@@ -56,21 +73,21 @@ def spare(voters: Collection[NodeId], failed: Collection[NodeId], quorum: int = 
     return len(set(voters).difference(failed)) - (quorum or len(voters) // 2 + 1)
 
 
-def silent(id: NodeId) -> str:
+def no_answer_message(id: NodeId) -> str:
     """Return the message for a member that does not answer."""
     return f"n{id} does not answer"
 
 
 def trouble(host: Host, id: NodeId) -> str | None:
     """Return why member `id` is unhealthy; None if it is healthy."""
-    return next(troubles_of(host) if id == host.id else _troubles_of_peer(host, id), None)
+    return next(local_troubles(host) if id == host.id else _troubles_of_peer(host, id), None)
 
 
-def troubles_of(host: Host) -> Iterator[str]:
+def local_troubles(host: Host) -> Iterator[str]:
     """Yield the local problems that make this node unhealthy, such as a full disk."""
     if host.failure.done():
         yield "the node has stopped"
-    if (reason := outside(host)) is not None:
+    if (reason := why_not_participating(host)) is not None:
         yield reason
     if host.certificates is not None and (reason := host.certificates.expiry_error) is not None:
         yield reason
@@ -81,7 +98,7 @@ def troubles_of(host: Host) -> Iterator[str]:
     yield from damage_of(host)
 
 
-def full_disk(host: Host) -> NodeId | None:
+def node_with_full_disk(host: Host) -> NodeId | None:
     """Return the id of the node whose full disk blocks writes, or None.
 
     Only this member and its leader are considered.
@@ -93,7 +110,7 @@ def full_disk(host: Host) -> NodeId | None:
     return None if report is None or report.disk is None else leader
 
 
-def outside(host: Host) -> str | None:
+def why_not_participating(host: Host) -> str | None:
     """Return why the node `host` is not participating in its cluster; None if it is participating.
 
     The node may have been removed, its peers may refuse it, or it may still await admission.
@@ -104,8 +121,10 @@ def outside(host: Host) -> str | None:
             f"n{host.id} was removed from the cluster: stop it; "
             f"to take it in again: comitia members add n{host.id}"
         )
-    stranger = links.gate is not None and not links.gate.admission.identity.cluster
-    if stranger or not links.connected:  # otherwise it takes part, even if others are refused
+    outside_cluster = links.gate is not None and not links.gate.admission.identity.cluster
+    if (
+        outside_cluster or not links.connected
+    ):  # otherwise it takes part, even if others are refused
         for reason in links.refusals.values():
             if reason.startswith(f"n{host.id} "):  # it begins with the node concerned
                 return reason
@@ -114,13 +133,13 @@ def outside(host: Host) -> str | None:
 
 def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
     links = host.links
-    for suspect, lie in host.view.suspects:
+    for suspect, misbehaviour in host.view.suspects:
         if suspect == id:
-            yield f"n{id} lies: it {lie}"
+            yield f"n{id} lies: it {misbehaviour}"
     if id in links.refusals:
         yield links.refusals[id]
     if id not in links.connected or links.silence_s(id) > SILENT_S:
-        yield silent(id)
+        yield no_answer_message(id)
     if (report := links.reports.get(id)) is None:
         return  # its version does not report it
     if report.introduction is not None and report.introduction.founding:
@@ -141,7 +160,7 @@ def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
         yield f"n{id} is catching up"
 
 
-def cut(host: Host, one: NodeId, other: NodeId) -> bool:
+def is_link_down(host: Host, one: NodeId, other: NodeId) -> bool:
     """Return whether the link between the members `one` and `other` is known to be down.
 
     It is enough that one of the two reports no connection to the other.

@@ -115,18 +115,18 @@ class AdminApi:
     def __init__(
         self,
         host: Host,
-        doors: dict[str, str],
-        admits: Callable[[str, str, str], bool] = lambda user, password, source: True,
+        addresses: dict[str, str],
+        is_operator: Callable[[str, str, str], bool] = lambda user, password, source: True,
     ) -> None:
         """Create the admin API of the node `host`.
 
-        `doors` maps the name of each front end to its address.  The callback
-        `admits(user, password, address)` decides who may make changes or read the data.
+        `addresses` maps the name of each front end to its address.  The callback
+        `is_operator(user, password, address)` decides who may make changes or read the data.
         """
-        self._admits = admits
-        self._host, self._doors = host, doors
+        self._is_operator = is_operator
+        self._host, self._addresses = host, addresses
         self._metrics = Metrics(host)
-        self._digesting: asyncio.Task[dict[str, object]] | None = None
+        self._digest_task: asyncio.Task[dict[str, object]] | None = None
         self._profiling = False
         self.verifications = Verifications(host)
         self.events: EventLog | None = None
@@ -144,14 +144,14 @@ class AdminApi:
                 Route("/readyz/{service}", self.readyz, methods=http_rules.HEALTH_CHECK_METHODS),
                 Route("/metrics", self.metrics),
                 Route("/status", self.status),
-                Route("/events", self.happened),
+                Route("/events", self.event_log),
                 Route("/digest", self.digest),
                 Route("/excerpts", self.excerpts, methods=["POST"]),
                 Route("/log", self.log, methods=["POST"]),
                 Route("/profile", self.profile, methods=["POST"]),
                 Route("/members", self.members, methods=["POST"]),
                 Route("/leader", self.leader, methods=["POST"]),
-                Route("/number", self.number, methods=["POST"]),
+                Route("/number", self.change_node_id, methods=["POST"]),
                 Route("/skip", self.skip, methods=["POST"]),
                 Route("/verify", self.verify, methods=["POST"]),
                 Route("/backup", self.backup, methods=["POST"]),
@@ -160,9 +160,9 @@ class AdminApi:
             middleware=[Middleware(BrowserGuard, http_rules.ADMIN, on_loopback)],
         )
 
-    def give_up(self) -> None:
+    def fail_pending(self) -> None:
         """Fail all pending requests of operators, because the node is stopping."""
-        self._host.operations.give_up()
+        self._host.operations.fail_pending()
 
     async def livez(self, request: Request) -> Response:
         """Answer a liveness probe: 200 while the node runs, 503 once it needs a restart."""
@@ -196,11 +196,11 @@ class AdminApi:
 
     async def status(self, request: Request) -> Response:
         """Return the data for `comitia status`."""
-        return json_response(status(self._host, self._doors))
+        return json_response(status(self._host, self._addresses))
 
-    async def happened(self, request: Request) -> Response:
+    async def event_log(self, request: Request) -> Response:
         """Return the node's event log, oldest event first."""
-        events = [] if self.events is None else list(self.events.kept)
+        events = [] if self.events is None else list(self.events.recent)
         for name, reporter in self._host.application.reporters.items():
             events += (NodeEvent(at, self._host.id, name, text) for at, text in reporter.events())
         events += (
@@ -215,7 +215,7 @@ class AdminApi:
             return error_response(*((404, "Not Found") if reporters else (503, "not serving yet")))
         body = None
         if request.method == "POST":
-            body = self._refusal(request) or await read_body(request, BODY_BYTES)
+            body = self._refuse_change(request) or await read_body(request, BODY_BYTES)
         if isinstance(body, Response):
             return body
         code, value = await reporter.respond(
@@ -226,14 +226,14 @@ class AdminApi:
     async def log(self, request: Request) -> Response:
         """Set the log level."""
 
-        async def act(body: bytes) -> None:
+        async def perform(body: bytes) -> None:
             set_log_level(msgspec.json.decode(body, type=LogChange).level)
 
-        return await self._operation(request, act)
+        return await self._run_operation(request, perform)
 
     async def profile(self, request: Request) -> Response:
         """Sample the stacks of the running node for some seconds, and return them."""
-        if (refusal := self._refusal(request)) is not None:
+        if (refusal := self._refuse_change(request)) is not None:
             return refusal
         if self._profiling:
             return error_response(409, "somebody else profiles this node now")
@@ -241,18 +241,20 @@ class AdminApi:
         if isinstance(body, Response):
             return body
         try:
-            asked = msgspec.json.decode(body, type=ProfileRequest)
+            options = msgspec.json.decode(body, type=ProfileRequest)
         except msgspec.MsgspecError as error:
             return error_response(400, str(error))
         self._profiling = True
         try:
-            return json_response({"stacks": await asyncio.to_thread(sample_stacks, asked.seconds)})
+            return json_response(
+                {"stacks": await asyncio.to_thread(sample_stacks, options.seconds)}
+            )
         finally:
             self._profiling = False
 
     async def excerpts(self, request: Request) -> Response:
         """Return a sample of each service's keys and locks, read from this member's local state."""
-        if (refusal := self._refusal(request)) is not None:
+        if (refusal := self._refuse_change(request)) is not None:
             return refusal
         body = await read_body(request, BODY_BYTES)
         if isinstance(body, Response):
@@ -273,14 +275,14 @@ class AdminApi:
         Replicas that have applied the same log entries have the same hash.  Computing it is
         expensive, so concurrent requests share one computation.
         """
-        if (refusal := self._stranger(request)) is not None:
+        if (refusal := self._refuse_non_operator(request)) is not None:
             return refusal
         if stalled := self._host.application.stalled:
             return error_response(503, f"{', '.join(stalled)} is stalled at this member")
-        if self._digesting is None or self._digesting.done():
-            self._digesting = asyncio.create_task(self._digest())
+        if self._digest_task is None or self._digest_task.done():
+            self._digest_task = asyncio.create_task(self._digest())
         try:
-            return json_response(await asyncio.shield(self._digesting))
+            return json_response(await asyncio.shield(self._digest_task))
         except TimeoutError as error:
             return error_response(504, str(error))
 
@@ -295,66 +297,72 @@ class AdminApi:
     async def members(self, request: Request) -> Response:
         """Change the cluster's membership; the request must be sent to the leader."""
 
-        async def act(body: bytes) -> None:
+        async def perform(body: bytes) -> None:
             change = msgspec.json.decode(body, type=MembersChange)
             places = {id: Address.parse(at) for id, at in change.places.items()}
             book, view = self._host.links.book, self._host.view
             newcomers = (change.voters | change.learners).difference(view.voters, view.learners)
-            reached = {id: places.get(id) for id in sorted(newcomers)}
-            await self._host.operations.reconfigure_with(change.voters, change.learners, reached)
+            newcomer_addresses = {id: places.get(id) for id in sorted(newcomers)}
+            await self._host.operations.reconfigure_with(
+                change.voters, change.learners, newcomer_addresses
+            )
             removed = {*view.voters, *view.learners} - change.voters - change.learners
-            left = [place for id in sorted(removed) if (place := book.entry(id)) is not None]
-            book.update([replace(place, gone=True) for place in left], wall_ms())
+            removed_entries = [
+                entry for id in sorted(removed) if (entry := book.entry(id)) is not None
+            ]
+            book.update([replace(entry, gone=True) for entry in removed_entries], wall_ms())
 
-        return await self._operation(request, act)
+        return await self._run_operation(request, perform)
 
     async def leader(self, request: Request) -> Response:
         """Transfer leadership to another member; the request must be sent to the leader."""
 
-        async def act(body: bytes) -> None:
+        async def perform(body: bytes) -> None:
             await self._host.operations.transfer(msgspec.json.decode(body, type=LeaderChange).to)
 
-        return await self._operation(request, act)
+        return await self._run_operation(request, perform)
 
-    async def number(self, request: Request) -> Response:
+    async def change_node_id(self, request: Request) -> Response:
         """Handle `POST /number`: give this node a new id.
 
         A node that has lost its disk needs one, because its peers refuse it under its old id.
         """
 
-        async def act(body: bytes) -> None:
+        async def perform(body: bytes) -> None:
             assign_node_id(self._host, msgspec.json.decode(body, type=NodeIdChange).number)
 
-        return await self._operation(request, act)
+        return await self._run_operation(request, perform)
 
     async def skip(self, request: Request) -> Response:
         """Skip a command that fails at every member; the request must be sent to the leader."""
 
-        async def act(body: bytes) -> None:
-            asked = msgspec.json.decode(body, type=SkipRequest)
-            await self._host.application.skip_command(asked.service, asked.command, asked.discard)
+        async def perform(body: bytes) -> None:
+            options = msgspec.json.decode(body, type=SkipRequest)
+            await self._host.application.skip_command(
+                options.service, options.command, options.discard
+            )
 
-        return await self._operation(request, act)
+        return await self._run_operation(request, perform)
 
     async def verify(self, request: Request) -> Response:
         """Check this member's files, or compare the members; see `verification.py`."""
-        body = self._refusal(request) or await read_body(request, BODY_BYTES)
+        body = self._refuse_change(request) or await read_body(request, BODY_BYTES)
         if isinstance(body, Response):
             return body
         try:
-            asked = msgspec.json.decode(body, type=VerifyRequest)
+            options = msgspec.json.decode(body, type=VerifyRequest)
         except msgspec.MsgspecError as error:
             return error_response(400, str(error))
         if (reason := self._host.waiting) is not None:
             return error_response(503, reason)
-        answer = await self.verifications.answer(asked)
+        answer = await self.verifications.answer(options)
         return error_response(409, answer) if isinstance(answer, str) else json_response(answer)
 
     async def backup(self, request: Request) -> Response:
         """Stream a backup that includes all acknowledged writes; see
         `comitia.node.storage.backup_file`.
         """
-        if (refusal := self._refusal(request)) is not None:
+        if (refusal := self._refuse_change(request)) is not None:
             return refusal
         if not isinstance(self._host.node, Replica):
             return error_response(
@@ -373,41 +381,43 @@ class AdminApi:
         except TimeoutError:
             return error_response(504, "no quorum answers: a copy might lack what was acknowledged")
         return _BackupResponse(
-            _joined(head, pieces),
+            _prepend(head, pieces),
             headers={"Comitia-Confirmed": "true" if confirm else "false"},
             media_type="application/octet-stream",
         )
 
-    def _refusal(self, request: Request) -> Response | None:
+    def _refuse_change(self, request: Request) -> Response | None:
         """Return an error response for an unauthorized user or a cross-site request, else None."""
-        return self._stranger(request) or reject_cross_site(request)
+        return self._refuse_non_operator(request) or reject_cross_site(request)
 
-    def _stranger(self, request: Request) -> Response | None:
+    def _refuse_non_operator(self, request: Request) -> Response | None:
         """Authenticate `request`: return None if its user is an administrator, else an error."""
         user, password = parse_authorization(request.headers.get("authorization", ""))
         try:
-            admitted = self._admits(user, password, request.client.host if request.client else "")
+            admitted = self._is_operator(
+                user, password, request.client.host if request.client else ""
+            )
         except TooManyAttempts as error:
             return error_response(429, str(error))
         if not admitted:
-            wrong = "the password is wrong, or its user may not do everything; " if password else ""
+            hint = "the password is wrong, or its user may not do everything; " if password else ""
             return error_response(
                 401,
-                f"{wrong}this needs the password of a user who may do everything: "
+                f"{hint}this needs the password of a user who may do everything: "
                 "--password-file FILE, or the header Authorization: Bearer PASSWORD",
             )
         return None
 
-    async def _operation(
-        self, request: Request, act: Callable[[bytes], Awaitable[None]]
+    async def _run_operation(
+        self, request: Request, perform: Callable[[bytes], Awaitable[None]]
     ) -> Response:
-        if (refusal := self._refusal(request)) is not None:
+        if (refusal := self._refuse_change(request)) is not None:
             return refusal
         body = await read_body(request, BODY_BYTES)
         if isinstance(body, Response):
             return body
         try:
-            await asyncio.wait_for(act(body), OPERATION_S)
+            await asyncio.wait_for(perform(body), OPERATION_S)
         except (msgspec.MsgspecError, ValueError) as error:
             return error_response(400, str(error))
         except OperationRefused as error:
@@ -429,7 +439,7 @@ class _BackupResponse(StreamingResponse):
             log.warning("backup aborted", reason=str(error) or type(error).__name__)
 
 
-async def _joined(head: bytes, pieces: AsyncGenerator[bytes]) -> AsyncIterator[bytes]:
+async def _prepend(head: bytes, pieces: AsyncGenerator[bytes]) -> AsyncIterator[bytes]:
     async with contextlib.aclosing(pieces):
         yield head
         async for piece in pieces:
@@ -444,13 +454,15 @@ class _HttpConnection(LimitedProtocol):
     """
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        known = cast(set[H11Protocol], self.connections)
-        files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        most = CONNECTIONS if files == resource.RLIM_INFINITY else min(CONNECTIONS, files // 8)
-        idle = (each for each in known if each.cycle is None or each.cycle.response_complete)
-        if len(known) >= most and (one := next(idle, None)) is not None:
-            known.discard(one)
-            one.transport.abort()
+        connections = cast(set[H11Protocol], self.connections)
+        max_files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+        max_connections = (
+            CONNECTIONS if max_files == resource.RLIM_INFINITY else min(CONNECTIONS, max_files // 8)
+        )
+        idle = (each for each in connections if each.cycle is None or each.cycle.response_complete)
+        if len(connections) >= max_connections and (evicted := next(idle, None)) is not None:
+            connections.discard(evicted)
+            evicted.transport.abort()
         super().connection_made(transport)
 
     def data_received(self, data: bytes) -> None:
@@ -462,7 +474,7 @@ class _HttpConnection(LimitedProtocol):
 class _Server(uvicorn.Server):
     def __init__(self, config: uvicorn.Config, tls: ssl.SSLContext | None, optional: bool) -> None:
         super().__init__(config)
-        self._tls, self._optional = tls, optional
+        self._tls, self._tls_optional = tls, optional
         self._stopping = asyncio.Event()
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
@@ -471,13 +483,15 @@ class _Server(uvicorn.Server):
         loop = asyncio.get_running_loop()
         for each in sockets or ():
             if self._tls is None:
-                server = await loop.create_server(self._served, sock=each, backlog=LISTEN_BACKLOG)
+                server = await loop.create_server(
+                    self._new_connection, sock=each, backlog=LISTEN_BACKLOG
+                )
                 self.servers.append(server)
             else:
-                entrance = TlsListener(each, self._served, self._tls, self._optional)
-                self.servers.append(cast(asyncio.Server, entrance))
+                listener = TlsListener(each, self._new_connection, self._tls, self._tls_optional)
+                self.servers.append(cast(asyncio.Server, listener))
 
-    def _served(self) -> asyncio.Protocol:
+    def _new_connection(self) -> asyncio.Protocol:
         """Create the asyncio protocol that serves HTTP on one new connection."""
         return _HttpConnection(self.config, self.server_state, self.lifespan.state)
 
@@ -538,13 +552,13 @@ class HttpServer:
         """
         self._server.stop()
         self._api.verifications.close()
-        for end in (self._api.give_up, self._cut_off, self._task.cancel):
+        for escalate in (self._api.fail_pending, self._abort_connections, self._task.cancel):
             await asyncio.wait([self._task], timeout=CLOSING_S)
             if self._task.done():
                 return
-            end()
+            escalate()
 
-    def _cut_off(self) -> None:
+    def _abort_connections(self) -> None:
         # A client may read a backup too slowly, for instance: aborting the connection always
         # ends such a response.
         for connection in list(self._server.server_state.connections):

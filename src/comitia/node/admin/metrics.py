@@ -46,12 +46,12 @@ class Metrics:
         """Yield all metrics with their current values."""
         host = self._host
         view, storage, links, snapshots = host.view, host.storage, host.links, host.compaction
-        intake = host.application.intake
-        led = float(view.leader is not None)
-        leads = float(view.leader == host.id)
+        flow_control = host.application.intake
+        has_leader = float(view.leader is not None)
+        is_leader = float(view.leader == host.id)
         for name, text, value in (
-            ("comitia_has_leader", "Whether a leader is known", led),
-            ("comitia_is_leader", "Whether this node leads", leads),
+            ("comitia_has_leader", "Whether a leader is known", has_leader),
+            ("comitia_is_leader", "Whether this node leads", is_leader),
             ("comitia_ready", "Whether clients may be sent here", float(not unready(host))),
             ("comitia_epoch", "Term, view or epoch", view.epoch),
             ("comitia_last_slot", "Last slot in the log", view.last),
@@ -82,15 +82,15 @@ class Metrics:
                 host.application.supported_level,
             ),
             ("comitia_memory_limit_bytes", "Memory that the process may use", memory_limit()),
-            ("comitia_commands_in_flight", "Commands that await replies", intake.commands),
-            ("etcd_server_has_leader", "As comitia_has_leader", led),
-            ("etcd_server_is_leader", "As comitia_is_leader", leads),
+            ("comitia_commands_in_flight", "Commands that await replies", flow_control.commands),
+            ("etcd_server_has_leader", "As comitia_has_leader", has_leader),
+            ("etcd_server_is_leader", "As comitia_is_leader", is_leader),
         ):
             yield GaugeMetricFamily(name, text, value)
         for name, text, value in (
             ("comitia_turns", "Turns of the event loop with input", host.turns),
             ("comitia_leader_changes", "Leaders seen", host.leader_changes),
-            ("comitia_commands", "Commands of clients that were answered", intake.total),
+            ("comitia_commands", "Commands of clients that were answered", flow_control.total),
             (
                 "comitia_hand_overs",
                 "Times this node led and handed over because of its disk or its services",
@@ -240,10 +240,10 @@ class Metrics:
             "When a member's certificate ends, in seconds since 1970",
             labels=["member"],
         )
-        ends = {id: report.certificate_expiry_s for id, report in links.reports.items()}
+        expiry_times = {id: report.certificate_expiry_s for id, report in links.reports.items()}
         if self._host.certificates is not None:
-            ends[self._host.id] = self._host.certificates.expiry_s
-        for member, end_s in ends.items():
+            expiry_times[self._host.id] = self._host.certificates.expiry_s
+        for member, end_s in expiry_times.items():
             if end_s:
                 certificates.add_metric([f"n{member}"], end_s)
         yield certificates
@@ -253,7 +253,7 @@ class Metrics:
         yield rtt
         dropped = CounterMetricFamily("comitia_peer_dropped", "Frames dropped", labels=["peer"])
         # Peers without dropped messages are included: Prometheus sees no increase in a first value.
-        others = {place.id for place in links.book.entries if not place.gone} - {self._host.id}
+        others = {entry.id for entry in links.book.entries if not entry.gone} - {self._host.id}
         for peer in sorted(others | {*links.dropped}):
             dropped.add_metric([f"n{peer}"], links.dropped[peer])
         yield dropped

@@ -13,7 +13,7 @@ def fingerprints(passwords: Iterable[str]) -> tuple[bytes, ...]:
     return tuple(blake2b(each.encode(), digest_size=4).digest() for each in passwords)
 
 
-def difference(
+def mismatch_warning(
     one: NodeId, ones: Collection[bytes], other: NodeId, others: Collection[bytes]
 ) -> str | None:
     """Return a warning if the nodes `one` and `other` accept no password in common; else None.
@@ -23,9 +23,9 @@ def difference(
     """
     if {*ones} & {*others} or not (ones or others):
         return None
-    same = "give all nodes the same password_file; they read it again without a restart"
+    advice = "give all nodes the same password_file; they read it again without a restart"
     if ones and others:
-        return f"n{one} and n{other} want different passwords of clients: {same}"
+        return f"n{one} and n{other} want different passwords of clients: {advice}"
     if others:
         one, other = other, one
-    return f"n{one} asks clients for a password, and n{other} for none: {same}"
+    return f"n{one} asks clients for a password, and n{other} for none: {advice}"

@@ -25,31 +25,35 @@ class ServiceSummary(msgspec.Struct, kw_only=True):
     notes: list[str] = []
 
 
-def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[ServiceSummary]:
+def summarize_services(
+    statuses: Mapping[int, NodeStatus], reference: NodeStatus
+) -> list[ServiceSummary]:
     """Return a cluster-wide summary of each service, such as Redis or etcd.
 
     A service is left out if no member reports a listening address, an alarm or a note for it.
 
-    `found` maps each node's id to its status.  Client statistics are summed over the members.
+    `statuses` maps each node's id to its status.  Client statistics are summed over the members.
     Statistics of the replicated data, such as key counts, are not summed: they are taken from
-    `lookout`, the status of a single member.
+    `reference`, the status of a single member.
     """
-    members = [status for _, status in sorted(found.items()) if status.outside is None]
+    members = [status for _, status in sorted(statuses.items()) if status.outside is None]
     result = []
     for name in dict.fromkeys(name for status in members for name in status.services):
-        told = [status.services[name] for status in members if name in status.services]
-        newest = lookout.services.get(name, told[0])  # the lookout may have an earlier version
+        summaries = [status.services[name] for status in members if name in status.services]
+        newest = reference.services.get(
+            name, summaries[0]
+        )  # the reference may have an earlier version
         port = newest.port or name
         local, totals = Counter[str](), Counter[str]()
         alarms: dict[str, str] = {}
-        for summary in told:
+        for summary in summaries:
             local.update(summary.local)
             totals.update(summary.totals)
             alarms |= summary.alarms
-        if places := _where_unavailable(name, found, lookout):
-            alarms[UNAVAILABLE] = places
+        if where := _where_unavailable(name, statuses, reference):
+            alarms[UNAVAILABLE] = where
         addresses = [status.doors[port] for status in members if port in status.doors]
-        notes = next((summary.notes for summary in told if summary.notes), [])
+        notes = next((summary.notes for summary in summaries if summary.notes), [])
         if addresses or alarms or notes:
             figures = {**local, **newest.stored}
             result.append(
@@ -65,30 +69,30 @@ def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[Servi
     return result
 
 
-def _where_unavailable(name: str, found: Mapping[int, NodeStatus], lookout: NodeStatus) -> str:
+def _where_unavailable(name: str, statuses: Mapping[int, NodeStatus], reference: NodeStatus) -> str:
     """Name the members at which a service is unavailable, with their reasons."""
     members: dict[str, list[str]] = {}
-    for id, status in sorted(found.items()):
+    for id, status in sorted(statuses.items()):
         summary = status.services.get(name) if status.outside is None else None
         if summary is not None and UNAVAILABLE in summary.alarms:
             members.setdefault(summary.alarms[UNAVAILABLE], []).append(f"n{id}")
-    for peer in lookout.peers:
-        if peer.node not in found and name in peer.unavailable:
+    for peer in reference.peers:
+        if peer.node not in statuses and name in peer.unavailable:
             members.setdefault("the log there has the reason", []).append(f"n{peer.node}")
     return "; ".join(f"at {', '.join(ids)}: {reason}" for reason, ids in members.items())
 
 
-def described(figures: Mapping[str, float], unit: str = "") -> list[str]:
+def format_figures(figures: Mapping[str, float], unit: str = "") -> list[str]:
     """Format each of `figures` for a terminal, as in `keys 1,204` or `size 3.1 MiB`."""
     return [
         f"{name.removesuffix('_bytes').replace('_', ' ')} "
-        + (size(value) if name.endswith("_bytes") else f"{value:,.0f}")
+        + (format_size(value) if name.endswith("_bytes") else f"{value:,.0f}")
         + unit
         for name, value in figures.items()
     ]
 
 
-def size(count: float) -> str:
+def format_size(count: float) -> str:
     """Format a number of bytes with a binary unit, as in `3.1 MiB`."""
     for shift, unit in ((30, "GiB"), (20, "MiB"), (10, "KiB")):
         if count >= 1 << shift:

@@ -10,9 +10,9 @@ import msgspec
 
 from comitia import __version__, extension
 from comitia.kernel import Replica
-from comitia.node.admin.fault_tolerance import NOT_APPLYING, health, outside
+from comitia.node.admin.fault_tolerance import NOT_APPLYING, health, why_not_participating
 from comitia.node.admin.integrity import Integrity, integrity
-from comitia.node.admin.password_consistency import difference
+from comitia.node.admin.password_consistency import mismatch_warning
 from comitia.node.admin.service_health import serves_nothing, summaries
 from comitia.node.tls.certificates import expiry_advice
 from comitia.system.operator_statistics import Summary, Usage
@@ -125,7 +125,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
     view, links, storage = host.view, host.links, host.storage
     connected = set(links.connected)
     members = health(host)
-    heard_s = asyncio.get_running_loop().time() - PREDECESSOR_TIMEOUT_S
+    heard_since_s = asyncio.get_running_loop().time() - PREDECESSOR_TIMEOUT_S
     return NodeStatus(
         cluster=links.identity.cluster,
         node=host.id,
@@ -146,37 +146,37 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         doors=doors,
         peers=[
             PeerStatus(
-                node=place.id,
-                address=str(place.peer),
-                http=None if place.http is None else str(place.http),
-                connected=place.id in connected,
-                rtt_ms=links.rtt_ms.get(place.id),
-                refused=links.refusals.get(place.id),
-                dropped=links.dropped[place.id],
-                committed=said.committed if (said := links.reports.get(place.id)) else None,
-                certificate=expiry_advice(said.certificate_expiry_s)
-                if said and said.certificate_expiry_s
+                node=entry.id,
+                address=str(entry.peer),
+                http=None if entry.http is None else str(entry.http),
+                connected=entry.id in connected,
+                rtt_ms=links.rtt_ms.get(entry.id),
+                refused=links.refusals.get(entry.id),
+                dropped=links.dropped[entry.id],
+                committed=report.committed if (report := links.reports.get(entry.id)) else None,
+                certificate=expiry_advice(report.certificate_expiry_s)
+                if report and report.certificate_expiry_s
                 else None,
-                passwords=_passwords(host, place.id),
-                level=said.supported_level if said else None,
-                progressing=place.id in connected and _is_progressing(host, place.id),
-                unavailable=host.unavailable_at(place.id) if place.id in connected else (),
+                passwords=_password_warning(host, entry.id),
+                level=report.supported_level if report else None,
+                progressing=entry.id in connected and _is_progressing(host, entry.id),
+                unavailable=host.unavailable_at(entry.id) if entry.id in connected else (),
             )
-            for place in links.book.entries
-            if place.id != host.id and not place.gone
+            for entry in links.book.entries
+            if entry.id != host.id and not entry.gone
         ],
         sync_p50_ms=storage.syncs.percentile_ms(50),
         sync_p99_ms=storage.syncs.percentile_ms(99),
         disk=storage.stuck or storage.space_warning,
         log_bytes=storage.wal.used_bytes,
         now_ms=host.clocks.wall_ms(),
-        outside=outside(host),
+        outside=why_not_participating(host),
         instead_of=0 if links.gate is None else links.gate.admission.identity.instead_of,
         clocks={f"n{id}": error_ms for id, error_ms in host.clocks.errors().items()},
         files=resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         certificate=None if host.certificates is None else host.certificates.warning,
         address=str(own.peer) if (own := links.book.entry(host.id)) else "",
-        free=1 + max(host.id, *_numbers(host)),
+        free=1 + max(host.id, *_known_node_ids(host)),
         troubles={f"n{id}": reason for id, reason in members.troubles},
         quorum=view.quorum,
         integrity=integrity(host).without_keys(),
@@ -186,7 +186,9 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         services=summaries(host),
         tolerates=members.tolerates,
         commands=host.application.intake.total,
-        revenants=tuple(reason for reason, at_s in links.predecessors.items() if at_s > heard_s),
+        revenants=tuple(
+            reason for reason, at_s in links.predecessors.items() if at_s > heard_since_s
+        ),
         syncs={f"n{host.id}": host.sync_ms}
         | {f"n{id}": links.reports[id].sync_ms for id in connected if id in links.reports},
     )
@@ -199,20 +201,20 @@ def _is_progressing(host: Host, peer: int) -> bool:
     return sending or host.file_snapshots.is_taking_for(peer) or bool(report and report.busy)
 
 
-def _passwords(host: Host, peer: int) -> str | None:
+def _password_warning(host: Host, peer: int) -> str | None:
     """Return a warning if this node and `peer` accept no client password in common; else None."""
-    said = host.links.reports.get(peer)
-    if said is None or said.passwords is None:
+    report = host.links.reports.get(peer)
+    if report is None or report.passwords is None:
         return None
-    return difference(peer, said.passwords, host.id, host.passwords())
+    return mismatch_warning(peer, report.passwords, host.id, host.passwords())
 
 
-def _numbers(host: Host) -> set[int]:
+def _known_node_ids(host: Host) -> set[int]:
     """Return the ids of all current and former members."""
     gate = host.links.gate
     disks = () if gate is None else gate.admission.identity.known
     places = host.links.book.entries
-    return {*host.view.voters, *(id for id, _ in disks), *(place.id for place in places)}
+    return {*host.view.voters, *(id for id, _ in disks), *(entry.id for entry in places)}
 
 
 def unready(host: Host) -> list[str]:
@@ -220,7 +222,7 @@ def unready(host: Host) -> list[str]:
     reasons = []
     if host.failure.done():
         reasons.append("the node has stopped")
-    if (reason := outside(host)) is not None:
+    if (reason := why_not_participating(host)) is not None:
         return [*reasons, reason]
     if host.id not in (*host.view.voters, *host.view.learners):
         reasons.append(f"n{host.id} is not a member: comitia members add n{host.id}")

@@ -23,7 +23,7 @@ class StatusNotifier:
     """
 
     def __init__(self, host: Host) -> None:
-        self._host, self._said = host, ""
+        self._host, self._last_state = host, ""
         self._timer = PeriodicTimer(lambda: POLL_S, self.check)
 
     def start(self) -> None:
@@ -36,13 +36,13 @@ class StatusNotifier:
         """Notify systemd if the status or the readiness has changed."""
         reasons = unready(self._host)
         state = f"STATUS=not serving: {'; '.join(reasons)}" if reasons else "STATUS=serving clients"
-        lacking = [name for name, reason in unready_services(self._host).items() if reason]
-        if lacking and not reasons:
-            state += f", except those of {', '.join(lacking)}"
+        unready_names = [name for name, reason in unready_services(self._host).items() if reason]
+        if unready_names and not reasons:
+            state += f", except those of {', '.join(unready_names)}"
         if self._host.listening:
             state += "\nREADY=1"
-        if state != self._said:
-            self._said = state
+        if state != self._last_state:
+            self._last_state = state
             notify(state)
 
     def stop(self) -> None:

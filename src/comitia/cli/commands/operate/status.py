@@ -9,7 +9,7 @@ import sys
 import click
 
 from comitia.cli.support.node_options import node_option, output_option
-from comitia.node.admin.service_summary import ServiceSummary, described
+from comitia.node.admin.service_summary import ServiceSummary, format_figures
 from comitia.node.admin.status import NodeStatus
 from comitia.ops.cluster_health import ClusterHealth, assess_health, extension_usage
 from comitia.ops.cluster_status import cluster_status
@@ -133,7 +133,7 @@ def _service_row(service: ServiceSummary) -> list[str]:
         _coloured("!", "yellow") if service.alarms else "",
         service.name,
         service.addresses[0] if service.addresses else "-",
-        " · ".join(described(service.figures | counted)),
+        " · ".join(format_figures(service.figures | counted)),
     ]
 
 

@@ -56,7 +56,7 @@ def render(picture: ClusterView, height: int = 40) -> RenderableType:
     from rich.table import Table
     from rich.text import Text
 
-    from comitia.node.admin.service_summary import described
+    from comitia.node.admin.service_summary import format_figures
 
     verdict = "NOBODY ANSWERS" if picture.unreachable else picture.verdict
     rates = [rate for _, rate in picture.rates]
@@ -89,7 +89,7 @@ def render(picture: ClusterView, height: int = 40) -> RenderableType:
     services = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), show_header=False)
     for service in picture.services:
         growing = {k: v for k, v in picture.service_rates.get(service.name, {}).items() if v}
-        figures = [*described(service.figures), *described(growing, "/s")]
+        figures = [*format_figures(service.figures), *format_figures(growing, "/s")]
         style = "yellow" if service.alarms else "bold"
         services.add_row(Text(service.name, style), Text(" · ".join(figures)))
     room = max(height - len(picture.members) - len(picture.services) - len(picture.notes) - 6, 3)
