@@ -80,8 +80,8 @@ class OnePreparedAView(Invariant):
             if recorded is None:
                 self.digests = self.digests.set(position, pre_prepare.digest)
             elif recorded != pre_prepare.digest:
-                where = f"{sequence} of view {pre_prepare.view}"
-                raise Broken(f"n{node.id} has another batch prepared at {where}")
+                view = pre_prepare.view
+                raise Broken(f"n{node.id} has another batch prepared at {sequence} of view {view}")
 
 
 class ExecutedAgree(DeliveriesAgree):
