@@ -39,10 +39,12 @@ class FlowControl:
         """Whether a limit is exceeded, so that front ends must stop reading commands."""
         self.limit = MAX_IN_FLIGHT_BYTES
         """The bytes of commands that may be in flight, at their recent cost."""
-        # Recent bytes, and the time of their execution.
-        self._executed_bytes, self._execution_s = 0.0, 0.0
-        self.commands = self.size = 0
-        """The number of commands in flight, and their approximate bytes."""
+        self._executed_bytes = 0.0  # of the recent commands
+        self._execution_s = 0.0  # the time that those took; `limit` follows from the ratio
+        self.commands = 0
+        """The number of commands in flight."""
+        self.size = 0
+        """The approximate bytes of the commands in flight."""
         self.total = 0
         """The number of commands answered since the start."""
         self.expire_overdue: Callable[[], None] = lambda: None

@@ -119,6 +119,7 @@ class BufferPool:
             self._unauthenticated_bytes -= usage.size * usage.stranger
 
     def _update(self, holder: BufferHolder, now_s: float) -> None:
+        """Measure the buffer of `holder` again, and note when its client last made progress."""
         previous, size = self._usage.get(holder), self._measure(holder)
         self.forget(holder)
         if size:

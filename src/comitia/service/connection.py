@@ -296,6 +296,7 @@ class ClientConnection(asyncio.Protocol):
                 self.proceed()
 
     def _set_reading(self, paused: bool) -> None:
+        """Pause or resume reading from the socket, unless its input has ended."""
         if self._transport is not None and paused != self._read_paused and not self._input_ended:
             self._read_paused = paused
             if paused:
@@ -396,12 +397,16 @@ class ClientConnection(asyncio.Protocol):
         self.flush()
         if self._write_blocked or self._transport is None or self._transport.is_closing():
             return
-        if self._input_ended or not (self._input_dropped or self._backlog or self.lacks):
+        may_have_unread_input = not self._input_ended and (
+            self._input_dropped or self._backlog or self.lacks
+        )
+        if not may_have_unread_input:
             self._transport.close()
             return
         # If the socket were closed with unread bytes, TCP would discard replies in flight.
         self._backlog.clear()  # or it would pause the reading again
-        self._input_dropped, self._backlog_bytes = True, 0
+        self._input_dropped = True
+        self._backlog_bytes = 0
         self._set_reading(paused=False)
         if self._transport.can_write_eof():  # otherwise, with TLS, the client waits a moment
             self._transport.write_eof()

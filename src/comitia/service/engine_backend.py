@@ -74,6 +74,7 @@ class EngineBackend:
     def _replied(
         self, done: Callable[[Any], None], replies: Sequence[Reply] | FailedOutcomes
     ) -> None:
+        """Pass a write's result to `done`.  An integer reply refers to a result of the executor."""
         reply = replies[0]
         if type(reply) is int:
             self.machine.result(
@@ -83,6 +84,7 @@ class EngineBackend:
             done(RESULT_LOST if reply == NOT_KEPT else reply)
 
     def _hold(self, command: Command, size: int, done: Callable[[Any], None]) -> None:
+        """Queue a write until the engine has caught up; refuse it if too many bytes wait."""
         loop = asyncio.get_running_loop()
         if self._held_bytes > MAX_HELD_BYTES:
             loop.call_soon(done, ENGINE_BEHIND)
@@ -103,6 +105,7 @@ class EngineBackend:
             self.backend.write([held.command], held.size, partial(self._replied, held.done))
 
     def _time_out(self) -> None:
+        """Refuse the queued writes whose deadline has passed, and set the timer for the next."""
         loop = asyncio.get_running_loop()
         if not self.machine.busy:  # a snapshot has replaced the engine
             self._release()

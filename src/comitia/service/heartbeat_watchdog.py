@@ -61,6 +61,7 @@ class HeartbeatWatchdog:
             signal.signal(signal.SIGVTALRM, previous_handler or signal.SIG_IGN)
 
     def _tick(self, signal_number: int, frame: FrameType | None) -> None:
+        """Handle the timer's signal: report a long pass of the application, unless it hangs."""
         previous_tick_s, self._last_tick_s = self._last_tick_s, time.thread_time()
         if frame is None or not _in_application(frame):
             return

@@ -188,6 +188,7 @@ class HttpResponder:
                 callback()
 
     def _read(self) -> None:
+        """Parse the buffered input, until it runs out or a request is being handled."""
         connection = self._connection
         while not (connection.busy or connection.closing):
             try:
@@ -214,7 +215,8 @@ class HttpResponder:
         buffered = self._http.buffered_bytes
         if buffered > BUDGETED_BYTES:
             self._connection.port.budget.unfinished.note(self._connection)
-        if buffered and self._http.head is None and self._head_timer is None:
+        has_partial_head = buffered and self._http.head is None
+        if has_partial_head and self._head_timer is None:
             loop = asyncio.get_running_loop()
             self._head_timer = loop.call_later(http_rules.REQUEST_TIMEOUT_S, self._on_head_timeout)
 
@@ -247,13 +249,15 @@ class HttpResponder:
         return self._http.request_phase is Phase.BODY
 
     async def _streamed_body(self) -> Chunks:
+        """Yield the body as it arrives.  Raises BodyIncomplete if the connection closes."""
         connection = self._connection
         while True:
             chunk, self._body = bytes(self._body), bytearray()
             yield chunk
             if not self._receiving_body:
                 return
-            connection.busy, self._input_postponed = False, True
+            connection.busy = False
+            self._input_postponed = True
             connection.proceed()
             while not (connection.busy or connection.closing):
                 self._readable.clear()
@@ -278,6 +282,7 @@ class HttpResponder:
         self._connection.finish_after_input()
 
     async def _answer(self, request: HttpRequest) -> None:
+        """Handle `request` and send the response; then take the next request, or close."""
         connection = self._connection
         try:
             response = await self._handle(request)
@@ -293,7 +298,8 @@ class HttpResponder:
             else:
                 log.error("an HTTP request has failed", path=request.path, error=repr(error))
             connection.abort()
-        self._request, connection.busy = None, False
+        self._request = None
+        connection.busy = False
         self._body.clear()
         if self._http.reusable:
             self._http.start_next_request()
@@ -311,6 +317,7 @@ class HttpResponder:
         self._connection.write(head + self._http.encode_body(body, last=True))
 
     async def _stream(self, response: HttpResponse, chunks: Chunks) -> None:
+        """Send a response of unknown length, no faster than the client reads it."""
         connection = self._connection
         async with contextlib.aclosing(chunks):
             connection.write(self._response_head(response, None))

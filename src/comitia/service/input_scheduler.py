@@ -124,7 +124,10 @@ class InputScheduler:
             asyncio.get_running_loop().call_soon(self._run)
 
     def _run(self) -> None:
-        self._scheduled, self._input_time_s, self._output_time_s = False, 0.0, 0.0
+        """Spend one time slice on output, and one on input, for which the listeners take turns."""
+        self._scheduled = False
+        self._input_time_s = 0.0
+        self._output_time_s = 0.0
         for _ in range(len(self._writers)):
             if self._output_time_s >= SLICE_S:
                 self.wake()
@@ -135,11 +138,12 @@ class InputScheduler:
             if (intake := queue[0].intake).full:
                 return
             self._slice_bytes = min(max(intake.limit // (2 * len(queue)), BULK), FIRST)
-            self._current, self._in_flight_at_start = queue.popleft(), intake.size
+            self._current = queue.popleft()
+            self._in_flight_at_start = intake.size
             self._queued.remove(self._current)
             del self._queues[listener]
             if queue:
-                self._queues[listener] = queue
+                self._queues[listener] = queue  # now behind the other listeners
             try:
                 self._current.proceed()
             finally:

@@ -191,6 +191,7 @@ class LeaderlessBackend(BaseService):
             call.requested = len(call.commands)
 
     def _send_replies(self) -> None:
+        """Deliver the replies that are ready; a call stays in flight until its last one."""
         answered, self._answered = self._answered, []
         for call in answered:
             replies = call.next_replies()

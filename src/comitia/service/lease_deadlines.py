@@ -56,7 +56,8 @@ class LeaseDeadlines:
     """Tracks when each lease expires, as measured by one member."""
 
     def __init__(self, now_ms: int) -> None:
-        self._last_ms, self._clock_ms = now_ms, 0
+        self._last_ms = now_ms
+        self._clock_ms = 0  # runs only while owners can renew; all deadlines refer to it
         self._leases: dict[bytes, tuple[int, int, int]] = {}  # renewal, time to live, deadline
         self._heap: list[tuple[int, bytes]] = []  # a heap of deadlines, some of them outdated
         self._gap_ms = 0  # the length of the current gap
@@ -78,7 +79,8 @@ class LeaseDeadlines:
         last call.  If it was not, that time does not count against any lease, and a grace period
         begins.
         """
-        passed_ms, self._last_ms = now_ms - self._last_ms, now_ms
+        passed_ms = now_ms - self._last_ms
+        self._last_ms = now_ms
         if not self._leases:
             self._gap_ms = 0  # a member without leases makes no checks, and so knows of no gap
         elif served and passed_ms <= PAUSE_MS:
@@ -88,7 +90,8 @@ class LeaseDeadlines:
             self._gap_ms += passed_ms
             self._grant_grace(GRACE_MS + GRACE_PER_GAP * self._gap_ms)
         for name, renewal, ttl_ms in leases:
-            previous, deadline_ms = self._leases.get(name), self._new_deadline(ttl_ms)
+            previous = self._leases.get(name)
+            deadline_ms = self._new_deadline(ttl_ms)
             if previous is None or deadline_ms < previous[_DEADLINE]:
                 # a renewal may shorten the time to live
                 heappush(self._heap, (deadline_ms, name))
@@ -121,6 +124,7 @@ class LeaseDeadlines:
         if deadline_ms >= self._grace_end_ms:
             return deadline_ms
         full_ttl_end_ms = self._grace_start_ms + ttl_ms + self._margin_ms(ttl_ms)
+        # Grace lasts one time to live at most: from its start (rule 2), and in total (rule 3).
         return max(deadline_ms, min(self._grace_end_ms, full_ttl_end_ms, deadline_ms + ttl_ms))
 
     def expired(self, limit: float = inf) -> list[tuple[bytes, int]]:
@@ -143,7 +147,8 @@ class LeaseDeadlines:
 
     def next_expiry_ms(self, max_ms: int) -> int:
         """Return the milliseconds until the next lease expires, but at most `max_ms`."""
-        heap, horizon_ms = self._heap, self._clock_ms + max_ms
+        heap = self._heap
+        horizon_ms = self._clock_ms + max_ms
         while heap and heap[0][0] < horizon_ms:
             heap_deadline_ms, name = heap[0]
             if name not in self._leases:
@@ -151,7 +156,7 @@ class LeaseDeadlines:
             elif (deadline_ms := self._deadline_with_grace(name)) > heap_deadline_ms:
                 heapreplace(heap, (deadline_ms, name))
             else:
-                return heap_deadline_ms + 1 - self._clock_ms
+                return heap_deadline_ms + 1 - self._clock_ms  # it expires after its deadline
         return max_ms
 
     def left_ms(self, name: bytes) -> int | None:
@@ -159,10 +164,8 @@ class LeaseDeadlines:
         if name not in self._leases:
             return None
         ttl_ms = self._leases[name][_TTL]
-        return min(
-            max(0, self._deadline_with_grace(name) - self._margin_ms(ttl_ms) - self._clock_ms),
-            ttl_ms,
-        )
+        owners_deadline_ms = self._deadline_with_grace(name) - self._margin_ms(ttl_ms)
+        return min(max(0, owners_deadline_ms - self._clock_ms), ttl_ms)
 
     def forget(self, name: bytes) -> None:
         """Remove a lease that has ended."""
@@ -177,7 +180,7 @@ class LeaseDeadlines:
         """
         leases = [*islice(self._leases.items(), count)]
         for name, _ in leases:
-            self._leases[name] = self._leases.pop(name)
+            self._leases[name] = self._leases.pop(name)  # move it to the end
         return [(name, renewal) for name, (renewal, _, _) in leases]
 
     def copy_table(self) -> KnownLeases:
@@ -210,14 +213,15 @@ class LeaseDeadlines:
         renewed since is skipped, because the report about it is out of date.
         """
         for name, renewal, left_ms in reported:
-            lease, deadline_ms = self._leases.get(name), self._clock_ms + left_ms
-            if name == GRACE:
+            if name == GRACE:  # not a lease, but the rest of the peer's grace period
                 self._grant_grace(left_ms)
-            elif (
-                lease
-                and lease is table_at_query.get(name)
-                and lease[_RENEWAL] == renewal
-                and deadline_ms < lease[_DEADLINE]
-            ):
+                continue
+            lease = self._leases.get(name)
+            if lease is None or lease is not table_at_query.get(name):
+                continue  # it has ended, or was renewed since the query
+            deadline_ms = self._clock_ms + left_ms
+            is_same_renewal = lease[_RENEWAL] == renewal
+            if is_same_renewal and deadline_ms < lease[_DEADLINE]:
+                # Update the copy too, or the next report would take this change for a renewal.
                 self._leases[name] = table_at_query[name] = renewal, lease[_TTL], deadline_ms
                 heappush(self._heap, (deadline_ms, name))

@@ -84,9 +84,13 @@ class LeaseExpiry:
             self._timer.cancel()
 
     def _check(self) -> None:
+        """Note the renewals, drop revoked leases, expire overdue ones, and set the next timer."""
         self.stop()
-        deadlines, self._checked_ms, self._awaits_change = self._deadlines, elapsed_ms(), True
-        service, previous_count = self._service, len(deadlines)
+        deadlines = self._deadlines
+        self._checked_ms = elapsed_ms()
+        self._awaits_change = True
+        service = self._service
+        previous_count = len(deadlines)
         deadlines.upgrading = service.level < service.supported_level
         was_writable, self._is_writable = self._is_writable, service.takes_writes
         deadlines.renew(
@@ -96,7 +100,8 @@ class LeaseExpiry:
             self._disturbances = service.disturbances
             if previous_count:
                 deadlines.disturbed()
-        visits = min(VISITS_PER_NEW_LEASE * (len(deadlines) - previous_count), previous_count)
+        new_leases = len(deadlines) - previous_count
+        visits = min(VISITS_PER_NEW_LEASE * new_leases, previous_count)
         for name, renewal in deadlines.round_robin(visits):
             if not self._is_stalled(name) and self._machine.expire(name, renewal) is None:
                 deadlines.forget(name)
@@ -116,6 +121,7 @@ class LeaseExpiry:
             self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._check)
 
     def _is_stalled(self, lease: bytes) -> bool:
+        """Return whether the machine that `lease` names before its zero byte is stalled."""
         machine = self._machine
         return isinstance(machine, Multiplexer) and machine.is_stalled(lease.partition(b"\0")[0])
 

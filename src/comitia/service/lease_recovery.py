@@ -25,6 +25,8 @@ MAX_ATTEMPTS, RETRY_S = 10, 0.5
 """The query is repeated, because the others may lag, be unconnected, or run an older version."""
 MAX_LEASES: Final = 20_000
 """An answer lists at most this many leases, preferring those that expire soon."""
+SLOT_BYTES: Final = 8
+NO_ANSWER: Final = b""
 
 _decode: Final = msgspec.msgpack.Decoder(list[RemainingTime]).decode
 
@@ -54,26 +56,26 @@ class LeaseRecovery:
         self._running = False
 
     def _ask(self, attempts_left: int) -> None:
-        if (
-            self._running
-            and attempts_left
-            and (table_at_query := self._current_deadlines().copy_table())
-        ):
-            question = self._service.host.applied.to_bytes(8)
-            self._service.lease_queries.ask(
-                question, partial(self._on_answers, table_at_query, attempts_left)
-            )
+        """Query the peers for the remaining times, if this member has any leases."""
+        if not self._running or not attempts_left:
+            return
+        if table_at_query := self._current_deadlines().copy_table():
+            required_slot = self._service.host.applied.to_bytes(SLOT_BYTES)
+            on_answers = partial(self._on_answers, table_at_query, attempts_left)
+            self._service.lease_queries.ask(required_slot, on_answers)
 
-    def _answer(self, question: bytes) -> bytes:
-        if not self._running or self._service.host.applied < int.from_bytes(question):
-            return b""
+    def _answer(self, required_slot: bytes) -> bytes:
+        """Return the remaining times, if this member has applied the log up to `required_slot`."""
+        if not self._running or self._service.host.applied < int.from_bytes(required_slot):
+            return NO_ANSWER
         if (contents := self._service.contents) is not None and contents.doubtful:
-            return b""  # a wrong time to live would end a lease early at a sound member
+            return NO_ANSWER  # a wrong time to live would end a lease early at a sound member
         return msgspec.msgpack.encode(self._current_deadlines().remaining_times(MAX_LEASES))
 
     def _on_answers(
         self, table_at_query: KnownLeases, attempts_left: int, answers: list[bytes]
     ) -> None:
+        """Adopt the shorter times that peers report; ask again later if none has answered."""
         if not any(answers):
             asyncio.get_running_loop().call_later(RETRY_S, self._ask, attempts_left - 1)
         elif self._running:

@@ -179,6 +179,7 @@ class MachineBackend:
         self.service.sync(partial(self._synced, done))
 
     def _synced(self, done: ReplyCallback, outcomes: Sequence[Reply] | FailedOutcomes) -> None:
+        """Pass on the outcome of a read barrier; if `done` raises, stall the service."""
         refusal = self.unavailable
         try:
             done(outcomes if refusal is None else FailedOutcomes((), refusal))

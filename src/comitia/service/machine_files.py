@@ -98,6 +98,7 @@ class MachineFiles(ApplicationFiles):
             self._controls.report_busy()
 
     def _report_damage(self, controls: HostControls, name: str, reason: str) -> None:
+        """Request a repair and stall the service; stop the member if its host cannot repair."""
         if controls.report_damage is None:
             controls.fail(FileError(reason))
         else:
@@ -172,6 +173,7 @@ class MachineFiles(ApplicationFiles):
 
 
 def _run_check(check: Callable[[], Iterator[int]]) -> Iterator[int]:
+    """Run `check`.  An error that does not prove damage is raised as CheckInterrupted."""
     try:
         yield from check()
     except FileDamaged:

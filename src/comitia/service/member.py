@@ -142,9 +142,12 @@ def _build_host(
     segment_bytes: int,
     fixed_members: bool,
 ) -> Host:
+    """Create the protocol's node, with its keys and addresses, and the host that runs it."""
     check_owners(Path(config.data))
-    configured_id, config = config.node, renumbered(config)
-    data, node_options = Path(config.data), options(config, protocol)
+    configured_id = config.node
+    config = renumbered(config)
+    data = Path(config.data)
+    node_options = options(config, protocol)
     ring = None if protocol.keys is None else keyring(config)
     certificates = None
     if config.tls:

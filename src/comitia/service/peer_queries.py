@@ -31,6 +31,7 @@ class PeerQueries:
         """Returns the answer to another member's question; that member may run a newer version."""
         self._host: HostAPI | None = None
         self._token = 0
+        # By token: the peers that have yet to answer, the answers so far, and the callback.
         self._in_flight: dict[bytes, tuple[set[NodeId], list[bytes], AnswersCallback]] = {}
 
     def attach(self, host: HostAPI) -> None:
@@ -60,6 +61,7 @@ class PeerQueries:
         self._host.send_application(member, self._query_tag + _ONE_WAY_TOKEN + message)
 
     def _finish(self, token: bytes) -> None:
+        """Deliver the answers so far, unless the query has already ended."""
         if token in self._in_flight:
             _, answers, done = self._in_flight.pop(token)
             done(answers)

@@ -104,7 +104,8 @@ class ProposalQueue:
                 self._proposed_bytes = 0
                 if self.leader == self.member:
                     self.held.clear()  # every member sends its batches to the next leader
-            self.leader, self.resend_all = leader, False
+            self.leader = leader
+            self.resend_all = False
             for outgoing in self.batches:
                 self._send(outgoing)
 
@@ -127,6 +128,7 @@ class ProposalQueue:
         self._send(outgoing)
 
     def _send(self, outgoing: InFlightBatch) -> None:
+        """Send a copy of `outgoing` to the leader.  If there is none, `follow` sends it later."""
         if (leader := self.leader) is None:
             return
         outgoing.sent(now_ms := self._host.now_ms())
@@ -169,6 +171,7 @@ class ProposalQueue:
         return self._next_fits()
 
     def _next_fits(self) -> bool:
+        """Return whether the next batch is within `MAX_PROPOSED`; a batch alone always is."""
         return not self._proposed_bytes or self._proposed_bytes + len(self.held[0]) <= MAX_PROPOSED
 
     def decided(self, size: int) -> None:
@@ -221,6 +224,7 @@ class ProposalQueue:
             self._host.send_application(batch.origin, _REFUSED + refusal)
 
     def _on_refused(self, incarnation: int, sequence: int) -> None:
+        """Note that one copy of a batch was refused, if that batch is still in flight."""
         if incarnation == self._incarnation and self.batches:
             index = sequence - self.batches[0].sequence
             if 0 <= index < len(self.batches):

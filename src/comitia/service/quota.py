@@ -34,6 +34,7 @@ from comitia.system.memory_limit import capacity, memory_left, memory_limit
 from comitia.system.periodic import PeriodicTimer
 from comitia.system.process_usage import process_tree, resident_bytes
 
+NO_LIMIT: Final = 0
 GROWTH: Final = 2
 CHECK_S: Final = 1.0
 MARGIN, MARGIN_DIVISOR = 96 << 20, 16
@@ -58,7 +59,7 @@ class Quota:
 
     def __init__(self, name: str, machine: MemoryReporter | None = None) -> None:
         self.name, self._machine = name, machine
-        self.limit = 0
+        self.limit = NO_LIMIT
         """The quota in bytes; 0 while there is none."""
         self.safe = 0
         """The usual default, if the limit was raised above it for data older than quotas; else 0.
@@ -98,7 +99,8 @@ class Quota:
         the cluster was upgraded to a version with quotas, so that existing data keeps room to grow.
         """
         self.limit = max(share, GROWTH * baseline)
-        if self.limit > share and not self.safe:
+        is_raised, was_raised = self.limit > share, bool(self.safe)
+        if is_raised and not was_raised:
             log.warning(
                 f"the data are older than their quota, and may outgrow the members' "
                 f"{self.resource}",
@@ -107,7 +109,7 @@ class Quota:
                 safe=share,
                 advice=f"add {self.resource}, or delete data and set {self.name}_quota_bytes",
             )
-        self.safe = share if self.limit > share else 0
+        self.safe = share if is_raised else 0
 
     def check(self) -> None:
         """Recompute the flag `full`, which says whether the quota is used up.  Call this when the
@@ -135,11 +137,13 @@ class Quota:
 class DiskQuota(Quota):
     """The quota of a service that keeps its data in files.  It is also `full` if disks are low."""
 
-    resource, level = "disk", 4
+    resource = "disk"
+    level = 4
 
     def __init__(self, name: str, owner: FileOwner) -> None:
         super().__init__(name)
-        self.owner, self._size = owner, 0
+        self.owner = owner
+        self._size = 0
         self.is_low: Callable[[], bool] = lambda: owner.disk_low
         """Returns whether this member's disk is nearly full."""
         self.majority_low = False
@@ -165,9 +169,11 @@ class QuotaManager:
     """Computes and checks the quotas of all services that share one member's log."""
 
     def __init__(self, service: ReplicatedService) -> None:
-        self._service, machine = service, service.machine
+        self._service = service
+        machine = service.machine
         multiplexer = machine if isinstance(machine, Multiplexer) else None
         self._multiplexer = multiplexer
+        # The memory quotas, by the name of the secondary state machine.
         self._quotas = {
             name: Quota(name.decode(), each)
             for name, each in (multiplexer.secondaries.items() if multiplexer else ())
@@ -185,13 +191,15 @@ class QuotaManager:
         """The memory limit of the member that has the least."""
         self.child_bytes = 0
         """The memory of this member's child processes, at the last check."""
-        self._disk_bytes, self._prober = 0, IOThread("disk size")
-        self._probe: IOJob[int] | None = None
+        self._disk_bytes = 0  # the size of this member's disk; 0 while it is unknown
+        self._prober = IOThread("disk size")
+        self._probe: IOJob[int] | None = None  # the latest measurement of that size
         baseline = find_machine(machine, QuotaBaseline)
-        self._baseline, self._has_baseline = baseline or QuotaBaseline(), baseline is not None
+        self._baseline = baseline or QuotaBaseline()  # empty if the log records none
+        self._has_baseline = baseline is not None
         # the numbers of used machines and of baselines, at the last check
         self._counts_at_check = (0, 0)
-        self._recording = False
+        self._recording = False  # whether a baseline is on its way into the log
         self._check_timer = PeriodicTimer(lambda: CHECK_S, self.check)
 
     @property
@@ -241,26 +249,32 @@ class QuotaManager:
         members = [self.announce(), *self._service.host.memory_reports]
         self.memory = min(member.limit for member in members)
         served = {name.encode() for member in members for name in member.served}
-        share = capacity(self.memory) // max(len(self._quotas.keys() & (served | used)), 1)
+        service_count = max(len(self._quotas.keys() & (served | used)), 1)
+        default_bytes = capacity(self.memory) // service_count
         for name, quota in self._quotas.items():
-            self._set_limit(quota, members, share, name in used)
+            self._set_limit(quota, members, default_bytes, name in used)
         self._check_disks(members, served)
         trees = (process_tree(quota.owner.pid) for quota in self.on_disk.values())
         self.child_bytes = sum(resident_bytes(pid) for tree in trees for pid in tree)
 
     def _set_limit(
-        self, quota: Quota, members: list[MemoryReport], share: int, is_used: bool
+        self, quota: Quota, members: list[MemoryReport], default_bytes: int, is_used: bool
     ) -> None:
+        """Apply the lowest limit that any member has configured, or else the default, if known."""
         configured = [each.quotas[quota.name] for each in members if quota.name in each.quotas]
         baseline = self._baseline.held.get(quota.name.encode())
-        if configured or not share or (is_used and baseline is None):
-            quota.limit, quota.safe = min(configured, default=0), 0
+        awaits_baseline = is_used and baseline is None  # older data may exceed the default
+        has_default = default_bytes != 0 and not awaits_baseline
+        if configured or not has_default:
+            quota.limit = min(configured, default=NO_LIMIT)
+            quota.safe = 0  # only a default is ever raised above the safe size
         else:
-            quota.use_default(share, baseline or 0)
+            quota.use_default(default_bytes, baseline or 0)
         quota.check()
         quota.log_change()
 
     def _check_disks(self, members: list[MemoryReport], served: Set[bytes]) -> None:
+        """Divide the smallest disk among the services with files, and check each quota."""
         if self._multiplexer is None:
             return
         used = {name for name, quota in self.on_disk.items() if quota.owner.uses_files}
@@ -268,12 +282,13 @@ class QuotaManager:
         expected = {name.decode() for name in self._multiplexer.secondaries if name in served}
         service_count = max(len(self.on_disk.keys() & (used | expected)), 1)
         smallest_disk = min((each.disk_bytes for each in members if each.disk_bytes), default=0)
-        share = (smallest_disk - disk.reserve_of(smallest_disk)) // (service_count + SPARE_COPIES)
+        usable_bytes = smallest_disk - disk.reserve_of(smallest_disk)
+        default_bytes = usable_bytes // (service_count + SPARE_COPIES)
         host = self._service.host
         for name, quota in self.on_disk.items():
             low_voters = host.voters_with_low_disk(name)
             quota.majority_low = low_voters > 0 and 2 * low_voters >= len(host.view.voters)
-            self._set_limit(quota, members, share, name in used)
+            self._set_limit(quota, members, default_bytes, name in used)
             self._usage_changed(quota)
         if used:
             self._measure_disk()
@@ -287,10 +302,11 @@ class QuotaManager:
             self._probe = self._prober.submit(partial(disk.total_bytes, data))
 
     def _usage_changed(self, quota: DiskQuota) -> None:
+        """Check `quota`, and record a missing baseline once the size of the files is known."""
         quota.check()
-        needs_baseline = self._has_baseline and quota.name.encode() not in self._baseline.held
+        lacks_baseline = self._has_baseline and quota.name.encode() not in self._baseline.held
         needs_baseline = (
-            needs_baseline
+            lacks_baseline
             and quota.owner.uses_files
             and quota.name not in self._service.gate.closed
         )
@@ -311,6 +327,7 @@ class QuotaManager:
         return memory_left(self.memory - self.child_bytes) - margin - min(reserved, MAX_RESERVED)
 
     def _changed(self) -> None:
+        """Check the memory quotas after a write; recompute them after a new service or baseline."""
         used, baselines = self._used_machines, self._baseline.held
         if self._counts_at_check != (len(used), len(baselines)):
             self.check()
@@ -333,6 +350,7 @@ class QuotaManager:
             service.sync(partial(self._record_size, quota))  # a new leader may be behind
 
     def _record_size(self, quota: Quota, synced: Sequence[Reply] | FailedOutcomes) -> None:
+        """Write the present size to the log as the baseline, unless the read barrier has failed."""
         if type(synced) is FailedOutcomes:
             self._recorded(synced)
         else:

@@ -124,7 +124,8 @@ class ReplicatedService(BaseService):
         self.gate = ServiceGate(machine)
         self.contents: ContentCheck | None = None
         """Compares the contents with those of the other members, after `check_contents`."""
-        self.machine, self._stale_reads = machine, reads == "stale"
+        self.machine = machine
+        self._stale_reads = reads == "stale"
         self._writes: deque[PendingBatch] = deque()  # not yet in a batch
         self._proposals = ProposalQueue(self.sessions, coalescing or Coalescing(), self.intake)
         self._reads = PendingBatch()
@@ -186,6 +187,7 @@ class ReplicatedService(BaseService):
             self.contents = ContentCheck(host, self.machine, self.gate, self._propose, interval_ms)
 
     def _propose(self, value: bytes) -> None:
+        """Queue a value that is no batch, such as a marker.  It may be lost."""
         if self.member:
             self._proposals.held.append(value)
             self.host.wake()
@@ -326,7 +328,7 @@ class ReplicatedService(BaseService):
         if not self._reads.awaited:
             self._reads.since_ms = self._begin_batch()
         self._reads.add_sync(done)
-        self.intake.add_commands(1, 0)
+        self.intake.add_commands(1, size=0)
 
     def withdraw(self, command: Command, instead: Command) -> bool:
         """Replace `command`, which is still queued, with the command `instead`; return whether it
@@ -376,7 +378,7 @@ class ReplicatedService(BaseService):
         if (usable := self.usable) > max(self.machine.level, pending.level):
             pending.level = usable
             pending.add([self.level_command(usable)], 0, ignore_replies)
-            self.intake.add_commands(1, 0)
+            self.intake.add_commands(1, size=0)
 
     def level_command(self, level: int) -> Command:
         """Return the command that raises the state machine's feature level to `level`."""
@@ -464,13 +466,17 @@ class ReplicatedService(BaseService):
         that delivers the batch's replies to its clients.
         """
         self.intake.answered(len(pending.commands) + pending.syncs, pending.size)
-        if self.gate.closed and (self.stalls is not None or not logged):
-            pending.divert(partial(self.gate.outcomes, logged=logged))
+        if self.gate.closed:
+            # A closed service fails its reads, and its writes if a stand-in may have taken them.
+            must_fail = self.stalls is not None or not logged
+            if must_fail:
+                pending.divert(partial(self.gate.outcomes, logged=logged))
         if self.stalls is not None:
             pending.on_error = self.stalls.reply_failed
         return pending.answer
 
     def _fail(self, pending: PendingBatch, outcome: NotExecuted | Unknown) -> None:
+        """Answer `pending` with `outcome`, and refuse what its clients have pipelined behind it."""
         self._reply_callback(pending)
         pending.fail(outcome, BEHIND if isinstance(outcome, Unknown) else outcome)
 
@@ -496,6 +502,7 @@ class ReplicatedService(BaseService):
         if unconfirmed:  # the reply to a write shows the data too
             self._handle_blocked_writes()
             self._writes_blocked = False
+        # A single batch goes on collecting writes if the one in flight is about to be answered.
         elif len(self._writes) != 1 or not self._proposals.answers_soon():
             while self._writes and self._proposals.has_room and self.no_writes is None:
                 self._proposals.send(self._writes.popleft())
@@ -556,6 +563,7 @@ class ReplicatedService(BaseService):
             self.intake.waiting += len(pending.commands)
 
     def _submit_reads(self) -> None:
+        """Serve this turn's reads: at once if they may be stale, else by read index or log."""
         reads, self._reads = self._reads, PendingBatch()
         now_ms = self.host.now_ms()
         # Only a batch may remove an expired key, so reads then go through the log.
@@ -576,9 +584,10 @@ class ReplicatedService(BaseService):
         self._requests.append(Read(self._token))
 
     def _execute_reads(self, reads: PendingBatch, prefetched: bool = False) -> None:
+        """Execute and answer `reads`, except for those that must first wait for the disk."""
         if self._cold_reads is not None and not prefetched:
             self._cold_reads.set_aside(reads, self.host.now_ms)
-        if not reads.commands:
+        if not reads.commands:  # only `sync` calls are left, which get no replies
             self._reply_callback(reads)(())
             return
         timed = self._running_reads = self.stats.timed(
@@ -617,7 +626,7 @@ class ReplicatedService(BaseService):
         if isinstance(request, Propose):
             self._proposals.refused(request.value)
         elif isinstance(request, Read) and request.token in self._read_requests:
-            self._read_requests[request.token].asked_ms = 0
+            self._read_requests[request.token].asked_ms = 0  # overdue at the next `tick`
 
     def answered(self, request: Request, result: object) -> None:
         """Handle the protocol's answer to a request for a read index.  `result` is that index: the
@@ -635,7 +644,8 @@ class ReplicatedService(BaseService):
         """Execute a decided batch and, if it came from this member, answer its clients."""
         if not value:
             return  # a no-op of the protocol
-        self._changed, self.slot = True, slot
+        self._changed = True
+        self.slot = slot
         batch, status, replies = self.sessions.judge(value)
         self._proposals.decided(len(value))
         if batch is None:
@@ -675,7 +685,7 @@ class ReplicatedService(BaseService):
         pending = self._proposals.take(batch)
         if pending is None:
             return None
-        if not pending.commands:
+        if not pending.commands:  # an empty batch only advances the time
             self._key_expiry.advanced(pending.since_ms)
         self.polling.wrote = True
         return self.stats.timed(pending, self._reply_callback(pending))
@@ -752,6 +762,7 @@ class ReplicatedService(BaseService):
         self._restored()
 
     def _restored(self) -> None:
+        """Begin a new history, and answer the batches in flight that the snapshot includes."""
         self._changed = True
         if self.stalls is not None:
             self.stalls.history = History()
@@ -764,7 +775,8 @@ class ReplicatedService(BaseService):
         """
         if not self.member:
             return  # the host runs, but clients are not served yet
-        now_ms, in_flight = self.host.now_ms(), self._proposals.batches
+        now_ms = self.host.now_ms()
+        in_flight = self._proposals.batches
         may_propose = self.proposes_expiry and self.no_writes is None
         at_limit = sum(not each.pending.commands for each in in_flight) >= MAX_EMPTY_BATCHES
         if may_propose and not at_limit and self.machine.due(now_ms):
@@ -783,18 +795,19 @@ class ReplicatedService(BaseService):
         One failure takes all batches up to the last `pipelined` one with it.  Otherwise the next
         batch would tell the members to skip the failed one, and they would execute the rest.
         """
-        batches, fails_with_previous, not_executed = self._proposals.batches, False, False
+        batches = self._proposals.batches
+        fails_with_previous = not_executed = False
         while batches:
             oldest = batches[0]
-            if not fails_with_previous and oldest.pending.since_ms >= (
-                sent_cutoff_ms if oldest.copies else cutoff_ms
-            ):
+            batch_cutoff_ms = sent_cutoff_ms if oldest.copies else cutoff_ms
+            if not fails_with_previous and oldest.pending.since_ms >= batch_cutoff_ms:
                 break
             # Behind a batch that is never executed, no copy that was sent so far can be the next.
             not_executed = not_executed or not oldest.copies
             self._proposals.pop()
             mark("batch.timed-out")
-            self.disturbances += not not_executed
+            if not not_executed:
+                self.disturbances += 1
             self._fail(oldest.pending, (self.no_writes or refusal) if not_executed else UNKNOWN)
             fails_with_previous = self._is_pipelined()
         while self._writes and not self._waits_for_outcome():
@@ -809,9 +822,11 @@ class ReplicatedService(BaseService):
             self._overgrown = self.stalls.overgrown()
         cutoff_ms = now_ms - self.intake.deadline_ms
         refusal = NO_LEADER if self._node.leader is None else NO_ANSWER
-        sent_cutoff_ms, self._is_nonmember = cutoff_ms, self._lacks_membership()
+        sent_cutoff_ms = cutoff_ms  # a batch that may be in the log always gets its full time
+        self._is_nonmember = self._lacks_membership()
         if self._is_nonmember:
-            cutoff_ms, refusal = now_ms + 1, NO_MEMBER  # waiting would not help
+            cutoff_ms = now_ms + 1  # all others time out now, since waiting would not help
+            refusal = NO_MEMBER
         self._time_out_writes(sent_cutoff_ms, cutoff_ms, refusal)
         if self._reads.awaited and self._reads.since_ms < cutoff_ms:
             # While the disk hangs, no turn submits these reads.
@@ -829,7 +844,8 @@ class ReplicatedService(BaseService):
         ]
         for reads in timed_out:
             self._fail(reads, refusal)
-        for reads in self._cold_reads.take_older(cutoff_ms) if self._cold_reads is not None else ():
-            self._fail(reads, SLOW_DISK)
+        if self._cold_reads is not None:
+            for reads in self._cold_reads.take_older(cutoff_ms):
+                self._fail(reads, SLOW_DISK)
         self._count_queued()
         self.host.wake()

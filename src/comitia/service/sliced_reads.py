@@ -38,7 +38,9 @@ class SlicedReads:
             return await result
 
     def _run_slice(self) -> None:
-        running, deadline_s = self._running, time.perf_counter() + TURN_S
+        """Advance the reads in turn for `TURN_S`, and leave the rest to the loop's next pass."""
+        running = self._running
+        deadline_s = time.perf_counter() + TURN_S
         while running:
             steps, result = running.popleft()
             try:

@@ -118,8 +118,11 @@ class AdmissionGate:
         cluster starts without waiting for all its initial members, and what one peer says about
         another is ignored.
         """
-        self._directory, self._signed = directory, signed
-        self._max_faulty, self._witnesses_needed = max_faulty, len(founders) - 1 - max_faulty
+        self._directory = directory
+        self._signed = signed
+        self._max_faulty = max_faulty
+        # So many peers must tell a member with an empty disk whether it had another one before.
+        self._witnesses_needed = len(founders) - 1 - max_faulty
         self._witnesses: dict[NodeId, bytes] = {}  # the disk by which others know this member
         awaited_founders = founders if identity.node in founders and not signed else ()
         disk_identity = saved = read_or_create(directory)
@@ -138,7 +141,8 @@ class AdmissionGate:
         self.disks_at_start = disk_identity.known
         """The other members' disks as this member knew them when the process started."""
         self.admission = Admission(identity.node, identity.cluster, disk_identity, awaited_founders)
-        self._saved, self._closed = saved, False
+        self._saved = saved
+        self._closed = False
         self._saved_s = 0.0
         self.io_thread = IOThread("identity")
         self.admitted = asyncio.Event()
@@ -174,7 +178,9 @@ class AdmissionGate:
         `mark` is the end position of the write-ahead log, and `new_log` says that the log was just
         created.  Raises OutdatedDisk if the data directory is known to be a stale copy.
         """
-        if not new_log or self.rejoins or not self._witnesses_needed:
+        # An empty log means a new member or a lost disk, and only the peers know which.
+        must_ask_peers = new_log and not self.rejoins and self._witnesses_needed != 0
+        if not must_ask_peers:
             self.admission.asks = False
             self._admit_if_ready()
         refusal = self.admission.start(mark, random.token_bytes(INCARNATION_BYTES))

@@ -151,6 +151,7 @@ class Authenticators(Section):
         )
         low_marks = sorted((self.stable_reports.get(id, 0) for id in self.others), reverse=True)
         if len(low_marks) > self.faults:
+            # The mark at index f is the highest that f + 1 replicas have reached.
             self.stabilise(self.stable_at(min(low_marks[self.faults], self.executed.sequence)))
         self.forget_prepared()
         votes = self.checkpoint.proof

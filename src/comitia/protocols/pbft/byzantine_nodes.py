@@ -445,8 +445,10 @@ def usurp(liar: Liar, to: NodeId, message: Message) -> Messages:
     """asks for a configuration whose only members are Byzantine"""
     if isinstance(message, Status):
         epoch = liar.configuration.epoch
+        # STATUS is periodic, so the request for the new membership is repeated with it.
         wish = encode_wish(Wish(epoch, tuple(sorted(liar.liars))))
-        timestamp = (liar.lifetime << COUNTER_BITS) + UNUSED_COUNTER + epoch
+        counter = UNUSED_COUNTER + epoch  # new in each epoch, or it would count as a duplicate
+        timestamp = (liar.lifetime << COUNTER_BITS) + counter
         return (message, liar.signed(ClientRequest(liar.id, timestamp, wish)))
     return (message,)
 
@@ -465,7 +467,7 @@ def mutate(liar: Liar, to: NodeId, message: Message) -> Messages:
     """alters view or sequence numbers by one, and duplicates or drops messages"""
     chance = liar.random_below(6)
     if chance < 2:
-        return (message,) * chance * 2
+        return (message,) * chance * 2  # 0 drops it, and 1 duplicates it
     offset = liar.random_below(3) - 1
     if isinstance(message, Proposal):
         pre_prepare = message.pre_prepare

@@ -141,6 +141,7 @@ class Checkpoints(Section):
 
     @received(Checkpoint)
     def on_checkpoint(self, src: NodeId, message: Checkpoint, out: Out) -> None:
+        """Record a CHECKPOINT; a quorum with the same digest makes the checkpoint stable."""
         sequence = message.sequence
         by_replica = self.checkpoints.get(sequence, Map())
         # A replica repeats its own until it is stable, even after installing a state far ahead.

@@ -49,6 +49,7 @@ class CatchingUp(Section):
 
     @fired("status")
     def on_status_timer(self, out: Out) -> None:
+        """Report this replica's progress, and repeat its messages that may have been lost."""
         out.set_timer("status", after=(self.options.status_ms, self.options.status_ms))
         self.write_archive()
         last_executed = self.executed.sequence
@@ -151,7 +152,8 @@ class CatchingUp(Section):
         The replica broadcasts its own requests, because it may have started a view change alone and
         so have no primary, while the others continue in the old view.
         """
-        forwards, resent = self.entered and not self.is_primary, 0
+        forwards = self.entered and not self.is_primary
+        resent = 0
         for arrival, request in sorted(self.waiting.values(), key=lambda item: item[0]):
             if arrival > self.arrivals_at_tick[0] or resent == MAX_RESENT_REQUESTS:
                 break
@@ -166,7 +168,9 @@ class CatchingUp(Section):
 
     @received(Status)
     def on_status(self, src: NodeId, message: Status, out: Out) -> None:
-        last_report_tick, executed_before = self.progress_reports.get(src, (-1, -1))
+        """Record the progress of `src`, and send it what it lacks."""
+        never_reported = (-1, -1)
+        last_report_tick, executed_before = self.progress_reports.get(src, never_reported)
         self.progress_reports = self.progress_reports.set(src, (self.ticks, message.executed))
         self.record_member_progress(src, message, out)
         if last_report_tick != self.ticks:
@@ -219,10 +223,12 @@ class CatchingUp(Section):
             self.record_commit_reports(src, message, out)
         else:
             for committed in message.committed:
-                sequence = committed.commits[0].sequence if committed.commits else 0
-                if sequence == self.executed.sequence + 1 and self.is_committed(committed):
+                commits = committed.commits  # a Byzantine sender may include none
+                is_next = commits and commits[0].sequence == self.executed.sequence + 1
+                if is_next and self.is_committed(committed):
                     self.execute_batch(committed, out)
             self.execute_committed(out)
-        # without proofs f + 1 replicas must report the next batch
         if self.executed.sequence > executed_before:
-            out.broadcast(self.others if self.by_macs else (src,), self.status(stuck=True))
+            # Ask for more at once.  MACs prove nothing, so then f + 1 replicas must send a batch.
+            sources = self.others if self.by_macs else (src,)
+            out.broadcast(sources, self.status(stuck=True))

@@ -54,13 +54,19 @@ class StateTransfer(Section):
         self.adopt(self.base)
         self.snapshot_schedule = self.snapshot_schedule.starting_at(request.slot)
         self.snapshot, self.content, self.proof = request.slot, request.digest, ()
-        self.view, self.entered, self.new_view, self.lifetime = 0, True, None, 0
+        self.view = 0
+        self.entered = True
+        self.new_view = None
+        self.lifetime = 0
         self.accepted, self.prepared, self.archive = Table(), Table(), Log()
-        self.unwritten, self.unproved_snapshot = (), None
+        self.unwritten = ()
+        self.unproved_snapshot = None
         self.checkpoint = Stable()
-        self.pre_prepared, self.kept_from = Table(), min(self.kept_from, 0)
+        self.pre_prepared = Table()
+        self.kept_from = min(self.kept_from, 0)
 
     def send_saved(self, out: Out) -> None:
+        """Broadcast a SAVED for each snapshot that lacks its proof, or else for the current one."""
         announces_current = self.unproved_snapshot is None or not self.proof
         current = (self.saved, self.content) if announces_current else None
         for state, content in filter(None, (current, self.unproved_snapshot)):
@@ -82,13 +88,13 @@ class StateTransfer(Section):
 
     @received(Saved)
     def on_saved(self, src: NodeId, message: Saved, out: Out) -> None:
+        """Record a replica's signature of a snapshot, which may complete a proof."""
         earlier_votes = self.snapshot_votes.get(message.replica, ())
         if any(vote.sequence == message.sequence for vote in earlier_votes):
             return
         if self.is_from(src, message):
-            latest = sorted((*earlier_votes, message), key=lambda vote: vote.sequence)[
-                -VOTES_PER_MEMBER:
-            ]
+            votes = sorted((*earlier_votes, message), key=lambda vote: vote.sequence)
+            latest = votes[-VOTES_PER_MEMBER:]
             self.snapshot_votes = self.snapshot_votes.set(message.replica, tuple(latest))
             self.compact_archive()
 
@@ -102,15 +108,17 @@ class StateTransfer(Section):
         """
         if self.unproved_snapshot is None:
             return 0
-        state = self.unproved_snapshot[0]
+        state, _ = self.unproved_snapshot
         signed_sequences = [
             [vote.sequence for vote in self.snapshot_votes.get(id, ())] for id in self.others
         ]
-        possible_signers = sum(
+        # The others that have signed this snapshot, or have not reached it yet.
+        other_signers = sum(
             state.sequence in each or max(each, default=0) < state.sequence
             for each in signed_sequences
         )
-        return state.slot if possible_signers >= self.faults else 0
+        possible_signers = other_signers + 1  # this replica signs too
+        return state.slot if possible_signers >= self.faults + 1 else 0
 
     def votes_for_snapshot(self, state: Executed, content: Digest) -> tuple[Saved, ...]:
         """Return the signatures (SAVED messages) collected for the snapshot whose protocol state is
@@ -133,7 +141,8 @@ class StateTransfer(Section):
             self.unproved_snapshot is not None
             and len(self.votes_for_snapshot(*self.unproved_snapshot)) > self.faults
         ):
-            (self.saved, self.content), self.unproved_snapshot = self.unproved_snapshot, None
+            self.saved, self.content = self.unproved_snapshot
+            self.unproved_snapshot = None
             self.snapshot, self.proof = self.saved.slot, ()
         votes = self.votes_for_snapshot(self.saved, self.content)
         if self.snapshot and len(votes) > max(self.faults, len(self.proof)):

@@ -58,6 +58,7 @@ class ViewChanges(Section):
 
     @received(ViewChange)
     def on_view_change(self, src: NodeId, message: ViewChange, out: Out) -> None:
+        """Keep each replica's latest valid VIEW-CHANGE; enough of them change the view."""
         earlier = self.view_changes.get(message.replica)
         if not self.is_current(message.view):
             return  # that is another configuration's view

@@ -91,6 +91,7 @@ class AcknowledgedViewChanges(Section):
 
     @received(UnsignedViewChange)
     def on_unsigned_view_change(self, src: NodeId, message: UnsignedViewChange, out: Out) -> None:
+        """Keep each member's latest well-formed VIEW-CHANGE, and acknowledge it to the others."""
         earlier = self.view_changes.get(src)
         if (
             src != message.replica

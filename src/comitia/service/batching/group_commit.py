@@ -87,6 +87,7 @@ class CallerRounds:
             self._answered = 0
 
     def _wait_for_commands(self, expected_commands: float, timeout_s: float) -> None:
+        """Replace the current wait by one for `expected_commands`; with 0, only end it."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

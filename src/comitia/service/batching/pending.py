@@ -100,9 +100,11 @@ class PendingBatch:
             return
         commands, calls, size = [*self.commands], self._calls, self.size
         remaining: list[Command] = []
-        self._calls, offset = [], 0
+        self._calls = []
+        offset = 0
         for index, (count, done) in enumerate(calls):
-            call, offset = commands[offset : offset + count], offset + count
+            call = commands[offset : offset + count]
+            offset += count
             is_movable = call and index >= self.examined_calls and all(map(should_move, call))
             if is_movable and other.has_room(call_bytes := min(sum(map(len, chain(*call))), size)):
                 other.since_ms = min(other.since_ms, self.since_ms)
@@ -113,8 +115,11 @@ class PendingBatch:
                 self._calls.append((count, done))
         if len(remaining) < len(commands):
             if not self._calls:  # `call_bytes` is an estimate, but the sizes must add up
-                other.size, size = other.size + size, 0
-            self.commands, self.size, self.awaited = remaining, size, bool(self._calls)
+                other.size += size
+                size = 0
+            self.commands = remaining
+            self.size = size
+            self.awaited = bool(self._calls)
         self.examined_calls = len(self._calls)
 
     def wrap_callbacks(
@@ -128,7 +133,7 @@ class PendingBatch:
         commands = iter(self.commands)
         for index, (count, done) in enumerate(self._calls):
             if (outcomes := outcome_of([*islice(commands, count)])) is not None:
-                self._calls[index] = count, partial(_fail_instead, done, outcomes)
+                self._calls[index] = count, partial(_replace_replies_with_failure, done, outcomes)
 
     def with_senders(self) -> Iterator[tuple[Command, object]]:
         """Yield (command, sender) for each command.  The sender is the object, usually a client
@@ -156,7 +161,9 @@ class PendingBatch:
         """
         if self._partial_replies:
             replies = [*self._partial_replies, *replies]
-        answered_calls, begin, reply_count = self._answered_calls, 0, len(replies)
+        answered_calls = self._answered_calls
+        begin = 0
+        reply_count = len(replies)
         for count, done in islice(self._calls, answered_calls, None):
             if (end := begin + count) > reply_count:
                 break
@@ -167,16 +174,19 @@ class PendingBatch:
                     raise
                 first_command = sum(earlier for earlier, _ in self._calls[:answered_calls])
                 self.on_error([*self.commands][first_command : first_command + count], error)
-            answered_calls, begin = answered_calls + 1, end
-        self._answered_calls, self._partial_replies = answered_calls, replies[begin:]
+            answered_calls += 1
+            begin = end
+        self._answered_calls = answered_calls
+        self._partial_replies = replies[begin:]
         assert answered_calls < len(self._calls) or begin == reply_count, (
             f"{reply_count - begin} replies too many"
         )
 
 
-def _fail_instead(
+def _replace_replies_with_failure(
     done: ReplyCallback, outcomes: FailedOutcomes, replies: Sequence[Reply] | FailedOutcomes
 ) -> None:
+    """Call `done` with `outcomes`, unless the batch has failed anyway: that failure stands."""
     done(replies if type(replies) is FailedOutcomes else outcomes)
 
 

@@ -51,8 +51,10 @@ class ClientPolling:
         out_of_passes = self._empty_passes > SILENCE or self._passes == PASSES
         if queued >= expected or out_of_passes or time.monotonic() > self._deadline_s:
             if self.wrote:
+                # Sleeping pays only if many commands were expected, and at least half have come.
                 self._sleeps_left = NAPS if 2 * queued >= expected >= MIN_COMMANDS_TO_SLEEP else 0
-            self._passes, self.wrote = 0, False
+            self._passes = 0
+            self.wrote = False
             return False
         self._passes += 1
         if self._empty_passes and self.wrote and self._sleeps_left:

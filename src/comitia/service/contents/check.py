@@ -53,7 +53,8 @@ class ContentCheck:
         quorum: Quorum = majority,
     ) -> None:
         """`propose` puts a value into the log.  With an interval of 0, only requests compare."""
-        self._host, self._gate, self._interval_s = host, gate, interval_ms / 1000
+        self._host, self._gate = host, gate
+        self._interval_s = interval_ms / 1000
         self._services = tuple(services_of(machine))
         self._tasks = Tasks(host.fail)
         self.comparison = Comparison(host, machine, propose, self._tasks, quorum)
@@ -84,9 +85,11 @@ class ContentCheck:
         self._repair.transfers.verify_thread.drain()
 
     def _tick(self) -> None:
+        """Compare after a repair, after new mismatches, and whenever the interval has passed."""
         self._host.repair.update()
         recent_repairs = self._repair.recent_repairs()
-        if recent_repairs and recent_repairs[-1] != self._checked_repair and self._host.caught_up:
+        has_new_repair = recent_repairs and recent_repairs[-1] != self._checked_repair
+        if has_new_repair and self._host.caught_up:
             self._checked_repair = recent_repairs[-1]
             self.compare_soon()
         if mismatches := self.comparison.mismatches():
@@ -116,7 +119,9 @@ class ContentCheck:
         return bool(witnesses) and host.view.leader not in outdated_members
 
     def _on_install(self) -> None:
-        if self._host.repair.record.source and self._interval_s and not self._closed:
+        """Begin to confirm a state from a peer's snapshot, unless comparisons are off."""
+        is_unconfirmed = self._host.repair.record.source != messages.NO_NODE
+        if is_unconfirmed and self._interval_s and not self._closed:
             if self._confirmation_task is not None:
                 self._confirmation_task.cancel()
             self._confirmation_task = self._tasks.start(self._confirm_snapshot())
@@ -145,11 +150,13 @@ class ContentCheck:
         return self._host.repair.copy_refusal is not None
 
     def _on_damage(self) -> None:
+        """Refuse the clients of the damaged services, and begin a repair unless one is running."""
         damaged = self._host.repair.damaged
         reason = "this member's data of {} are damaged and await repair; ask another member"
         closed = self._services if self.users_damaged else damaged
         self._gate.set("damage", {service: reason.format(service) for service in closed})
-        if damaged and not self._closed and (self._repair_task is None or self._repair_task.done()):
+        is_repairing = self._repair_task is not None and not self._repair_task.done()
+        if damaged and not self._closed and not is_repairing:
             self._repair_task = self._tasks.start(self._repair.run())
 
     def apply(self, slot: Slot, value: bytes) -> None:
@@ -159,7 +166,8 @@ class ContentCheck:
 
     def on_message(self, src: NodeId, payload: bytes) -> None:
         """Handle a message that begins with `messages.TAG`."""
-        if self._closed or src < 0 or (message := messages.decode(payload)) is None:
+        is_from_client = src < 0
+        if self._closed or is_from_client or (message := messages.decode(payload)) is None:
             return
         if isinstance(message, messages.MarkerRequest):
             self.comparison.on_request(message)
@@ -182,10 +190,13 @@ class ContentCheck:
 
     def may_send_snapshot(self, peer: NodeId) -> bool:
         """Before a transfer to `peer` begins, compare with the other members, if there are any."""
-        host, now_s, lagging = self._host, time.monotonic(), self.comparison.lagging
+        host = self._host
+        now_s = time.monotonic()
+        lagging = self.comparison.lagging
         if peer not in host.links.connected:
             return False
-        last_request_s, self._snapshot_wanted_s[peer] = self._snapshot_wanted_s.get(peer), now_s
+        last_request_s = self._snapshot_wanted_s.get(peer)
+        self._snapshot_wanted_s[peer] = now_s
         is_new_transfer = last_request_s is None or now_s > last_request_s + TRANSFER_GAP_S
         can_compare = host.view.leader is not None and {*peers_of(host)} - {peer}
         if is_new_transfer and can_compare and self._interval_s and not self._closed:
@@ -194,6 +205,7 @@ class ContentCheck:
         return peer not in lagging
 
     async def _confirm_for(self, peer: NodeId) -> None:
+        """Hold back the snapshot for `peer` until a comparison ends, or for `CONFIRM_S` at most."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CONFIRM_S):
                 await self.comparison.compare(urgent=False)

@@ -17,6 +17,7 @@ from comitia.machines.state_machine import StateMachine
 from comitia.node.content_report import ServiceComparison
 from comitia.service.contents.hashing import ContentHasher
 from comitia.service.contents.messages import (
+    NO_NODE,
     Hashing,
     Marker,
     MarkerRequest,
@@ -47,6 +48,8 @@ BEGIN_TIMEOUT_S = 10.0
 """How long a member asks for a marker."""
 PROPOSE_AGAIN_S = 1.0
 POLL_S = 0.05
+ALL_PARTS = ""
+"""The `ContentQuery.part` that asks for all contents of a service."""
 
 log = Logger("comitia.contents")
 
@@ -73,7 +76,8 @@ class Comparison:
         """The rounds for which the members are looking for the keys in which they differ."""
         self._rounds: dict[Slot, Round] = {}
         self._concluded_slot: Slot = 0
-        self._last_round_s, self._rest_s = time.monotonic(), 0.0
+        self._last_round_s = time.monotonic()
+        self._rest_s = 0.0  # the least pause after the last round: see `REST_FACTOR`
         self._next_proposal_s = 0.0  # no marker is proposed before this time
         self._is_confirmed = False  # whether the last comparison has confirmed this member
         self._requested_for: tuple[int, ...] = ()  # the `_circumstances` of the last request
@@ -85,6 +89,7 @@ class Comparison:
         """Return `FileOwner.mismatches` of the services that were not confirmed after the last."""
         services = services_of(self._machine).items()
         counts = {name: each.mismatches() for name, each in services if isinstance(each, FileOwner)}
+        # A count that has changed since its confirmation is no longer settled.
         self._settled_mismatches = {
             name: n for name, n in self._settled_mismatches.items() if n == counts[name]
         }
@@ -104,10 +109,13 @@ class Comparison:
             return
         due = time.monotonic() > self._last_round_s + max(interval_s, self._rest_s)
         unconfirmed = host.repair.record.source or not self._is_confirmed
-        needed = unconfirmed and self._compared_for != self._circumstances() and host.caught_up
+        needs_confirmation = (
+            unconfirmed and self._compared_for != self._circumstances() and host.caught_up
+        )
         if due and host.view.leader == host.id:
             self.request(MarkerRequest(host.view.committed, Marker()))
-        elif needed:  # the same slot each time, or a slow member would keep the others hashing
+        elif needs_confirmation:
+            # Name the same slot each time, or a slow member would keep the others hashing.
             if self._requested_for != self._circumstances():
                 self._requested_for = self._circumstances()
                 self._requested_after = host.view.committed
@@ -115,7 +123,8 @@ class Comparison:
 
     def doubt(self) -> None:
         """Ask for a comparison at the next `tick`, because a service has rebuilt its state."""
-        self._is_confirmed, self._requested_for, self._compared_for = False, (), ()
+        self._is_confirmed = False
+        self._requested_for = self._compared_for = ()  # unlike any `_circumstances`
 
     def _circumstances(self) -> tuple[int, ...]:
         """Return what must change before a further comparison can confirm this member."""
@@ -131,14 +140,13 @@ class Comparison:
     def on_request(self, request: MarkerRequest) -> None:
         """As the leader, propose a marker, unless it would interrupt a round that is as urgent."""
         host, marker = self._host, request.marker
-        if (
-            host.view.leader != host.id
-            or host.write_refusal
-            or time.monotonic() < self._next_proposal_s
-        ):
+        may_propose = host.view.leader == host.id and not host.write_refusal
+        if not may_propose or time.monotonic() < self._next_proposal_s:
             return
         for each in self._rounds_of_kind(marker):
-            if each.marker.urgent >= marker.urgent and (each.running or each.slot > request.after):
+            is_as_urgent = each.marker.urgent >= marker.urgent
+            satisfies_request = each.slot > request.after
+            if is_as_urgent and (each.running or satisfies_request):
                 return
         self._next_proposal_s = time.monotonic() + PROPOSE_AGAIN_S
         self._propose(encode_marker(replace(marker, time_ms=host.now_ms())))
@@ -150,17 +158,19 @@ class Comparison:
     def on_marker(self, slot: Slot, marker: Marker) -> None:
         """Begin a round; the state machines have applied all slots before `slot`."""
         host = self._host
-        if slot <= host.applied or marker.time_ms < host.now_ms() - STALE_MS:
+        is_replayed = slot <= host.applied or marker.time_ms < host.now_ms() - STALE_MS
+        if is_replayed:
             return
         for each in self._rounds_of_kind(marker):
             if each.slot not in self.narrowing:  # an outvoted member takes part in no later round
                 each.cancel()
-        for each in self._rounds_of_kind(marker)[: 1 - KEPT_ROUNDS]:
+        earlier_rounds_kept = KEPT_ROUNDS - 1  # the new round counts too
+        for each in self._rounds_of_kind(marker)[:-earlier_rounds_kept]:
             del self._rounds[each.slot]
         sources = self._sources()
         rate = URGENT_BYTES_PER_S if marker.urgent else BYTES_PER_S
         wanted_parts = marker.parts or {
-            name: "" for name in sources if name not in host.repair.damaged
+            name: ALL_PARTS for name in sources if name not in host.repair.damaged
         }
         hashers = {
             name: ContentHasher(name, sources[name], ContentQuery(part, rate))
@@ -168,8 +178,10 @@ class Comparison:
             if name in sources and name not in host.application.stalled
         }
         round = self._rounds[slot] = Round(host, slot, marker, hashers)
+        # A round over single parts only collects votes, which `_narrow` evaluates.
         work = round.collect(self.lagging) if marker.parts else self._run(round, [*sources])
-        round.task, self._next_proposal_s = self._tasks.start(work), 0.0
+        round.task = self._tasks.start(work)
+        self._next_proposal_s = 0.0  # the marker has arrived, so the next need not wait
 
     def _sources(self) -> dict[str, ContentSource]:
         """Return the state machines that are in use, and can be compared."""
@@ -184,14 +196,18 @@ class Comparison:
         if (round := self._rounds.get(message.slot)) is not None:
             round.on_message(src, message)
         elif isinstance(message, VoteRequest) and message.slot <= self._host.applied:
-            send(self._host, src, Vote(message.slot))
+            # This member has passed the marker and has no round for it, so it will never vote.
+            abstention = Vote(message.slot)
+            send(self._host, src, abstention)
 
     async def compare(self, urgent: bool = True) -> None:
         """Wait for the results of a comparison at a slot that this member has not applied yet.
 
         Raises TimeoutError if none begins.
         """
-        after, marker, deadline_s = self._host.applied, Marker(urgent=urgent), 0.0
+        after = self._host.applied
+        marker = Marker(urgent=urgent)
+        deadline_s = 0.0  # set in the first pass, and extended while a round runs
         while self._concluded_slot <= after:
             if self.running or not deadline_s:
                 deadline_s = time.monotonic() + BEGIN_TIMEOUT_S
@@ -204,10 +220,13 @@ class Comparison:
     # -- conclusions --
 
     async def _run(self, round: Round, services: Collection[str]) -> None:
-        host, self._compared_for = self._host, self._requested_for
+        """Collect and tally the votes, act on each verdict, and find the keys that differ."""
+        host = self._host
+        self._compared_for = self._requested_for
         mismatches = self.mismatches()
         await round.collect(self.lagging)
-        self._last_round_s, self._rest_s = time.monotonic(), REST_FACTOR * round.hashing_s
+        self._last_round_s = time.monotonic()
+        self._rest_s = REST_FACTOR * round.hashing_s
         if round.installs != host.repair.installs:
             return  # the vote was about a state that this member no longer has
         view = host.view
@@ -220,11 +239,12 @@ class Comparison:
             self._withdraw_copy(name, result, round)
             if name in mismatches and self._confirms(result, round):
                 self._settled_mismatches[name] = mismatches[name]
+        # A service for which all members abstain needs no confirmation.
         confirmed = all(not r.agreeing or self._confirms(r, round) for r in results.values())
         self._is_confirmed = confirmed
         host.repair.update(
             disputed={name: r for name, r in self.results.items() if r.verdict == "disputed"},
-            source=0 if confirmed else host.repair.record.source,
+            source=NO_NODE if confirmed else host.repair.record.source,
         )
         if parts := {name: each.where[0] for name, each in results.items() if each.where}:
             self.narrowing.add(round.slot)
@@ -239,22 +259,23 @@ class Comparison:
         self.count += 1
 
     def _conclude(self, service: str, result: ServiceComparison) -> None:
+        """Record and log `result`; report damage if this member is outvoted."""
         host, previous = self._host, self.results.get(service)
-        sides = (
+        disputants = (
             {host.id, *previous.differing} if previous and previous.verdict == "disputed" else set()
         )
-        sides -= host.repair.damaged_members(service)
-        if not (result.differing or result.confirmed) and not sides.isdisjoint(result.absent):
+        disputants -= host.repair.damaged_members(service)
+        is_conclusive = result.differing or result.confirmed
+        if not is_conclusive and not disputants.isdisjoint(result.absent):
             return  # the absence of one side settles nothing
         agreed_ms = previous.agreed_ms if previous else 0
         self.results[service] = replace(
             result, agreed_ms=host.now_ms() if result.verdict == "agreed" else agreed_ms
         )
-        has_changed = not previous or (previous.verdict, previous.agreeing) != (
-            "agreed",
-            result.agreeing,
+        already_logged = (
+            previous and previous.verdict == "agreed" and previous.agreeing == result.agreeing
         )
-        if result.verdict == "agreed" and has_changed:
+        if result.verdict == "agreed" and not already_logged:
             log.info("members agree", service=service, agreeing=_member_names(result.agreeing))
         if result.differing:
             log.error(
@@ -274,7 +295,8 @@ class Comparison:
     def _withdraw_copy(self, service: str, result: ServiceComparison, round: Round) -> None:
         """Give up a state that only repeats one side of a dispute.  Its source still serves it."""
         source = round.votes[self._host.id].source
-        is_copy = {self._host.id, source} <= {*result.agreeing} and not round.votes[source].source
+        agrees_with_source = {self._host.id, source} <= {*result.agreeing}
+        is_copy = agrees_with_source and round.votes[source].source == NO_NODE
         if result.verdict == "disputed" and is_copy:
             reason = f"its contents are a copy of those of n{source}, which no majority confirms"
             self._host.repair.report(service, reason, result.where)
@@ -283,9 +305,10 @@ class Comparison:
         """Return whether `result` leaves no doubt about a state that came from a single peer."""
         voters = {*self._host.view.voters}
         agreeing_voters = voters & {*result.agreeing}
-        has_quorum = agreeing_voters == voters or witnesses(
-            agreeing_voters, round.votes
-        ) >= self.quorum(len(voters))
+        is_unanimous = agreeing_voters == voters
+        has_quorum = is_unanimous or (
+            witnesses(agreeing_voters, round.votes) >= self.quorum(len(voters))
+        )
         return has_quorum and self._host.id in result.agreeing
 
     async def _narrow(self, request: MarkerRequest, results: dict[str, ServiceComparison]) -> None:
@@ -299,7 +322,8 @@ class Comparison:
             await asyncio.sleep(POLL_S)
         while key_rounds[-1].running:
             await asyncio.sleep(POLL_S)
-        votes, repair = key_rounds[-1].votes, self._host.repair
+        votes = key_rounds[-1].votes
+        repair = self._host.repair
         for name, part in key_rounds[-1].marker.parts.items():
             if (result := results.get(name)) is None or part not in result.where:
                 continue

@@ -40,10 +40,12 @@ class Donor:
         self, host: Host, comparison: Comparison, transfers: SnapshotTransfers, tasks: Tasks
     ) -> None:
         self._host, self._comparison, self._transfers = host, comparison, transfers
-        self._tasks, self._directory = tasks, host.repair.directory / datadir.REPAIR
+        self._tasks = tasks
+        self._directory = host.repair.directory / datadir.REPAIR
         self._task: asyncio.Task[None] | None = None
         self._serving: tuple[NodeId, Fetch] | None = None
-        self._last_fetch_s, self._refusal = 0.0, ""
+        self._last_fetch_s = 0.0
+        self._refusal = ""
 
     def on_fetch(self, src: NodeId, fetch: Fetch) -> None:
         """Begin to supply `src`, or tell it how that goes."""
@@ -51,13 +53,17 @@ class Donor:
             if self._task is not None and not self._task.done():
                 send(self._host, src, FetchReply(fetch.attempt))  # its turn comes next
                 return
-            self._serving, self._refusal = (src, fetch), ""
+            self._serving = (src, fetch)
+            self._refusal = ""
             self._task = self._tasks.start(self._supply(src, fetch))
         self._last_fetch_s = time.monotonic()
         send(self._host, src, FetchReply(fetch.attempt, self._refusal))
 
     async def _supply(self, to: NodeId, fetch: Fetch) -> None:
-        host, thread, slot = self._host, self._transfers.verify_thread, 0
+        """Take a snapshot, have the state confirmed, and offer it for as long as `to` asks."""
+        host = self._host
+        thread = self._transfers.verify_thread
+        slot = 0  # until the snapshot is taken
         try:
             installs = host.repair.installs
             while host.applied <= fetch.after:
@@ -83,12 +89,12 @@ class Donor:
             thread.submit(partial(path.unlink, missing_ok=True))
 
     async def _take_snapshot(self) -> Slot:
+        """Write a snapshot for a repair, if the disk has room for it, and return its slot."""
         host, thread = self._host, self._transfers.verify_thread
         await thread.run_async(partial(self._directory.mkdir, exist_ok=True))
         needed_bytes = sum(host.application.files.sizes.values()) + RESERVE_BYTES
-        if (
-            free_bytes := await thread.run_async(partial(disk.free_bytes, self._directory))
-        ) < needed_bytes:
+        free_bytes = await thread.run_async(partial(disk.free_bytes, self._directory))
+        if free_bytes < needed_bytes:
             raise OSError(f"a snapshot needs {needed_bytes:,} bytes, and {free_bytes:,} are free")
         while host.compaction.running:
             await asyncio.sleep(REPEAT_S)

@@ -46,10 +46,11 @@ class ContentHasher:
         """Work for one slice at most; return whether work remains."""
         if self._items is None:
             return False
-        parts, began_s = self._parts, time.monotonic()
+        parts = self._parts
+        began_s = time.monotonic()
         try:
             for item in self._items:
-                if item is None:
+                if item is None:  # the state machine has nothing ready yet
                     if began_s - self._progress_s > STALLED_S:
                         raise TimeoutError("the state machine does not answer")
                     return True
@@ -67,7 +68,8 @@ class ContentHasher:
             parts.clear()
             parts["unreadable data"].update(type(error).__name__.encode())
         hashes = {name: each.digest()[:DIGEST_BYTES] for name, each in parts.items() if name}
-        self.digests, self._items = Digests(self._format, hashes), None
+        self.digests = Digests(self._format, hashes)
+        self._items = None
         return False
 
 
@@ -75,7 +77,8 @@ async def hash_all(hashers: Mapping[str, ContentHasher]) -> dict[str, Digests]:
     """Let `hashers` take turns until all have ended, and return their results."""
     waiting = deque(hashers.values())
     while waiting:
-        hasher, began_s = waiting.popleft(), time.monotonic()
+        hasher = waiting.popleft()
+        began_s = time.monotonic()
         if hasher.advance():
             waiting.append(hasher)
             pause_s = PAUSE_FACTOR * (time.monotonic() - began_s)

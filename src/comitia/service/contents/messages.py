@@ -11,6 +11,8 @@ TAG = b"C"
 """The first byte of these messages.  Earlier releases ignore it."""
 MARKER_TAG = b"\xc1compare"
 """Begins a marker.  No batch begins so, and every release skips an entry that is no batch."""
+NO_NODE: NodeId = 0
+"""Stands for no member, as the source of a state or as the donor of a repair."""
 
 
 class Marker(msgspec.Struct, frozen=True):
@@ -56,7 +58,7 @@ class Vote(_Message, frozen=True):
 
     slot: Slot
     services: dict[str, Digests] = {}
-    source: NodeId = 0
+    source: NodeId = NO_NODE
     """See `DamageRecord.source`."""
 
 

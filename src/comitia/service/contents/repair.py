@@ -23,7 +23,7 @@ from comitia.node.transport import frames
 from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.service.contents.comparison import Comparison
 from comitia.service.contents.donor import REPEAT_S, SILENT_S, write_snapshot
-from comitia.service.contents.messages import Fetch, FetchReply, send
+from comitia.service.contents.messages import NO_NODE, Fetch, FetchReply, send
 from comitia.system import time
 from comitia.system.logging import Logger
 
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 LONGEST_PAUSE_S = 60.0
 """The pause after a failed attempt doubles up to this, because each may cost a donor a snapshot."""
+ANY_DIGEST = b""
 RECENT_MS = 3_600_000
 RELAPSE_PAUSES_S = 0, 0, 0, 10, 60, 600
 """The pause before a repair, by the number of recent ones.  A member with a lasting fault would
@@ -51,16 +52,17 @@ class Repair:
             host.links,
             self._directory,
             self._on_snapshot,
-            expected_digest=lambda src, message: b"" if src == self._donor else None,
+            expected_digest=lambda src, message: ANY_DIGEST if src == self._donor else None,
             last_covered_slot=lambda: self._fetch.after,
             kinds=frames.REPAIR,
         )
         self.progress = ""
         """What the repair is doing or waiting for."""
-        self._donor: NodeId = 0
+        self._donor: NodeId = NO_NODE
         self._fetch = Fetch(after=0, services=(), attempt=0)
-        self._received_slot: Slot = 0
-        self._last_reply_s, self._refusal = 0.0, ""
+        self._received_slot: Slot = 0  # 0 until the donor's snapshot has arrived
+        self._last_reply_s = 0.0
+        self._refusal = ""
 
     def recent_repairs(self) -> list[Damage]:
         """Return the repairs of the last hour."""
@@ -69,8 +71,11 @@ class Repair:
 
     async def run(self) -> None:
         """Try one donor after another, until this member is repaired or restarts."""
-        host, attempts, pause_s = self._host, itertools.count(), REPEAT_S
-        if relapse_s := RELAPSE_PAUSES_S[: len(self.recent_repairs()) + 1][-1]:
+        host = self._host
+        attempts = itertools.count()
+        pause_s = REPEAT_S
+        relapses = min(len(self.recent_repairs()), len(RELAPSE_PAUSES_S) - 1)
+        if relapse_s := RELAPSE_PAUSES_S[relapses]:
             self.progress = f"waiting {relapse_s} s, because the damage returns: check the hardware"
             await asyncio.sleep(relapse_s)
         self.progress = "keeping the wrong copy aside"
@@ -88,26 +93,25 @@ class Repair:
             else:
                 continue
             finally:
-                self._donor, host.repair.replay = 0, None
+                self._donor = NO_NODE
+                host.repair.replay = None
             await asyncio.sleep(pause_s := min(2 * pause_s, LONGEST_PAUSE_S))
 
     async def _save_damaged_copy(self, damage: Damage) -> None:
         """Save a wrong copy that is in memory.  Files are moved when the member restarts."""
-        machine, thread = (
-            services_of(self._machine).get(damage.service),
-            self.transfers.verify_thread,
-        )
-        if machine is None or (
-            isinstance(machine, FileOwner) and machine.uses_files and machine.files_survive
-        ):
+        machine = services_of(self._machine).get(damage.service)
+        thread = self.transfers.verify_thread
+        is_on_disk = isinstance(machine, FileOwner) and machine.uses_files and machine.files_survive
+        if machine is None or is_on_disk:
             return
         try:
             directory = await thread.run_async(
                 partial(self._host.repair.make_quarantine_directory, damage)
             )
-            if not await thread.run_async(
+            is_saved = await thread.run_async(
                 lambda: any(directory.glob(f"*{datadir.SNAPSHOT_SUFFIX}"))
-            ):
+            )
+            if not is_saved:
                 slot, slices = self._host.applied, paced(machine.snapshot())
                 chunks = ((slot, chunk) async for time_slice in slices for chunk in time_slice)
                 await write_snapshot(directory, chunks, thread)
@@ -135,11 +139,16 @@ class Repair:
         return sorted(candidates, key=lambda id: (len(stalled[id]), id == view.leader))
 
     async def _repair_from(self, donor: NodeId) -> None:
+        """Fetch a snapshot from `donor` and install it.  Raises SnapshotError, OSError."""
         host = self._host
         self.progress = f"fetching a snapshot from n{donor}"
         await self.transfers.io_thread.run_async(partial(self._directory.mkdir, exist_ok=True))
-        self._fetch = Fetch(host.applied, tuple(host.repair.damaged), host.now_ms())
-        self._donor, self._received_slot, self._refusal = donor, 0, ""
+        self._fetch = Fetch(
+            after=host.applied, services=tuple(host.repair.damaged), attempt=host.now_ms()
+        )
+        self._donor = donor
+        self._received_slot = 0
+        self._refusal = ""
         self._last_reply_s = time.monotonic()
         host.repair.replay = None if host.can_restart else []
         while not self._received_slot:
@@ -162,8 +171,11 @@ class Repair:
     def on_reply(self, src: NodeId, reply: FetchReply) -> None:
         """Note that the donor is at work, or has given up."""
         if src == self._donor and reply.attempt == self._fetch.attempt:
-            self._last_reply_s, self._refusal = time.monotonic(), reply.refusal
+            self._last_reply_s = time.monotonic()
+            self._refusal = reply.refusal
 
     def _on_snapshot(self, src: NodeId, message: bytes, slot: Slot, digest: bytes) -> None:
+        """Note the arrival of the requested snapshot, and accept no further one."""
         if src == self._donor and slot > self._fetch.after:
-            self._received_slot, self._donor = slot, 0
+            self._received_slot = slot
+            self._donor = NO_NODE

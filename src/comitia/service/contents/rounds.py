@@ -29,11 +29,13 @@ class Round:
         self, host: Host, slot: Slot, marker: Marker, hashers: dict[str, ContentHasher]
     ) -> None:
         self._host, self.slot, self.marker, self._hashers = host, slot, marker, hashers
-        self._source, self.installs = host.repair.record.source, host.repair.installs
+        self._source = host.repair.record.source
+        self.installs = host.repair.installs
+        """How many snapshots this member had installed when the round began."""
         self.votes: dict[NodeId, Vote] = {}
         self.hashing_s = 0.0
         self.task: asyncio.Task[None] | None = None
-        self._unanswered: dict[NodeId, int] = {}
+        self._unanswered: dict[NodeId, int] = {}  # the requests in a row that each has ignored
         self._voted = asyncio.Event()
 
     @property
@@ -49,9 +51,11 @@ class Round:
 
     async def collect(self, lagging: Collection[NodeId]) -> None:
         """Vote, and wait for all members that can vote, but not for the `lagging` ones."""
-        host, began_s = self._host, time.monotonic()
+        host = self._host
+        began_s = time.monotonic()
         vote = self.votes[host.id] = Vote(self.slot, await hash_all(self._hashers), self._source)
-        self._hashers, self.hashing_s = {}, time.monotonic() - began_s
+        self.hashing_s = time.monotonic() - began_s
+        self._hashers = {}
         for peer in peers_of(host):
             send(host, peer, vote)
         deadline_s = time.monotonic() + SLOW_S + SLOW_FACTOR * self.hashing_s
@@ -70,7 +74,8 @@ class Round:
     def on_message(self, src: NodeId, message: VoteRequest | Hashing | Vote) -> None:
         """Handle a message about this round."""
         if isinstance(message, VoteRequest):
-            no_vote = Hashing(self.slot) if self.running else Vote(self.slot)
+            abstention = Vote(self.slot)
+            no_vote = Hashing(self.slot) if self.running else abstention
             send(self._host, src, self.votes.get(self._host.id, no_vote))
         elif isinstance(message, Hashing):
             self._unanswered[src] = 0

@@ -37,11 +37,13 @@ def tally(
     quorum: Quorum = majority,
 ) -> ServiceComparison:
     """Return the result for `service` at the member `own_id`.  Learners are judged, not counted."""
-    members, quorum_size = sorted({*voters, *learners}), quorum(len(voters))
+    members = sorted({*voters, *learners})
+    quorum_size = quorum(len(voters))
     by_member = _comparable(service, own_id, votes, members)
     groups = [
         [id for id in by_member if by_member[id] == digests] for digests in by_member.values()
     ]
+    # This member's group, or the first one if it has abstained.
     agreeing = next((group for group in groups if own_id in group), groups[0] if groups else [])
     verdict: Verdict
     if len(agreeing) == len(by_member):
@@ -76,6 +78,7 @@ def _comparable(
 
 
 def _same_format(one: Digests, other: Digests) -> bool:
+    """Return whether the digests are comparable: their formats and common schemas are equal."""
     schemas = (name for name in one.parts if name.startswith(SCHEMA) and name in other.parts)
     return one.format == other.format and all(one.parts[n] == other.parts[n] for n in schemas)
 
@@ -84,4 +87,5 @@ def differing_parts(digests: Sequence[Digests]) -> tuple[str, ...]:
     """Return the first few names of the parts that are not the same in all `digests`."""
     others = [each for each in digests[1:] if each != digests[0]]
     names = {name for each in others for name, _ in each.parts.items() ^ digests[0].parts.items()}
+    # `USERS` comes first, so that it is never cut off: its damage concerns all services.
     return tuple(sorted(names, key=lambda name: (name != USERS, name))[:NAMED_PARTS])

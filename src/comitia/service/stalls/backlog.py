@@ -58,20 +58,23 @@ class Backlog:
 
     def __init__(self, chunks: Iterator[bytes], directory: str | None) -> None:
         """`directory` is that of the machine in a checkpoint; None for a complete snapshot."""
-        self.directory, first = directory, next(chunks, b"")
+        self.directory = directory
+        first = next(chunks, b"")
         if first.startswith(MAGIC):
             self.header = msgspec.msgpack.decode(first[len(MAGIC) :], type=Header)
         else:
             self.header = Header(is_checkpoint=bool(first) and directory is not None)
             chunks = (BASE + chunk for chunk in chain((first,), chunks) if chunk)
-        self._chunks, self._next_chunk = chunks, next(chunks, b"")
+        self._chunks = chunks
+        self._next_chunk = next(chunks, b"")  # empty at the end
 
     @classmethod
     def open(cls, directory: Path, slot: Slot, name: bytes) -> Backlog:
         """Return the backlog of the machine `name` in the snapshot of `slot`, which may be 0."""
         if not slot:
             return cls(iter(()), None)
-        path, files = snapshots.snapshot_path(directory, slot), None
+        path = snapshots.snapshot_path(directory, slot)
+        files = None
         if snapshots.is_checkpoint(path):
             files = subdirectory(str(snapshots.files_path(directory, slot)), name)
         chunks = snapshots.read_chunks(path)
@@ -134,11 +137,15 @@ def _files(root: Path) -> list[Path]:
     """Return the files below `root`.  Unlike `rglob`, this hides no error."""
     files: list[Path] = []
     for path in sorted(root.iterdir()) if root.exists() else ():
-        files += _files(path) if path.is_dir() else [] if path.name == "lock" else [path]
+        if path.is_dir():
+            files += _files(path)
+        elif path.name != "lock":  # the directory's lock file holds no data
+            files.append(path)
     return files
 
 
 def _write(path: Path, chunks: Iterable[bytes]) -> None:
+    """Write and sync a file from `DATA` chunks, each without the byte for its kind."""
     path.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
     with open(path, "wb", opener=lambda name, flags: os.open(name, flags, 0o640)) as file:
         for chunk in chunks:
@@ -148,6 +155,7 @@ def _write(path: Path, chunks: Iterable[bytes]) -> None:
 
 
 def _sync_directories(root: Path) -> None:
+    """Sync the directories that lead to the files below `root`, from the parent of `root` down."""
     parents = {parent for path in _files(root) for parent in path.parents}
     for directory in sorted(parents - {*root.parent.parents}):
         sync_directory(directory)

@@ -23,7 +23,7 @@ from comitia.node.storage.compaction import CpuTimer
 from comitia.service.stalls import journal
 from comitia.service.stalls.backlog import BASE, DATA, FILE, JOURNAL, Backlog
 from comitia.service.stalls.journal import Entry, Event, Skip
-from comitia.service.stalls.replay import Replay
+from comitia.service.stalls.replay import NO_SLOTS, Replay
 from comitia.service.stalls.replay_thread import run_slice
 from comitia.service.stalls.runaway import Runaway, TookTooLong
 from comitia.system import gc, time
@@ -54,6 +54,8 @@ RUNAWAY_PAUSE_S = 3600.0
 HOLD_S = 30.0
 """How long a member suspends its attempts, so that an operator can skip the failing command."""
 REASON_LENGTH = 2000
+NOT_READY = b""
+"""The chunk that a snapshot yields while its next data are not there yet."""
 
 T = TypeVar("T")
 
@@ -103,14 +105,15 @@ class StalledService:
         self._thread = IOThread("catching up")
         self._failure: Exception | None = None  # it ends the running attempt
         self._files_open = True  # whether the machine may be writing to its files
-        self._suspect_slots = range(0)
+        self._suspect_slots = NO_SLOTS
         self._retry_at_s = 0.0
         self._garbage_s = GARBAGE_S  # the failed state may have any size
         self._cpu_timer = CpuTimer()
         self._journal_too_long = False
         self._runaway: type[Runaway] | None = None
-        self._searched_slot: Slot = 0
-        self._hold_slot, self._hold_until_s = 0, 0.0  # the slot of the request, and its end
+        self._searched_slot: Slot = 0  # the slot of the last runaway; it is searched only once
+        self._hold_slot = 0  # the slot of the last request to `hold`
+        self._hold_until_s = 0.0
         machine = self._machine = supervisor.multiplexer.machine(name)
         self._file_bytes = machine.file_bytes if isinstance(machine, FileOwner) else 0
 
@@ -125,22 +128,29 @@ class StalledService:
         """Begin a new attempt soon, because the backlog has changed."""
         self.fail(_Interrupted())
         self._update_report(command="", held_at=0, overgrown=False)
-        self._hold_until_s, self._runaway, self._searched_slot = 0.0, None, 0
-        self._suspect_slots, self._retry_at_s, self._journal_too_long = range(0), 0.0, False
+        self._hold_until_s = 0.0
+        self._runaway = None
+        self._searched_slot = 0
+        self._suspect_slots = NO_SLOTS
+        self._retry_at_s = 0.0
+        self._journal_too_long = False
 
     def hold(self, slot: Slot) -> None:
         """Begin no attempt for a while.  The running one ends first, since it may succeed."""
-        self._hold_slot, self._hold_until_s = slot, time.monotonic() + HOLD_S
+        self._hold_slot = slot
+        self._hold_until_s = time.monotonic() + HOLD_S
 
     def ran_away(self, error: Runaway, slot: Slot) -> None:
         """Make few further attempts; the first searches `slot` for the command."""
-        self._runaway, self._garbage_s = type(error), GARBAGE_S
-        self._suspect_slots = range(0) if slot == self._searched_slot else range(slot, slot + 1)
+        self._runaway = type(error)
+        self._garbage_s = GARBAGE_S  # so that `_free_state` acts at once
+        self._suspect_slots = NO_SLOTS if slot == self._searched_slot else range(slot, slot + 1)
         self._searched_slot = slot
 
     async def read_journal(self, read: Callable[[Iterator[Entry]], T]) -> T:
         """Pass the whole journal to `read`, in a thread."""
-        base, recent = self._supervisor.base, self._entries(self._supervisor.history.after(0))
+        base = self._supervisor.base
+        recent = self._entries(self._supervisor.history.after(0))
         with self._host.compaction.pinned(base):
             return await self._thread.run_async(
                 lambda: read(
@@ -158,7 +168,7 @@ class StalledService:
                 await self._wait()
             self._update_report(catching_up=True, held_at=0, attempts=self.report.attempts + 1)
             replay = self._supervisor.replay(self.name)
-            replay.suspects, self._suspect_slots = self._suspect_slots, range(0)
+            replay.suspects, self._suspect_slots = self._suspect_slots, NO_SLOTS
             try:
                 await self._attempt(replay, sound_at)
             except _Interrupted:
@@ -184,7 +194,8 @@ class StalledService:
     async def _wait(self) -> None:
         """Pause; and wait for a repair, or for a snapshot that may be reading the machine."""
         host, service = self._host, self.report.service
-        cost_s, self._cpu_timer = self._cpu_timer.spent_s, CpuTimer()
+        cost_s = self._cpu_timer.spent_s
+        self._cpu_timer = CpuTimer()
         self._garbage_s += cost_s
         pause_s = FIRST_PAUSE_S if self._suspect_slots else max(self.pause_s, REST_FACTOR * cost_s)
         if self._runaway and not self._suspect_slots:
@@ -207,10 +218,14 @@ class StalledService:
             if gives_up and self._supervisor.majority_serves(service):
                 host.repair.report(service, f"it has been stalled too long: {self.report.reason}")
             await asyncio.sleep(FIRST_PAUSE_S)
-        self._failure, self._runaway, self._files_open = None, None, True
+        self._failure = None
+        self._runaway = None
+        self._files_open = True
 
     def _note_failure(self, replay: Replay, error: Exception) -> None:
-        command, reason = self.report.command, describe(error)
+        """Report a failed attempt; after repeated ones, let the next search for the command."""
+        command = self.report.command
+        reason = describe(error)
         same_failure = reason == self.report.reason and self._failing_slot in replay.unsettled
         if replay.suspects or not same_failure:
             command = replay.command
@@ -224,19 +239,19 @@ class StalledService:
 
     @property
     def _failing_slot(self) -> Slot:
+        """The slot of the failing command, whose name is `slot.index`; 0 if none is known."""
         return int(self.report.command.partition(".")[0] or 0)
 
     async def _attempt(self, replay: Replay, slot: Slot | None) -> None:
+        """Replay until little is left, and then the rest without letting new batches in."""
         supervisor = self._supervisor
         while True:
             slot = await self._replay_after(replay, slot)
             events = supervisor.history.after(slot)
             size = sum(len(event) for _, event in events if isinstance(event, bytes))
-            if (
-                supervisor.base <= slot
-                and len(events) <= LAST_STEP_EVENTS
-                and size <= LAST_STEP_BYTES
-            ):
+            history_has_rest = supervisor.base <= slot  # unless a newer snapshot has taken a part
+            fits_last_step = len(events) <= LAST_STEP_EVENTS and size <= LAST_STEP_BYTES
+            if history_has_rest and fits_last_step:
                 if not (events and self._needs_thread):
                     break
                 slot = await self._replay_during_pause(replay, slot)
@@ -247,6 +262,7 @@ class StalledService:
                 pass
 
     async def _replay_during_pause(self, replay: Replay, slot: Slot) -> Slot:
+        """Replay from `slot` while new batches wait, for `LAST_STEP_S` at most."""
         set_paused = partial(self._supervisor.files.hold, "last step")
         set_paused(True)
         timer = asyncio.get_running_loop().call_later(LAST_STEP_S, set_paused, False)
@@ -282,10 +298,11 @@ class StalledService:
                 break
         self._raise_if_interrupted()
         if replay.suspects:
-            raise _Interrupted
+            raise _Interrupted  # the state after a search must not be used
         return applied_slot
 
     async def _restore(self, replay: Replay, backlog: Backlog, base: Slot) -> None:
+        """Return the machine to the snapshot of `base`; in a thread, if that may take long."""
         path = snapshots.snapshot_path(self._snapshots, base)
         size = (await self._thread.run_async(path.stat)).st_size if base else 0
         self._raise_if_interrupted()
@@ -308,6 +325,7 @@ class StalledService:
             self._garbage_s = 0.0
 
     async def _run_steps(self, replay: Replay, steps: Iterator[bool]) -> None:
+        """Run `steps`; yield to the event loop after each slice and while the machine is busy."""
         self._raise_if_interrupted()
         slice_end_s = time.monotonic() + SLICE_S
         while (is_waiting := await self._step(replay, steps)) is not None:
@@ -316,9 +334,11 @@ class StalledService:
                 self._raise_if_interrupted()
                 if self._needs_thread and isinstance(self._machine, FileOwner):
                     self._machine.is_settled()  # it notices a disk that hangs during a pause
-                is_waiting, slice_end_s = False, time.monotonic() + SLICE_S
+                is_waiting = False
+                slice_end_s = time.monotonic() + SLICE_S
 
     async def _step(self, replay: Replay, steps: Iterator[bool]) -> bool | None:
+        """Advance `steps`; return whether they wait for the machine, or None at their end."""
         replay.in_thread = self._needs_thread
         if not replay.in_thread:
             return self._cpu_timer.measure(lambda: next(steps, None))
@@ -344,6 +364,7 @@ class StalledService:
         return journal.entries_of(self._supervisor.multiplexer, self.name, events)
 
     def _skipped(self, events: list[tuple[Slot, Event]]) -> list[str]:
+        """Return the commands of this machine that an operator has skipped in `events`."""
         return [e.command for _, e in events if isinstance(e, Skip) and e.machine == self.name]
 
     # -- snapshots --
@@ -363,11 +384,11 @@ class StalledService:
     def _in_background(self, chunks: Iterator[bytes], attempt: int | None) -> Iterator[bytes]:
         """Read `chunks` in a thread.  If they copy the files, do so after the given `attempt`."""
         while attempt == self.report.attempts and self._files_open:
-            yield b""
+            yield NOT_READY
         while True:
             job = self._host.compaction.io_thread.submit(partial(_read_batch, chunks))
             while not job.wait(0):
-                yield b""
+                yield NOT_READY
             if attempt not in (None, self.report.attempts):
                 raise OSError(f"the files of {self.report.service} have changed during the copy")
             if isinstance(job.error, snapshots.SnapshotError):
@@ -379,11 +400,13 @@ class StalledService:
     def _chunks(
         self, base: Slot, events: list[tuple[Slot, Event]], shared: bytes, directory: str | None
     ) -> Iterator[bytes]:
+        """Yield the backlog in the snapshot of `base`, with `events` added to its journal."""
         backlog = self._open_backlog(base)
         header = backlog.header
         refers_to_files = header.is_checkpoint and not header.has_files
         header.has_files |= refers_to_files and directory is None
-        header.skipped, header.shared = header.skipped + self._skipped(events), shared
+        header.skipped = header.skipped + self._skipped(events)
+        header.shared = shared
         yield header.encode()
         if refers_to_files and directory is None:
             yield from backlog.pack_files(self._supervisor.replay(self.name).working_directory)
@@ -401,6 +424,7 @@ class StalledService:
 
 
 def _read_batch(chunks: Iterator[bytes]) -> list[bytes]:
+    """Return the next chunks, about `READ_BYTES` in all; none at the end."""
     batch, size = [], 0
     while size < READ_BYTES and (chunk := next(chunks, None)):
         batch.append(chunk)

@@ -32,11 +32,13 @@ class BacklogLoader(Supervision):
         if not first.startswith(MAGIC):
             super().restore(multiplexer, name, chunks, directory)
             return
-        multiplexer.initial(b"")
-        machine, backlog = multiplexer.machine(name), Backlog(chunks, directory)
-        self.stalled.append(service := name.decode() or next(iter(services_of(multiplexer))))
+        multiplexer.initial(b"")  # save the primary machine's state before its first command
+        machine = multiplexer.machine(name)
+        backlog = Backlog(chunks, directory)
+        service = name.decode() or next(iter(services_of(multiplexer)))  # the primary has no name
+        self.stalled.append(service)
         if self._without is None or service in self._without:
-            deque(chunks, maxlen=0)
+            deque(chunks, maxlen=0)  # skip the backlog
             if backlog.header.shared:  # the other services need the users and the feature level
                 machine.restore([backlog.header.shared])
             return

@@ -19,6 +19,7 @@ from comitia.service.stalls.journal import Calls, Entry, Forget
 from comitia.service.stalls.runaway import MemoryGuard
 
 SKIPPED = Failure("ERR an operator has skipped this command")
+NO_SLOTS = range(0)
 
 
 class Replay:
@@ -31,17 +32,18 @@ class Replay:
         self, multiplexer: Multiplexer, name: bytes, sessions: SessionTable, data: Path
     ) -> None:
         self._multiplexer, self._name, self._sessions = multiplexer, name, sessions
-        self._machine, self._data = multiplexer.machine(name), data
+        self._machine = multiplexer.machine(name)
+        self._data = data
         self.in_thread = False
         """Whether `apply` runs beside the event loop, which must then call `store_replies`."""
         self._replies: list[tuple[int, int, int, int, list[Reply]]] = []
         self.skipped: Collection[str] = ()
-        self.suspects = range(0)
+        self.suspects = NO_SLOTS
         """The slots in which to search for a failing command, by applying one command at a time.
         That may change what expires when, so the resulting state must not be used.
         """
         self.slot: Slot = 0
-        self.unsettled = range(0)
+        self.unsettled = NO_SLOTS
         """The slots that the machine has been given, and may still fail to execute."""
         self.command = ""
         """The command among the `suspects` that the machine is executing."""
@@ -60,7 +62,7 @@ class Replay:
         try:
             if backlog.header.has_files:
                 backlog.unpack_files(self.working_directory, scratch)
-            base = (chunk[1:] for chunk in backlog.take(BASE))
+            base = (chunk[1:] for chunk in backlog.take(BASE))  # without the byte for the kind
             if first_chunk := next(base, b""):
                 directory = backlog.directory if backlog.header.is_checkpoint else None
                 restore_from(self._machine, chain((first_chunk,), base), directory)
@@ -85,7 +87,8 @@ class Replay:
                         self._replies.append((*entry.batch, first_index, replies))
                         if not self.in_thread:
                             self.store_replies()
-                if self._name and machine.due(entry.time_ms):
+                is_secondary = bool(self._name)
+                if is_secondary and machine.due(entry.time_ms):
                     machine.apply((), entry.time_ms, entry.origin)
             elif isinstance(entry, Forget):
                 machine.forget(entry.origin)
@@ -102,11 +105,12 @@ class Replay:
         """Wait until the machine has executed all that it was given."""
         while isinstance(self._machine, FileOwner) and not self._machine.is_settled():
             yield True
-        self.unsettled = range(0)
+        self.unsettled = NO_SLOTS
 
     def _apply_run(
         self, calls: Calls, first_index: int, commands: Sequence[Command]
     ) -> list[Reply]:
+        """Apply consecutive commands of a batch, except for those that an operator has skipped."""
         machine, origin = self._machine, calls.origin
         for index, command in enumerate(commands) if self.skipped else ():
             if (name := f"{calls.slot}.{first_index + index}") in self.skipped:
@@ -120,6 +124,7 @@ class Replay:
     def _apply_singly(
         self, calls: Calls, first_index: int, commands: Sequence[Command]
     ) -> Iterator[bool]:
+        """Apply one command at a time, so that `self.command` names the one that fails."""
         self._machine.apply((), calls.time_ms, calls.origin)  # no command is to blame for this
         yield from self.settle()
         memory = MemoryGuard()

@@ -44,7 +44,8 @@ class MemoryGuard:
     def check(self) -> None:
         """Raise Runaway if it has taken too much."""
         free_now = memory_left(self._limit)
-        if self._free_at_start - free_now > max(HARMLESS_BYTES, 2 * free_now):
+        taken_bytes = self._free_at_start - free_now
+        if taken_bytes > max(HARMLESS_BYTES, 2 * free_now):  # twice the rest is two thirds of all
             raise Runaway("one batch of commands needs more memory than this member can spare")
 
 

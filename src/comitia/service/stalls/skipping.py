@@ -60,10 +60,11 @@ async def skip(
 ) -> None:
     """See `Application.skip_command`."""
     host = supervisor.host
-    _stalls_at(host, service, command)
+    _stalls_at(host, service, command)  # raises unless all members fail at the command
     if host.view.leader != host.id:
         raise ValueError("only the leader can propose that a command is skipped")
-    stalled, slot_before_hold = supervisor.stalled[service], host.view.last
+    stalled = supervisor.stalled[service]
+    slot_before_hold = host.view.last
     machine = supervisor.multiplexer.machine(stalled.name)
     payload = msgspec.msgpack.encode((stalled.name, command))
     async with asyncio.timeout(TIMEOUT_S):
@@ -75,9 +76,9 @@ async def skip(
             await asyncio.sleep(POLL_S)
         if isinstance(machine, CommandSkipper):
             loss = await stalled.read_journal(partial(_loss, machine, command))
-            if loss.commits not in (0, discard):
+            if loss.commits and loss.commits != discard:
                 raise ValueError(loss.refusal())
-        _stalls_at(host, service, command)
+        _stalls_at(host, service, command)  # again, since reading the journal took time
         propose(SKIP_TAG + payload)
         while stalled.last_skipped != command:
             await asyncio.sleep(POLL_S)
@@ -98,6 +99,7 @@ def _stalls_at(host: Host, service: str, command: str) -> list[Stall]:
 
 
 def _loss(machine: CommandSkipper, position: str, entries: Iterable[Entry]) -> Loss:
+    """Return the commits in `entries` that are lost if the command at `position` is skipped."""
     skipped: Command | None = None
     times: list[int] = []
     for calls in (each for each in entries if isinstance(each, Calls)):

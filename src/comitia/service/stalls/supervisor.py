@@ -44,6 +44,8 @@ LONGEST_DELAY_S = 2.0
 """A slow machine may pause the delivery to all for this long; then it falls behind alone."""
 LONGEST_PREFETCH_S = 1.0
 """The same for reads of a disk, which any command may need: a session of 2 s must survive them."""
+PRIMARY = b""
+"""The name of the primary state machine in a multiplexer."""
 RELAPSE_S = 10.0
 """A machine that fails again within this time continues with its earlier pause."""
 BACKLOG_LEVEL = 4
@@ -79,7 +81,7 @@ class Supervisor(Supervision):
 
     def __init__(self, service: SupervisedService, multiplexer: Multiplexer) -> None:
         self._service, self.multiplexer, self.files = service, multiplexer, service.files
-        names = b"", *multiplexer.secondaries
+        names = PRIMARY, *multiplexer.secondaries
         self._machine_names = dict(zip(services_of(multiplexer), names, strict=True))
         self._services = {name: service for service, name in self._machine_names.items()}
         self.stalled: dict[str, StalledService] = {}
@@ -108,8 +110,10 @@ class Supervisor(Supervision):
 
     def attach(self, host: Host) -> None:
         """Isolate failures from now on; call this before `host` starts."""
-        self._host, self._loop, self._tasks = host, asyncio.get_running_loop(), Tasks(host.fail)
-        self.multiplexer.initial(b"")
+        self._host = host
+        self._loop = asyncio.get_running_loop()
+        self._tasks = Tasks(host.fail)
+        self.multiplexer.initial(PRIMARY)  # it must be saved before the first command
         self.files.on_failure = self.stall_soon
         self.files.delays_others = self._delays_others
         self.files.on_pause = lambda service: self._call_soon(
@@ -131,12 +135,14 @@ class Supervisor(Supervision):
         await self._tasks.close()
 
     def _call_when_started(self, call: Callable[[], object]) -> None:
+        """Run `call` now, or at `start` if the state is still loading; never after `close`."""
         if self._deferred_calls is not None:
             self._deferred_calls.append(call)
         elif not self._closed:
             call()
 
     def _call_soon(self, call: Callable[[], object]) -> None:
+        """Pass `call` from any thread to the event loop."""
         if not self._closed:
             with contextlib.suppress(RuntimeError):  # the loop of a failed member is closed
                 self._loop.call_soon_threadsafe(self._call_when_started, call)
@@ -163,7 +169,9 @@ class Supervisor(Supervision):
     def _stall(
         self, name: bytes, error: BaseException, sound_at: Slot | None = None
     ) -> StalledService:
-        service, reason = self._services[name], describe(error)
+        """Replace a machine by a stand-in until it has caught up, or fail its running attempt."""
+        service = self._services[name]
+        reason = describe(error)
         if (stalled := self.stalled.get(service)) is not None:
             stalled.fail(FileError(reason))
             return stalled
@@ -186,8 +194,9 @@ class Supervisor(Supervision):
         return new
 
     def _detach_shared(self, name: bytes) -> SharedState | None:
+        """Take from the primary machine the state that the other services need during its stall."""
         machine = self.multiplexer.machine(name)
-        if not name and isinstance(machine, SharedStateOwner):
+        if name == PRIMARY and isinstance(machine, SharedStateOwner):
             return machine.detach_shared_state()
         return None
 
@@ -207,11 +216,13 @@ class Supervisor(Supervision):
         self._service.resumed()
 
     def _announce(self) -> None:
+        """Tell the files, the clients' gate and the peers which services are stalled."""
         self.files.set_stalled(self.stalled)
         self._service.gate.set("stall", {each: UNAVAILABLE.format(each) for each in self.stalled})
         self.host.links.send_report()
 
     def _restart_pause_timer(self, service: str) -> None:
+        """Give `service` another `LONGEST_DELAY_S`, if it is pausing the delivery."""
         if (timer := self._pause_timers.pop(service, None)) is not None:
             timer.cancel()
         if service in self.files.pausing:
@@ -225,12 +236,14 @@ class Supervisor(Supervision):
 
     def _on_prefetch_delay(self, delay_s: float) -> None:
         if delay_s > LONGEST_PREFETCH_S:
-            self._stall_slow_service(self._services[b""])
+            self._stall_slow_service(self._services[PRIMARY])
 
     def _delays_others(self, service: str) -> bool:
+        """Return whether `service` is running, and shares the log with another one in use."""
         if self._deferred_calls is not None or self._closed or service in self.stalled:
             return False
-        return bool(self._machine_names[service] or self.multiplexer.used - {quota_baseline.NAME})
+        is_secondary = self._machine_names[service] != PRIMARY  # the primary is always in use
+        return is_secondary or bool(self.multiplexer.used - {quota_baseline.NAME})
 
     def _stall_slow_service(self, service: str) -> None:
         """Let the other services go on without a slow one, whose work is not interrupted."""
@@ -243,6 +256,7 @@ class Supervisor(Supervision):
         return self._is_served(service, self.base)
 
     def _is_served(self, service: str, slot: Slot) -> bool:
+        """Return whether most voters serve `service`; a peer counts if it has committed `slot`."""
         host, voters = self.host, self.host.view.voters
         reports = [host.links.reports[id] for id in voters if id in host.reachable]
         serving_peers = [
@@ -253,7 +267,8 @@ class Supervisor(Supervision):
 
     def overgrown(self) -> dict[str, str]:
         """Return the services whose writes would fill the disks of stalled peers, with reasons."""
-        host, reasons = self.host, {}
+        host = self.host
+        reasons = {}
         for id, report in host.links.reports.items():
             for stall in report.stalled:
                 name = stall.service
@@ -269,12 +284,13 @@ class Supervisor(Supervision):
         if self.host.snapshot_slot not in self._backlog_slots:
             return True
         if self.base not in self._backlog_slots:
-            self._call_soon(self.host.compaction.cut_now)
+            self._call_soon(self.host.compaction.cut_now)  # the newest snapshot has no backlog
         return False
 
     # -- see `Supervision` --
 
     def failed(self, name: bytes, error: Exception) -> None:
+        # A stall cures neither a release that is too old nor a failure in a front end's callback.
         if self._host is None or isinstance(error, UnsupportedLevel) or self._service.is_replying:
             raise error
         stalled = self._stall(name, error)
@@ -315,7 +331,7 @@ class Supervisor(Supervision):
                 if self._host is None:
                     raise
                 stalled = self._stall(name, error)
-        deque(chunks, maxlen=0)
+        deque(chunks, maxlen=0)  # skip the rest; the next attempt reads it from the disk
         stalled.retry()
         if stalled.shared is not None:
             stalled.shared.load(shared)

@@ -493,10 +493,12 @@ class FaultInjector:
                 sim.operator_request(host, Reconfigure(-sim.last_token, voters))
 
     def do_transfer(self) -> None:
+        """Ask a leader to transfer its leadership to a random node."""
         if leaders := self.leaders():
             self.sim.last_token += 1
-            to = self.rng.between(1, len(self.sim.hosts))
-            self.sim.operator_request(self.rng.choose(leaders), Transfer(-self.sim.last_token, to))
+            operator_token = -self.sim.last_token  # clients have the positive tokens
+            successor = self.rng.between(1, len(self.sim.hosts))
+            self.sim.operator_request(self.rng.choose(leaders), Transfer(operator_token, successor))
 
     # Healing.
 
