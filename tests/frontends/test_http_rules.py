@@ -57,6 +57,7 @@ REQUESTS = [
     row("HAProxy's default", "OPTIONS {health} HTTP/1.0\r\n\r\n", "200", explorer="405"),
     row("HEAD", "HEAD {health} HTTP/1.1\r\nHost: localhost\r\n\r\n" + THEN_GET, "200 200"),
     row("health under any name", with_host("db.example", "{health}"), "200", explorer="403"),
+    row("a proxy repeats the port", with_host("127.0.0.1:1:1"), "200"),
     row("its details", with_host("db.example", "{health}?verbose"), "403", etcd="200"),
     *(row(host, with_host(host), "200") for host in ("LocalHost:1", "127.0.0.2", "[::1]:1")),
     *(

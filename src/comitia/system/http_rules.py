@@ -20,7 +20,7 @@ REQUEST_TIMEOUT_S: Final = 30.0
 HEALTH_CHECK_METHODS: Final = ("GET", "HEAD", "OPTIONS")
 """HAProxy sends OPTIONS unless its configuration names a method."""
 
-_LOOPBACK = re.compile(rb"(localhost|127(\.\d+)+\.?|\[::1\])(:\d*)?", re.IGNORECASE)
+_LOOPBACK = re.compile(rb"(localhost|127(\.\d+)+\.?|\[::1\])(:.*)?", re.IGNORECASE)
 
 
 @dataclass(frozen=True, kw_only=True)
