@@ -141,3 +141,16 @@ def test_every_command_that_logs_in_to_a_cluster_accepts_node() -> None:
     clients = {path for path in flags if flags[path] & {"--tls", "--user", "--url", "--endpoint"}}
     lacking = {path for path in clients if "--node" not in flags[path]}
     assert lacking == {"up", "serve", "mysql watch", "gateway"}  # they are parts of a cluster
+
+
+@pytest.mark.parametrize(
+    ("words", "hidden", "suggested"),
+    [
+        ("up --door", "--doors", "--services"),
+        ("serve --advertise-door", "--advertise-doors", "--advertise-"),
+        ("members add --adress", "--address", "--peer"),
+    ],
+)
+def test_a_misspelt_flag_gets_only_suggestions_that_the_help_shows(words, hidden, suggested):
+    advice = CliRunner().invoke(main, words.split()).output.partition(words.split()[-1])[2]
+    assert suggested in advice and hidden not in advice

@@ -18,6 +18,7 @@ import click
 
 from comitia import __version__
 from comitia.cli.support.environment import environment_warnings, print_warnings
+from comitia.cli.support.renamed_option import suggest_shown_flags
 from comitia.ops.errors import OperationError
 from comitia.system import gc as collector
 
@@ -90,6 +91,9 @@ class SubcommandGroup(click.Group):
         """Run the subcommand; print a failed operation as an error, and exit with code 1."""
         try:
             return super().invoke(ctx)
+        except click.NoSuchOption as error:
+            suggest_shown_flags(error)
+            raise
         except OperationError as error:
             raise click.ClickException(str(error)) from error
 

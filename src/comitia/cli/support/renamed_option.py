@@ -30,3 +30,16 @@ class RenamedOption(click.Option):
         shown = copy.copy(self)
         shown.opts = [flag for flag in self.opts if flag != self.formerly]
         return shown
+
+
+def suggest_shown_flags(error: click.NoSuchOption) -> None:
+    """Make `error` suggest the current spellings of renamed flags, and no hidden flags."""
+    if error.ctx is None or not error.possibilities:
+        return
+    shown: dict[str, str] = {}
+    for option in error.ctx.command.get_params(error.ctx):
+        if isinstance(option, click.Option) and not option.hidden:
+            shown |= {flag: flag for flag in (*option.opts, *option.secondary_opts)}
+            if isinstance(option, RenamedOption):
+                shown[option.formerly] = next(flag for flag in option.opts if flag.startswith("--"))
+    error.possibilities[:] = sorted({shown[flag] for flag in error.possibilities if flag in shown})
