@@ -19,6 +19,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 import comitia.sqlite
 from comitia.clients.sql.url import parse_url
+from comitia.sqlite.embedded import close_member
 
 
 @pytest.fixture
@@ -151,3 +152,16 @@ def test_django_migrates_and_its_tests_never_touch_the_real_database(url, member
     assert "would erase" in manage(tmp_path, url, "test", "--noinput", test=alias)
     with contextlib.closing(comitia.sqlite.connect(url)) as db:
         assert db.execute("SELECT name FROM auth_group").fetchall() == [("real",)]
+
+
+@pytest.mark.slow
+def test_dbshell_opens_an_embedded_database_that_has_a_name(tmp_path) -> None:
+    data = str(tmp_path / "data")
+    (tmp_path / "named.py").write_text(
+        "from settings import *\nDATABASES['default']['OPTIONS'] = {'name': 'shop'}"
+    )
+    try:
+        comitia.sqlite.connect(data, name="shop").close()
+        assert manage(tmp_path, data, "dbshell", "--settings=named", "SELECT 7") == "7\nexit 0"
+    finally:
+        close_member(data)

@@ -47,8 +47,9 @@ def sql_target(url: str | None, defaults: Options, nodes: tuple[str, ...] = ()) 
         if os.path.exists(url) or not url.rpartition(":")[2].partition("/")[0].isdecimal():
             raise click.UsageError(f"--url: want {SCHEME}HOST:PORT, or an existing directory")
         url = SCHEME + url
+    name = None if "://" in url else os.environ.get("COMITIA_SQL_CLUSTER")
     try:
-        target = locate(url, defaults, {})
+        target = locate(url, defaults, {"name": name} if name else {})
     except sqlite3.OperationalError as error:
         raise click.UsageError(str(error)) from error
     if credentials.password and not target.password:

@@ -10,7 +10,7 @@ from comitia.system.settings import VARIABLE_PREFIX, Setting
 
 COMMAND_VARIABLES: Final = (
     "EXTENSION", "FENCING_TOKEN", "HISTORY", "MYSQL_BIN", "MYSQL_PASSWORD", "NODES",
-    "PASSWORD", "SQL_URL", "URL", "USER",
+    "PASSWORD", "SQL_CLUSTER", "SQL_URL", "URL", "USER",
 )  # fmt: skip
 """The variables, without their prefix, that commands and libraries use besides the settings."""
 TEST_VARIABLES: Final = (

@@ -61,7 +61,8 @@ class DatabaseClient(BaseDatabaseClient):
             if name in _EMBEDDED and value is not None:
                 pairs = value.items() if isinstance(value, Mapping) else ()
                 text = ",".join(f"{id}={address}" for id, address in pairs) or str(value)
-                variables[f"COMITIA_{name.upper()}"] = text
+                variable = "COMITIA_SQL_CLUSTER" if name == "name" else f"COMITIA_{name.upper()}"
+                variables[variable] = text
         return [sys.executable, "-m", "comitia", "sql", *parameters], variables
 
 
