@@ -331,7 +331,7 @@ def _parse_toml(text: str) -> dict[str, Any]:
         if why := undecoded(line.partition("#")[0]):
             raise TextError(f"line {number}: {why}")
     settings = tomllib.loads(text)
-    for name, value in settings.items():  # within a string, "#" assignment no comment
+    for name, value in settings.items():  # within a string, "#" begins no comment
         if why := undecoded(json.dumps([name, value], ensure_ascii=False, default=str)):
             raise TextError(f"line {_line_number(text, name)}: {why}")
     return settings
