@@ -37,7 +37,7 @@ def test_a_founding_that_fails_half_way_leaves_no_socket_open(
     if fails == "in starting":  # as when the directory is that of another node
         (tmp_path / "n2" / "wal").mkdir(parents=True)
         (tmp_path / "n2" / "wal" / f"{1:016x}.wal").write_bytes(bytes(4096))
-    monkeypatch.setattr("comitia.ops.bootstrap.listening", listening)
+    monkeypatch.setattr("comitia.ops.bootstrap.listening_socket", listening)
     made = Bootstrap(dataclasses.replace(PROTOCOL, make=make), "new", (1, 2, 3), tmp_path)
     with pytest.raises(Exception, match=r"no such member|wal"):
         asyncio.run(made.run(lambda: iter([b"state"]), b"mark"))

@@ -64,11 +64,11 @@ class RaftChecks(HostObserver):
 
     # -- see `StepRecorder` --
 
-    def start(self, node: Raft, new: bool) -> None:
+    def start(self, node: Raft, empty_disk: bool) -> None:
         self._raft.monitor.notify("on_restart", node)
         self._remember()
 
-    def stepped(self, node: Raft) -> None:
+    def record_step(self, node: Raft) -> None:
         monitor = self._raft.monitor
         if not self._process.alive or monitor.read_watched(node) == self._watched:
             return
@@ -86,10 +86,10 @@ class RaftChecks(HostObserver):
             self._check_leader()
         self._remember()
 
-    def taken(self) -> None:
+    def record_batch(self) -> None:
         """Leave the disk to `DurabilityChecks`."""
 
-    released = taken
+    record_release = record_batch
 
     # -- steps --
 

@@ -34,7 +34,7 @@ def test_writes_of_one_session_are_in_flight_together(alone, client, top):
 
 def test_a_read_waits_and_so_do_the_writes_behind_it(alone, client, top):
     def kept():
-        return sum(each._kept for each in [*alone.door.connections.values()])
+        return sum(each._backlog_bytes for each in [*alone.door.connections.values()])
 
     with undecided(alone) as in_flight:
         client.send(put(top, b"first"))

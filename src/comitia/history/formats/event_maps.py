@@ -120,7 +120,7 @@ def _check_process_names(found: ParsedHistory) -> None:
     added to `found`.
     """
     nameless = [n for n, event in enumerate(found.events) if event.process == _ONLY]
-    if len(nameless) == len(found.events):
+    if all(event.process in (_ONLY, None) for event in found.events):
         found.notes.append("no event names its process: taken for one client")
     elif nameless:
         line = found.line(nameless[0])
