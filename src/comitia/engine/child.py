@@ -90,7 +90,9 @@ class MemberConnection:
             from comitia.engine.worker import Engine
         except (ImportError, OSError) as error:
             self._send(Fatal(f"{start.directory}: the engine cannot load its libraries: {error}"))
-        else:
+            return
+        # The member may have died during the imports, and its directory may be gone by now.
+        if os.getppid() == self._parent:
             heap_limit.set(start.heap_bytes)
             self._engine = Engine(start, self._send, self._scheduler)
 
