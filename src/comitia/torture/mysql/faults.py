@@ -184,7 +184,7 @@ class Faults:
 
         def begins() -> bool:
             try:
-                return bool(self._controllers.client.request("transfer", server=target))
+                return bool(self._controllers.client.request("switch", server=target))
             except OperationError:  # it still lags, or the controllers are electing a leader
                 return self._controllers.client.report().topology.epoch > self._before.epoch
 
