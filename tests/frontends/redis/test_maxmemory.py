@@ -175,7 +175,8 @@ def test_nothing_is_weighed_while_there_is_no_limit() -> None:
     refused: list[bool] = []
     weighed: list[object] = []
     machine = Redis(LEVEL)
-    service = SimpleNamespace(machine=machine, read_local=lambda command: weighed.append(command))
+    gate = SimpleNamespace(closed={})
+    service = SimpleNamespace(machine=machine, read_local=weighed.append, gate=gate)
     quotas = SimpleNamespace(spare=lambda: 1 << 30, memory=1 << 31, on_disk={})
     MemoryLimiter(service, refused.append, quotas).check()
     assert (weighed, refused) == ([], [False])
