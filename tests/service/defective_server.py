@@ -7,7 +7,7 @@ import time
 from comitia.cli import main
 from comitia.machines.redis import machine
 from comitia.node.storage.file_snapshots import FileSnapshots
-from comitia.service.stalls import crash_record, patience, runaway
+from comitia.service.stalls import catch_up, crash_record, runaway
 
 if __name__ == "__main__":
     for table in machine._BOUNDS:
@@ -15,9 +15,9 @@ if __name__ == "__main__":
         table[b"GETSET"] = lambda db, args: signal.raise_signal(signal.SIGKILL), 3, 3
     if "OOM_KILLS" in os.environ:
         crash_record.oom_kills = time.monotonic_ns  # it grows with each death
-    if "PATIENCE_S" in os.environ:
-        patience.LEAST_S = patience.MOST_S = float(os.environ["PATIENCE_S"])
     runaway.LONGEST_S = float(os.environ.get("LONGEST_S", runaway.LONGEST_S))
+    if "UNLIMITED_REPLAYS" in os.environ:
+        catch_up.StalledService._is_timed = lambda self, replay: False
     runaway.memory_limit = lambda: 300 << 20
     if "NO_CHECKPOINTS" in os.environ:
         FileSnapshots.request_checkpoint = lambda self: None

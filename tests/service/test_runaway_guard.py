@@ -2,7 +2,6 @@
 
 import asyncio
 import inspect
-import math
 import sys
 from itertools import count
 
@@ -14,7 +13,7 @@ from comitia.machines.redis.machine import Redis
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
 from comitia.machines.zookeeper.wire_records import CREATE, NO_MORE_STEPS, STEP, string
-from comitia.service.stalls import patience, runaway
+from comitia.service.stalls import runaway
 from comitia.system import suspension
 
 
@@ -61,12 +60,8 @@ every_service = pytest.mark.parametrize("service", ["redis", "etcd", "zookeeper"
 @every_service
 def test_an_interruption_never_becomes_a_reply(service, monkeypatch):
     async def run():
-        guarded(machine.apply, command, runaway.RunawayGuard({service: 0}.get))
+        guarded(machine.apply, command, runaway.RunawayGuard())
 
-    machine, command = prepared(service)
-    monkeypatch.setattr(patience, "LEAST_S", 0)
-    with pytest.raises(runaway.BlocksOthers):
-        asyncio.run(run())
     machine, command = prepared(service)
     monkeypatch.setattr(runaway, "LONGEST_S", -1)
     with pytest.raises(runaway.TookTooLong):
@@ -83,7 +78,7 @@ def interrupt_at_each_point(prepare, monkeypatch):
             raise runaway.Runaway("interrupted")
 
     async def run():
-        return guarded(machine.apply, command, runaway.RunawayGuard(lambda service: math.inf))
+        return guarded(machine.apply, command, runaway.RunawayGuard())
 
     monkeypatch.setattr(runaway.Budget, "check", check)
     for point in count(1):
@@ -121,22 +116,13 @@ def test_the_compactor_survives_an_interrupted_transaction(monkeypatch):
         assert not machine.machine(b"etcd").store.free()
 
 
-def test_a_plain_read_is_not_interrupted_for_other_services(monkeypatch):
-    async def run():
-        return guarded(machine.read, [b"KEYS", b"*"], runaway.RunawayGuard(lambda service: 0))
-
-    machine, _ = prepared("redis")
-    monkeypatch.setattr(patience, "LEAST_S", 0)
-    assert asyncio.run(run()) == [[]]
-
-
 @every_service
 def test_a_suspended_batch_has_the_same_result(service, monkeypatch):
     def meanwhile():
         pauses.append(machine.machine(b"etcd").store.free(1))
 
     async def run():
-        guard = runaway.RunawayGuard(lambda service: 0)
+        guard = runaway.RunawayGuard()
         return await suspension.run_suspendable(
             lambda: guarded(machine.apply, command, guard), meanwhile
         )
@@ -162,18 +148,3 @@ def test_cancelled_work_is_unwound():
     with pytest.raises(TimeoutError):
         asyncio.run(asyncio.wait_for(suspension.run_suspendable(work, lambda: None), 0.02))
     assert unwound
-
-
-@pytest.mark.parametrize(
-    ("service", "leases", "seconds"),
-    [
-        ("etcd", [(b"etcd\0a", 3000)], math.inf),
-        ("etcd", [(b"\0session", 6000)], 2),
-        ("redis", [], 15),
-        ("redis", [(b"etcd\0a", 60_000), (b"etcd\0b", 9000)], 3),
-        ("redis", [(b"etcd\0a", 1000)], 1),
-    ],
-)
-def test_a_batch_gets_the_time_that_the_other_services_can_spare(service, leases, seconds):
-    machine, _ = prepared("etcd")
-    assert patience.patience_s(machine, service, leases) == pytest.approx(seconds)

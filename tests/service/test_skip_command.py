@@ -136,37 +136,36 @@ def etcd_call(cluster, path, **body):
         return json.load(client.getresponse())
 
 
-def test_a_short_lease_is_renewed_while_a_script_of_minutes_runs(tmp_path):
+def test_a_short_lease_is_renewed_while_a_script_of_minutes_is_replayed(tmp_path, monkeypatch):
+    monkeypatch.setenv("LONGEST_S", "1")
+    monkeypatch.setenv("UNLIMITED_REPLAYS", "1")
     with running(tmp_path, 1) as cluster:
         (address,) = cluster.addresses([1])
         lease = etcd_call(cluster, "lease/grant", TTL=4)["ID"]
         with socket.create_connection((address.host, address.port)) as client:
-            time.sleep(0.1)  # the member notes new leases at short intervals
             client.sendall(b'EVAL "%b" 0\r\n' % RUNAWAYS["more than 1 s"])
-            wait(lambda: "blocked the other services" in str(cluster.status(1)), "the stall")
-        for _ in range(10):
+            wait(lambda: "more than 1 s" in str(cluster.status(1)), "the stall")
+        for _ in range(6):
             assert etcd_call(cluster, "lease/keepalive", ID=lease)["result"]["TTL"] == "4"
             time.sleep(0.5)
-        assert "blocked the other services" in str(cluster.status(1))  # the replay still runs
+        assert "more than 1 s" in str(cluster.status(1))  # the replay still runs
 
 
-@pytest.mark.parametrize(
-    "work",
-    ["for i=1,20000 do redis.call('GET',i) end", "for i=1,1e7 do end"],
-    ids=["commands", "only Lua"],
-)
-def test_a_batch_that_has_blocked_others_takes_effect_once(tmp_path, monkeypatch, work):
-    monkeypatch.setenv("PATIENCE_S", "0.05")
+def test_a_long_batch_of_short_commands_takes_effect_once(tmp_path, monkeypatch):
+    monkeypatch.setenv("LONGEST_S", "0.3")
+    scripts = [
+        f"redis.call('INCR','n') {work}"
+        for work in ("for i=1,8000 do redis.call('GET',i) end", "for i=1,4e6 do end")
+    ]
     with running(tmp_path, 1) as cluster:
-        request_at(cluster, ETCD, [1], "put", KEY, RIGHT)
         (address,) = cluster.addresses([1])
         with redis.Redis(address.host, address.port, retry=None) as client:
-            transaction = client.pipeline()
-            for _ in range(20):
-                transaction.eval(f"redis.call('INCR','n') {work}", 0)
+            pipeline = client.pipeline(transaction=False)
+            for script in scripts * 20:
+                pipeline.eval(script, 0)
             with pytest.raises(redis.RedisError):
-                transaction.execute()
-        assert request_at(cluster, REDIS, [1], "get", b"n") == b"20"
+                pipeline.execute()
+        assert request_at(cluster, REDIS, [1], "get", b"n") == b"40"
 
 
 def test_a_transaction_that_would_end_every_member_stalls_only_etcd(tmp_path):

@@ -183,10 +183,6 @@ class LeaseDeadlines:
             self._leases[name] = self._leases.pop(name)  # move it to the end
         return [(name, renewal) for name, (renewal, _, _) in leases]
 
-    def times_to_live(self) -> list[tuple[bytes, int]]:
-        """Return the name and the whole time to live of each lease."""
-        return [(name, ttl_ms) for name, (_, ttl_ms, _) in self._leases.items()]
-
     def copy_table(self) -> KnownLeases:
         """Return a copy of the table of leases, to be passed to `shorten` later.
 

@@ -72,10 +72,6 @@ class LeaseExpiry:
         """Return the remaining time to live of a lease; None if there is no such lease."""
         return self._deadlines.left_ms(name)
 
-    def times_to_live(self) -> list[tuple[bytes, int]]:
-        """Return the leases of the last check; this is safe in the middle of a batch."""
-        return self._deadlines.times_to_live()
-
     def current_deadlines(self) -> LeaseDeadlines:
         """Bring the lease deadlines up to date by running an expiry check now, and return them."""
         self._check()

@@ -26,7 +26,6 @@ from comitia.service.listener import Listener
 from comitia.service.outcome import FailedOutcomes
 from comitia.service.quota import QuotaManager
 from comitia.service.replicated import ReplicatedService
-from comitia.service.stalls import patience
 from comitia.system import time
 from comitia.system.memory_limit import shared_limit
 from comitia.system.operator_statistics import Reporter, Usage
@@ -79,12 +78,8 @@ class Server:
             listener.set_unavailable(reasons.get(name))
 
     def patience_s(self, service: str) -> float:
-        """Return how long one batch of `service` may block the other services."""
-        application = self.application
-        if not isinstance(application, ReplicatedService) or application.stalls is None:
-            return math.inf
-        leases = [] if self.leases is None else self.leases.times_to_live()
-        return patience.patience_s(application.stalls.multiplexer, service, leases)
+        """Return infinity, for released callers: other services never interrupt a batch."""
+        return math.inf
 
     def encrypt(self, tls: ssl.SSLContext, optional: bool = False) -> None:
         """Use TLS on all listeners; if it is `optional`, clients may also connect without."""

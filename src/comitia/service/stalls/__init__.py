@@ -17,7 +17,6 @@ The rule is the same for every state machine of a multiplexer:
 | `catch_up` | the attempts of one stalled service |
 | `skipping` | lets an operator skip such a command, and tells what that loses |
 | `runaway` | interrupts a batch that would exhaust the member's memory or time |
-| `patience` | how long a batch may block the other services |
 | `crash_record` | keeps a member from dying in the same batch at each start |
 | `offline` | loads a backup that has backlogs |
 | `supervisor` | stalls and resumes the services of a member |
