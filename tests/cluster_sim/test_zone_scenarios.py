@@ -14,6 +14,7 @@ from comitia.cluster_sim.plan import ClusterSettings, draw_plan
 from comitia.cluster_sim.run import run
 from comitia.cluster_sim.thresholds import Threshold
 from comitia.kernel.placement import Placement
+from comitia.machines.cluster_state import LEVEL
 from comitia.node import leader_handover, preferred_leader
 from comitia.node.storage import datadir, identity
 from comitia.quorums import Electorate
@@ -116,7 +117,7 @@ def test_zones_wait_until_all_members_support_them(monkeypatch):
         assert placements_of(cluster, 1) == {Placement()}
         old.clear()
         await until(lambda: placements_of(cluster, 1) == {Placement("a")})
-        assert cluster.hosts()[3].application.level == 4
+        assert cluster.hosts()[3].application.level == LEVEL
         with pytest.raises(OSError, match="n9 is not a member"):
             await cluster.admin(1, "/placement", {"node": 9, "zone": "z"})
         with pytest.raises(OSError, match="priority: want 0 to"):
