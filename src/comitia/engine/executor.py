@@ -19,6 +19,8 @@ class Call:
     def __init__(self, send: Callable[[Any], None]) -> None:
         self.send = send
         """Sends an item at once, for example from a callback of SQLite, which cannot yield."""
+        self.overtakes = False
+        """Whether it has begun before the end of some command that the member had sent earlier."""
         self.cancelled = False
         self.on_cancel: Callable[[], None] | None = None
         """Called from another thread if the member cancels the request; it must not block."""

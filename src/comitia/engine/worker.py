@@ -192,8 +192,8 @@ class DatabaseWriter:
         """Whether the file is ahead of the commands so far, and so not known to match the log."""
         self._lock = threading.Lock()
         self._group: list[EngineCommand] | None = None  # the queued batch that may still grow
-        self._received = message.position.number
-        self._executed = -1  # reads wait until the file is open
+        self.received = message.position.number
+        self.executed = -1  # reads wait until the file is open
         self._reads: deque[tuple[int, RunningRequest]] = deque()  # each with the command it awaits
         self.on_writer(partial(self._open, message))
 
@@ -238,7 +238,7 @@ class DatabaseWriter:
     def execute(self, commands: list[EngineCommand]) -> None:
         """Queue `commands` for the writer thread."""
         with self._lock:
-            self._received = commands[-1].number
+            self.received = commands[-1].number
             if self._group is not None and len(self._group) < MAX_GROUP:
                 self._group += commands
                 return
@@ -287,8 +287,8 @@ class DatabaseWriter:
                 run = self.on_writer
             elif request.kind is Kind.URGENT and self.opened:
                 run = self._engine.on_urgent
-            elif self._executed < self._received and not overtakes:
-                self._reads.append((self._received, request))
+            elif self.executed < self.received and not overtakes:
+                self._reads.append((self.received, request))
                 return
             else:
                 run = self._engine.on_reader
@@ -298,7 +298,7 @@ class DatabaseWriter:
         """Start the reads that have waited for the commands up to `number`."""
         ready = []
         with self._lock:
-            self._executed = number
+            self.executed = number
             while self._reads and self._reads[0][0] <= number:
                 ready.append(self._reads.popleft()[1])
         for request in ready:
@@ -311,6 +311,7 @@ class RunningRequest:
     def __init__(self, engine: Engine, writer: DatabaseWriter, request: Request) -> None:
         self._engine, self._writer, self._request = engine, writer, request
         self.kind = request.kind
+        self._after = writer.received  # the last command that has arrived before it
         self._call = Call(self._send_now)
         self._items = self._produce()
         self._window: list[msgspec.Raw] = []
@@ -331,6 +332,7 @@ class RunningRequest:
         elif self.kind is Kind.CONTENTS:
             yield from writer.executor.contents()
         else:
+            self._call.overtakes = writer.executed < self._after
             yield from writer.executor.read(msgspec.msgpack.decode(self._request.body), self._call)
 
     def _send_now(self, item: Any) -> None:

@@ -59,6 +59,12 @@ class SlowLog:
         found = await asyncio.gather(*self.commits, return_exceptions=True)
         return [each.error.code if each else "ok" for each in found]
 
+    async def acknowledge(self) -> None:
+        """Let the commits so far succeed, and hold later entries back again."""
+        assert set(await self.decide()) == {"ok"}
+        self.commits.clear()
+        self._open.clear()
+
 
 @pytest.fixture
 async def log(cluster: SqlCluster, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SlowLog]:
@@ -120,6 +126,39 @@ async def test_nobody_learns_anything_from_a_commit_that_is_then_lost(
     assert await log.decide(UNKNOWN) == [OUTCOME_UNKNOWN]
     assert "lost the lock" in (await answer).message
     assert await cluster.client().value("PRAGMA comitia_digest") == digest
+
+
+async def test_a_file_that_lacks_an_acknowledged_commit_confirms_no_answer(
+    cluster: SqlCluster, log: SlowLog, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    engine_writer = cluster.listener().machine._client._link._engine._writers[cluster.database]
+    await cluster.client().execute("SELECT 1")  # the engine has applied everything so far
+    stalled: list[Any] = []
+    with monkeypatch.context() as patch:
+        patch.setattr(engine_writer, "on_writer", stalled.append)
+        await log.commit("UPDATE t SET n = 11 WHERE id = 1")
+        await log.acknowledge()
+        await log.commit("UPDATE t SET n = 10 WHERE id = 1")
+        await (db := cluster.client()).execute("BEGIN IMMEDIATE")
+        answer = await log.held(db.fails("SELECT n FROM t WHERE id = 1"))
+    for job in stalled:
+        engine_writer.on_writer(job)
+    assert await log.decide(UNKNOWN) == [OUTCOME_UNKNOWN]
+    assert "lost the lock" in (await answer).message
+    assert await cluster.client().value("SELECT n FROM t WHERE id = 1") == 11
+
+
+async def test_reads_that_only_an_undecided_commit_restores_allow_no_early_answer(
+    cluster: SqlCluster, log: SlowLog
+) -> None:
+    await (db := cluster.client()).script("BEGIN; SELECT n FROM t WHERE id = 1")
+    await log.commit("UPDATE t SET n = n + 1")
+    await log.acknowledge()
+    await log.commit("UPDATE t SET n = 10 WHERE id = 1")
+    # Only the last commit has both the 10 that the transaction has read, and this 21.
+    answer = await log.held(db.fails("UPDATE t SET n = n WHERE id = 2 RETURNING n"))
+    assert await log.decide(UNKNOWN) == [OUTCOME_UNKNOWN]
+    assert "lost the lock" in (await answer).message
 
 
 async def test_after_a_conflict_another_connection_finds_the_row(

@@ -42,7 +42,7 @@ class PageConnection:
     def begin_write(self, ahead: bool = True) -> None:
         """Pin as `begin_read` does, and allow writes.  Raises PageError.
 
-        A transaction that has read already keeps its view, which should be `is_current`.
+        A transaction that has read already keeps its view, which should still be the tip.
         """
         file, view = self._file, self._overlay.tip if ahead else self._overlay.decided
         if file.locked and file.view is not None and file.view.stamp is not view.stamp:
@@ -98,11 +98,6 @@ class PageConnection:
     def commit_count(self) -> int:
         """The change counter in the file's header, to which each of SQLite's commits adds one."""
         return int.from_bytes(read(self.view, CHANGE_COUNTER, 4))
-
-    @property
-    def is_current(self) -> bool:
-        """Whether the pinned view has the contents of the overlay's tip."""
-        return self._file.base is not None and self._file.base.stamp is self._overlay.tip.stamp
 
     @property
     def obsolete(self) -> bool:

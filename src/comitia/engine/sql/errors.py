@@ -42,6 +42,15 @@ def lock_lost() -> HranaError:
     )
 
 
+def reads_changed() -> HranaError:
+    """Return the error of a first write whose transaction has read rows that have changed since."""
+    return failure(
+        "SQLITE_BUSY_SNAPSHOT",
+        "database is locked: another transaction has changed rows that this one has "
+        "read; repeat it, or begin it with BEGIN IMMEDIATE",
+    )
+
+
 def time_is_up(what: str, seconds: float) -> HranaError:
     """Return the error of a statement, result or transaction that has exceeded its time limit."""
     return failure(

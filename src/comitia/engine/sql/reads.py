@@ -60,7 +60,9 @@ class NotedRead:
 class ReadSet:
     """The reads of a transaction that has not written yet."""
 
-    def __init__(self) -> None:
+    def __init__(self, stamp: object) -> None:
+        self.stamp = stamp
+        """That of the `View` which they have read, or None if no stamp describes the contents."""
         self._reads: list[NotedRead] = []
         self._size = 0
 
@@ -89,6 +91,8 @@ class ReadSet:
 
     def holds(self, connection: Connection) -> bool:
         """Return whether all reads have the same results in the connection's new transaction."""
+        if connection.pages.view.stamp is self.stamp:
+            return True
         return self._size <= MAX_NOTED_BYTES and all(read.holds(connection) for read in self._reads)
 
 

@@ -20,7 +20,7 @@ from comitia.engine.pages.errors import PageError
 from comitia.engine.sql import copies, functions, messages
 from comitia.engine.sql.connection import OUT_OF_MEMORY, REQUEST_ERRORS, Connection, Rows, explain
 from comitia.engine.sql.database import SqlDatabase
-from comitia.engine.sql.errors import failure, lock_lost, time_is_up
+from comitia.engine.sql.errors import failure, lock_lost, reads_changed, time_is_up
 from comitia.engine.sql.groups import Groups
 from comitia.engine.sql.legacy.trial import TrialConnection, after_upgrade, check_operation
 from comitia.engine.sql.messages import Notice, Phase, Reply, SessionRequest, encode
@@ -103,7 +103,9 @@ class Session:
             used.caller = used.should_stop = None
             if self._commit:
                 reply.commit = self._commit
-                reply.independent = self._shadow.confirms(request, reply, checks, used.reusable)
+                reply.independent = self._shadow.confirms(
+                    request, reply, checks, used.reusable, call.overtakes
+                )
             if broken or not (self._rows or self._committed or used.db.in_transaction):
                 self._end()
         reply.phase, reply.has_temporary = self._phase, self._has_temporary
@@ -179,16 +181,16 @@ class Session:
                 connection.pages.begin_read()
             if request.begins:
                 connection.db.execute("BEGIN")
-                self._reads, self._phase = ReadSet(), "read"
+                self._reads, self._phase = ReadSet(connection.pages.view.stamp), "read"
         connection.run_preamble(request.preamble)
 
     def _leave_snapshot(self) -> None:
         """End the reading part of a transaction, but keep the reads that must be repeated."""
-        if self._connection is not None:
-            current = self._connection.pages.is_current and not self._groups.legacy
-            reads = None if current else self._reads
-            self._end()
-            self._reads = reads
+        reads = self._reads
+        self._end()
+        self._reads = reads
+        if reads is not None and self._groups.legacy:
+            reads.stamp = None
 
     def _begin_writing(self, connection: Connection, request: SessionRequest) -> None:
         reads, self._reads, self._phase = self._reads, None, "write"
@@ -198,11 +200,8 @@ class Session:
                 connection.db.execute("BEGIN")
         if reads is not None and not reads.holds(connection):
             connection.release()
-            raise failure(
-                "SQLITE_BUSY_SNAPSHOT",
-                "database is locked: another transaction has changed rows that this one has "
-                "read; repeat it, or begin it with BEGIN IMMEDIATE",
-            )
+            raise reads_changed()
+        self._shadow.earlier_reads = reads
 
     def _change(self, connection: Connection, change: messages.Change, reply: Reply) -> StmtResult:
         if change.temporary:
