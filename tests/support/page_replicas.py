@@ -86,7 +86,7 @@ class Replica:
             return reader.db.execute(sql).fetchall()
 
     def contents(self) -> bytes:
-        return view.read(self.overlay.decided, 0, self.overlay.decided.size)
+        return view.read(self.overlay.applied, 0, self.overlay.applied.size)
 
 
 class PowerFailure(BaseException):

@@ -85,7 +85,7 @@ def test_members_store_what_plain_sqlite_does_however_far_the_writer_runs_ahead(
     for member in (holder, other):
         member.apply([*in_flight])
         member.store.write_back_all()
-    assert not holder.overlay.undecided and holder.overlay.epoch == 0
+    assert not holder.overlay.is_ahead and holder.overlay.epoch == 0
     assert holder.path.read_bytes() == other.path.read_bytes() == Replica(tmp_path / "b").contents()
     stored = apsw.Connection(str(other.path))
     assert stored.pragma("integrity_check") == "ok"

@@ -18,7 +18,7 @@ class PageConnection:
     """A connection for one thread at a time.
 
     `begin_read` and `begin_write` *pin* a view until `release`; without one, each of SQLite's
-    transactions reads the newest decided file.  SQLite's commits stay private until `publish`.
+    transactions reads the newest applied file.  SQLite's commits stay private until `publish`.
     Connections never wait for each other: of two writers, the second to publish fails.
     """
 
@@ -36,15 +36,15 @@ class PageConnection:
         return vfs.connect(self._file, CACHED_STATEMENTS)
 
     def begin_read(self, ahead: bool = False) -> None:
-        """Pin the decided file, or the overlay's tip if `ahead`.  Raises PageError."""
-        self._pin(self._overlay.tip if ahead else self._overlay.decided, writable=False)
+        """Pin the applied file, or the overlay's tip if `ahead`.  Raises PageError."""
+        self._pin(self._overlay.tip if ahead else self._overlay.applied, writable=False)
 
     def begin_write(self, ahead: bool = True) -> None:
         """Pin as `begin_read` does, and allow writes.  Raises PageError.
 
         A transaction that has read already keeps its view, which should still be the tip.
         """
-        file, view = self._file, self._overlay.tip if ahead else self._overlay.decided
+        file, view = self._file, self._overlay.tip if ahead else self._overlay.applied
         if file.locked and file.view is not None and file.view.stamp is not view.stamp:
             file.pinned = file.writable = True
         else:
@@ -92,7 +92,7 @@ class PageConnection:
     @property
     def view(self) -> View:
         """What the connection reads, without the writes of an open transaction."""
-        return self._file.view or self._overlay.decided
+        return self._file.view or self._overlay.applied
 
     @property
     def commit_count(self) -> int:
@@ -102,7 +102,7 @@ class PageConnection:
     @property
     def obsolete(self) -> bool:
         """Whether the file was replaced, so that this connection can pin no further view."""
-        current = None, self._overlay.decided.generation, self._overlay.tip.generation
+        current = None, self._overlay.applied.generation, self._overlay.tip.generation
         return self._refused or self._generation not in current
 
     @property

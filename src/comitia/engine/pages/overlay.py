@@ -1,8 +1,11 @@
-"""The commits of this member that the log has not decided yet.
+"""The commits of this member that the store has not applied yet.
 
 They gather in an *open group*, which `Overlay.seal` turns into an entry.  Later transactions go on
 at the *tip*, over all undecided ones.  An entry's pages leave the overlay when the store applies
 it.  If the store applies any other entry instead, everything undecided is dropped.
+
+An entry is *decided* once the log has accepted it, and *applied* once the store has it.  The engine
+knows only the latter: the applied file may lack commits that clients know to be decided.
 """
 
 from __future__ import annotations
@@ -70,8 +73,8 @@ class Overlay:
 
     def __init__(self, store: PageStore) -> None:
         self.files = store.files
-        self.decided = View(store.snapshot, (), store.snapshot.version.size, object(), 0, 0, 0)
-        self.tip = self.decided
+        self.applied = View(store.snapshot, (), store.snapshot.version.size, object(), 0, 0, 0)
+        self.tip = self.applied
         self._in_flight: deque[Entry] = deque()
         self._open: Layers = ()
         self._sealed_size, self._sealed_generation = 0, 0  # of the view under the open group
@@ -85,8 +88,8 @@ class Overlay:
         return self.tip.epoch
 
     @property
-    def undecided(self) -> bool:
-        """Whether the tip is ahead of the decided file."""
+    def is_ahead(self) -> bool:
+        """Whether the tip is ahead of the applied file."""
         return bool(self.tip.layers)
 
     def is_tip(self, view: View) -> bool:
@@ -130,29 +133,29 @@ class Overlay:
     def drop(self) -> None:
         """Forget all undecided commits.  The log may still accept those that were sent."""
         with self._lock:
-            self._reset(replace(self.decided, epoch=self.epoch + 1))
+            self._reset(replace(self.applied, epoch=self.epoch + 1))
 
     def renew_connections(self) -> None:
         """Drop the overlay, and make all connections obsolete."""
         with self._lock:
             generation = next(self._generations)
-            self._reset(replace(self.decided, epoch=self.epoch + 1, generation=generation))
+            self._reset(replace(self.applied, epoch=self.epoch + 1, generation=generation))
 
-    def _reset(self, decided: View) -> None:
+    def _reset(self, applied: View) -> None:
         self._in_flight.clear()
         self._open = ()
-        self.tip = self.decided = decided
+        self.tip = self.applied = applied
 
     def _follow(self, snapshot: Snapshot, replaced: bool) -> None:
         """Put the store's new `snapshot` under the layers that are still undecided."""
         with self._lock:
-            old, version, layers = self.decided, snapshot.version, self.tip.layers
+            old, version, layers = self.applied, snapshot.version, self.tip.layers
             if version == old.snapshot.version:  # a write-back has only moved pages
-                self.decided = replace(old, snapshot=snapshot)
+                self.applied = replace(old, snapshot=snapshot)
             elif self._in_flight and self._in_flight[0].id == version.id:
                 own = self._in_flight.popleft()
                 layers = layers[: -len(own.layers)]
-                self.decided = View(
+                self.applied = View(
                     snapshot, (), version.size, own.stamp, own.commits, own.epoch, own.generation
                 )
             else:

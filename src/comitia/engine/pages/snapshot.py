@@ -1,4 +1,4 @@
-"""A reader's unchanging view of the decided file, and the old images that keep it so.
+"""A reader's unchanging view of the applied file, and the old images that keep it so.
 
 A snapshot costs nothing until a write-back overwrites pages that it may still read.  Those are then
 saved for it.  So no reader delays a writer, and no reader makes the journals grow.

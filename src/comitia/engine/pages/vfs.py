@@ -93,7 +93,7 @@ class DatabaseFile(_PrivateFile):
         if level > apsw.SQLITE_LOCK_SHARED and not self.writable:
             raise _error(apsw.SQLITE_READONLY, "attempt to write a readonly database")
         if self.view is None:
-            self.show(self.overlay.decided)
+            self.show(self.overlay.applied)
         self.locked = True
 
     def xUnlock(self, level: int) -> None:
@@ -104,13 +104,13 @@ class DatabaseFile(_PrivateFile):
                 self.forget()
 
     def xFileSize(self) -> int:
-        view = self.view or self.overlay.decided
+        view = self.view or self.overlay.applied
         if self._cached is None and self.locked:  # SQLite's first transaction checks no cache
             self._cached = view.stamp
         return (self.draft or view).size
 
     def xRead(self, amount: int, offset: int) -> bytes:
-        view = self.view or self.overlay.decided
+        view = self.view or self.overlay.applied
         # The real counter does not do: it repeats with other contents after a dropped commit.
         if offset == CHANGE_COUNTER and self._cached is not view.stamp:
             self._cached = view.stamp

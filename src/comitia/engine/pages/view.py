@@ -1,4 +1,4 @@
-"""The file as a connection sees it: a snapshot of the decided file, under layers of newer pages."""
+"""The file as a connection sees it: a snapshot of the applied file, under layers of newer pages."""
 
 from __future__ import annotations
 

@@ -74,7 +74,7 @@ class SqlDatabase:
 
     @property
     def version(self) -> Version:
-        """That of the decided file."""
+        """That of the applied file."""
         return self._store.snapshot.version
 
     @property
@@ -93,12 +93,12 @@ class SqlDatabase:
             return LegacyReader(self._vfs, self.legacy().file, readonly=not trial)
 
     def plain_view(self) -> view.View:
-        """Return the decided contents; before the conversion, this takes a copy."""
+        """Return the applied contents; before the conversion, this takes a copy."""
         with closing(self.connect()) as source:
-            decided = self.overlay.decided
-            if decided.size or not source.db.pragma("page_count"):
-                return decided
-            return view.of_file(decided, copies.copy_of_legacy(self._files, source.db))
+            applied = self.overlay.applied
+            if applied.size or not source.db.pragma("page_count"):
+                return applied
+            return view.of_file(applied, copies.copy_of_legacy(self._files, source.db))
 
     def write_back(self) -> None:
         """Bring the main file up to date."""
@@ -182,7 +182,7 @@ class SqlDatabase:
             else:
                 yield commands.Vote(legacy.digest(one), legacy.is_sound(other))
         if request == commands.CONVERT:
-            empty, adopted = self.overlay.decided, self.plain_view()
+            empty, adopted = self.overlay.applied, self.plain_view()
             yield from Entry(entries.EMPTY, empty, adopted, adopted.layers).pieces()
 
     def _retire_legacy(self) -> None:
@@ -244,7 +244,7 @@ class SqlDatabase:
 
     def live_bytes(self) -> int:
         with suppress(PageError):  # any damage is reported already
-            self._live_bytes = view.live_bytes(self.overlay.decided)
+            self._live_bytes = view.live_bytes(self.overlay.applied)
         legacy = self._legacy
         return self._live_bytes or (legacy.file.live_bytes() if legacy else 0)
 

@@ -26,9 +26,9 @@ class SqlExecutor(PageExecutor):
         self._sessions: dict[int, Session] = {}
 
     def apply(self, commands: Sequence[EngineCommand]) -> list[Any]:
-        generation = self.database.overlay.decided.generation
+        generation = self.database.overlay.applied.generation
         results = super().apply(commands)
-        if generation != self.database.overlay.decided.generation:
+        if generation != self.database.overlay.applied.generation:
             self._pool.close()  # they would keep their caches, and the space of a removed file
         return results
 

@@ -47,7 +47,7 @@ class Groups:
 
     def _reset(self, tenure: int) -> None:
         overlay = self._database.overlay
-        if overlay.undecided:
+        if overlay.is_ahead:
             overlay.drop()
         self._tenure, self._epoch, self._commit = tenure, overlay.epoch, 0
         self._receipts, self._pieces = [], None

@@ -97,7 +97,7 @@ class LegacyReader(PageConnection):
     def __init__(self, vfs: PageVfs, file: Database, readonly: bool = True) -> None:
         self._legacy, self._readonly = file, readonly
         super().__init__(vfs)
-        self._generation = vfs.overlay.decided.generation
+        self._generation = vfs.overlay.applied.generation
 
     def _connect(self, vfs: PageVfs) -> apsw.Connection:
         return self._legacy.connect(self._readonly)
