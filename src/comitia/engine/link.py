@@ -63,8 +63,7 @@ class ChildLink:
         """Start the process, which is killed if `watchdog` finds that it hangs.  Raises OSError."""
         self._receive, self._directory = receive, start.directory
         self._socket, theirs = socket.socketpair()
-        # SQLite's 'localtime' must mean the same on all members.
-        environment = os.environ | {"TZ": "UTC", "PYTHONPATH": os.pathsep.join(sys.path)}
+        environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
         arguments = "-P", "-m", "comitia.engine.child", str(theirs.fileno()), str(os.getpid())
         with theirs:
             try:

@@ -9,8 +9,12 @@ from typing import Any
 
 import pytest
 from node_cluster import eventually
+from page_replicas import legacy_write
 from sql_cluster import SqlCluster, shared_cluster, sql_cluster
 
+from comitia.frontends.sql import conversion
+from comitia.frontends.sql.database_access import sqlite_version
+from comitia.service.engine_backend import EngineBackend
 from comitia.wire import hrana
 from comitia.wire.hrana import Execute, HranaError, Stmt
 
@@ -112,11 +116,28 @@ async def test_a_statement_ends_when_its_transaction_loses_the_lock(cluster: Sql
     assert await cluster.client().rows("SELECT x FROM t") == [(2,)]
 
 
-async def test_localtime_is_utc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_localtime_is_the_members_except_in_logged_statements(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("TZ", "JST-9")
+    monkeypatch.setattr(conversion, "PAGES_LEVEL", 99)
+    midnight = "SELECT time(0, 'unixepoch', 'localtime')"
     async with sql_cluster(tmp_path, 1, in_process=False) as own:
-        assert own.listener().machine.pid is None  # nobody has used SQL yet
-        assert await own.client().value("SELECT time(0, 'unixepoch', 'localtime')") == "00:00:00"
+        listener, db = own.listener(), own.client()
+        assert listener.machine.pid is None  # nobody has used SQL yet
+        assert await own.client(database="other").value(midnight) == "09:00:00"
+        logged = legacy_write(f"CREATE TABLE t AS {midnight}")
+        for command in (logged, [b"replicate", sqlite_version().encode()]):
+            await EngineBackend(listener.backend, listener.machine).execute(command)
+        await db.script(f"""
+            PRAGMA auto_vacuum = FULL; PRAGMA optimize; PRAGMA count_changes = ON;
+            BEGIN; INSERT INTO t {midnight}; PRAGMA max_page_count = 1; COMMIT;
+            PRAGMA max_page_count = 99
+        """)  # PRAGMAs that the old executor lacks are accepted as before
+        monkeypatch.setattr(conversion, "PAGES_LEVEL", 4)
+        await eventually(lambda: "main" in listener.machine.pages.versions)
+        await db.execute(f"INSERT INTO t {midnight}")
+        assert await db.rows("SELECT * FROM t") == [("00:00:00",), ("00:00:00",), ("09:00:00",)]
 
 
 async def test_an_unpaged_result_is_limited(cluster: SqlCluster) -> None:

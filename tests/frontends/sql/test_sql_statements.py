@@ -216,7 +216,6 @@ async def test_no_statement_reaches_other_files(cluster: SqlCluster, tmp_path: P
         f"ATTACH '{tmp_path}/other' AS other",
         f"VACUUM INTO '{tmp_path}/other'",
         "PRAGMA writable_schema = ON",
-        "PRAGMA max_page_count = 1",
         "SELECT load_extension('x')",
         "SELECT 1 UNION ALL SELECT * FROM pragma_optimize(65538)",
         "ALTER TABLE t RENAME TO _comitia_pieces",

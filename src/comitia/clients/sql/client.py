@@ -134,7 +134,10 @@ class SqlClient:
                 raise
             return collect(iter([StmtResult()]))  # the lost transaction had nothing to store
         # Inside a transaction, SQLite ignores a change of foreign_keys.
-        if statement.setting and not (in_transaction and statement.setting == "foreign_keys"):
+        if statement.setting and not (
+            in_transaction and statement.setting.endswith("foreign_keys")
+        ):
+            self._settings.pop(statement.setting, None)  # their order matters
             self._settings[statement.setting] = sql
         self._has_temporaries |= statement.temporary
         return collected

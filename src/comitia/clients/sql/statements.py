@@ -11,16 +11,9 @@ import re
 from enum import Enum, auto
 from typing import NamedTuple
 
+from comitia.wire import pragmas
 from comitia.wire.sql_text import keyword, tokens, unquote, without_quoted
 
-SETTINGS = frozenset(
-    ("analysis_limit", "automatic_index", "busy_timeout", "case_sensitive_like", "foreign_keys",
-     "ignore_check_constraints", "legacy_alter_table", "query_only", "read_uncommitted",
-     "recursive_triggers", "reverse_unordered_selects", "trusted_schema")
-)  # fmt: skip
-"""The PRAGMAs whose values last as long as a connection."""
-_STORED = frozenset(("application_id", "schema_version", "user_version"))
-"""The PRAGMAs whose values are part of the database."""
 _CACHED_LENGTH = 4096
 
 _CHANGE = re.compile(r"\b(?:INSERT|UPDATE|DELETE|REPLACE\s+INTO)\b", re.IGNORECASE)
@@ -75,10 +68,9 @@ def _classify(sql: str) -> Statement:
         return Statement(word, Kind.COMMIT if whole and word != "RELEASE" else Kind.RELEASE)
     if word == "ROLLBACK":
         return Statement(word, Kind.ROLLBACK if whole else Kind.READ)
-    if word == "PRAGMA":
-        name, *value = (rest[2:] if rest[1:2] == ["."] else rest) or [""]
-        kind = Kind.WRITE if value and name in _STORED else Kind.READ
-        return Statement(word, kind, name if value and name in SETTINGS else "")
+    if word == "PRAGMA" and (pragma := pragmas.parse(sql)):
+        setting = "" if pragma.name == "defer_foreign_keys" else pragma.setting  # a commit ends it
+        return Statement(word, Kind.WRITE if pragma.writes else Kind.READ, setting)
     in_temp = ("temp", ".") in itertools.pairwise(rest)
     temporary = word == "CREATE" and (rest[:1] in (["temp"], ["temporary"]) or in_temp)
     return Statement(word, Kind.WRITE, temporary=temporary)

@@ -1,9 +1,10 @@
 """Decides what a client's statement may do.  SQLite asks while it prepares the statement, also for
 the triggers and views that it uses.
 
-No statement may reach other files, end the session's transaction, or change how SQLite uses the
-file.  Virtual tables such as FTS5 prepare statements of their own, so no rule may refuse what they
-do: plain reads and writes, and PRAGMAs without an argument.
+No statement may reach other files, end the session's transaction, change how SQLite uses the file,
+or damage it: SQLite can crash on a damaged file, and the engine serves other databases too.
+Virtual tables such as FTS5 prepare statements of their own, so no rule may refuse what they do:
+plain reads and writes, and PRAGMAs without an argument.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import Final
 import apsw
 
 from comitia.engine.sql.errors import failure
+from comitia.wire import pragmas
 from comitia.wire.hrana import HranaError
 
 
@@ -27,14 +29,17 @@ class Mode(IntEnum):
     INTERNAL = 0
     READ = 1
     WRITE = 2
+    SETTING = 3
+    """One of the `Profile.pragmas`.  SQLite changes a setting already when it prepares that."""
 
 
-_INSPECTING_PRAGMAS: Final = frozenset({
-    "foreign_key_check", "foreign_key_list", "index_info", "index_list", "index_xinfo",
-    "integrity_check", "quick_check", "table_info", "table_list", "table_xinfo",
+_MEMBER_PRAGMAS: Final = frozenset({
+    "cache_size", "cache_spill", "data_store_directory", "default_cache_size", "hard_heap_limit",
+    "journal_mode", "journal_size_limit", "lock_proxy_file", "locking_mode", "mmap_size",
+    "soft_heap_limit", "temp_store", "temp_store_directory", "threads",
 })  # fmt: skip
-_ACTING_PRAGMAS: Final = frozenset({"incremental_vacuum", "optimize", "wal_checkpoint"})
-_STORED_PRAGMAS: Final = frozenset({"application_id", "user_version"})
+"""They concern locks, journals, or the member's files and memory; see also `StreamSettings`."""
+_HARMLESS_SCHEMA_MODES: Final = frozenset({"0", "false", "no", "off", "reset"})
 _FORBIDDEN_FUNCTIONS: Final = frozenset({"load_extension", "fts3_tokenizer"})
 _CONTROLS: Final = frozenset({apsw.SQLITE_TRANSACTION, apsw.SQLITE_SAVEPOINT})
 
@@ -50,6 +55,8 @@ class Authorizer:
         """Whether triggers may call `changes()`.  The first statement that needs this is refused,
         so that the connection can prepare for it: see `counters.py`.
         """
+        self.has_analyzed = False
+        """Whether SQLite has prepared an ANALYZE, as `PRAGMA optimize` does if it sees a need."""
 
     def __call__(
         self,
@@ -62,6 +69,7 @@ class Authorizer:
         if self.mode is Mode.INTERNAL:
             return apsw.SQLITE_OK
         name = (first or "").lower()
+        self.has_analyzed |= action == apsw.SQLITE_ANALYZE
         counts = action == apsw.SQLITE_FUNCTION and second == "changes" and self.mode is Mode.WRITE
         if counts and trigger and not self.allows_changes:
             self.allows_changes = True
@@ -83,11 +91,21 @@ class Authorizer:
             if function == "optimize" and not writes:  # that of FTS3 and FTS4 writes
                 return "optimize() writes; use INSERT INTO t (t) VALUES ('optimize')"
         elif action == apsw.SQLITE_PRAGMA:
-            inspects = name in _INSPECTING_PRAGMAS or detail is None
-            if name in _ACTING_PRAGMAS or not (inspects or (writes and name in _STORED_PRAGMAS)):
-                return f"PRAGMA {name} is not available here"
+            return self._objection_to_pragma(pragmas.Pragma("", name, detail))
         elif action in _CONTROLS:
             return "this statement cannot begin or end a transaction"
         elif action in (apsw.SQLITE_ATTACH, apsw.SQLITE_DETACH):
             return "ATTACH is not available; open a connection to the other database"
         return ""
+
+    def _objection_to_pragma(self, pragma: pragmas.Pragma) -> str:
+        name, value = pragma.name, (pragma.value or "").lower()
+        if name == "wal_checkpoint" or (pragma.setting and name in _MEMBER_PRAGMAS):
+            return f"PRAGMA {name} concerns the member's files and memory"
+        unlocks_schema = name == "writable_schema" and value not in _HARMLESS_SCHEMA_MODES
+        if pragma.setting and (unlocks_schema or name == "schema_version"):
+            return f"PRAGMA {name} could damage the database"
+        if pragma.setting and self.mode is Mode.SETTING:
+            return ""
+        allowed = self.mode is Mode.WRITE if pragma.writes else not pragma.setting
+        return "" if allowed else f"PRAGMA {name} must be a statement of its own"

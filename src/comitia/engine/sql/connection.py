@@ -10,7 +10,8 @@ import errno
 import math
 import re
 from collections.abc import Callable, Iterator
-from itertools import chain, islice
+from contextlib import suppress
+from itertools import chain, dropwhile, islice
 from typing import Final
 
 import apsw
@@ -34,6 +35,7 @@ from comitia.wire.hrana import (
     StmtResult,
     Value,
 )
+from comitia.wire.pragmas import parse
 from comitia.wire.sql_text import keyword
 
 STATEMENT_ERRORS: Final = (
@@ -59,33 +61,55 @@ class Connection:
         self.profile = b""
         self.reusable = True
         """False if it has a history that other clients must not see, such as temporary tables."""
+        self.is_provisional = False
+        """Whether the database had no schema yet.  SQLite keeps the first text encoding that a
+        connection meets, even that of a transaction which is rolled back.
+        """
         self.caller: functions.Caller | None = None
         self.should_stop: Callable[[], bool] | None = None
         """Interrupts the running statement by returning true."""
         self._authorizer, self._counters = Authorizer(), ClientCounters(db)
         self._settings = self._time_ms = 0
+        self._pragmas: list[str] = []  # those of the profile
         db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
         db.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_RESULT)
         db.authorizer = self._authorizer
         db.set_progress_handler(self._is_stopped, PROGRESS_STEPS)
 
     def configure(self, encoded: bytes) -> None:
-        """Give the connection the encoded `Profile`."""
+        """Give the connection the encoded `Profile`.  Raises `REQUEST_ERRORS`."""
         old, new = (
             messages.decode_profile(each) if each else Profile() for each in (self.profile, encoded)
         )
         self.reusable = self.reusable and not self.profile
-        self.profile = encoded
         if new.case_sensitive_like != old.case_sensitive_like:
             if not self.db.in_transaction:  # afterwards, SQLite would refuse an index with LIKE
                 self.pages.begin_read()
                 self.db.execute("SELECT 1 FROM main.sqlite_schema LIMIT 0")
                 self.pages.release()
             self.db.pragma("case_sensitive_like", new.case_sensitive_like)
+        if new.pragmas != old.pragmas:
+            self._apply_pragmas(new.pragmas)
+        self.profile, self._pragmas = encoded, new.pragmas
         for function in old.functions:
             functions.register(self.db, function, None)
         for function in new.functions:
             functions.register(self.db, function, self._invoke)
+
+    def _apply_pragmas(self, pragmas: list[str]) -> None:
+        """Execute `pragmas`, from the first that is new or has moved."""
+        known = iter(self._pragmas)
+        for sql in dropwhile(lambda each: each in known, pragmas):
+            # A wrong one must not end the transaction.  Its own `query` follows and reports it.
+            with suppress(apsw.AuthError, apsw.SQLError):
+                if (pragma := parse(sql)) and pragma.writes:  # its setting needs no write
+                    self.describe(sql, Mode.SETTING, fresh=True)
+                    continue
+                self._authorizer.mode = Mode.SETTING
+                try:
+                    self.db.execute(sql, can_cache=False).fetchall()
+                finally:
+                    self._authorizer.mode = Mode.INTERNAL
 
     # -- what SQLite calls --
 
@@ -148,7 +172,7 @@ class Connection:
         if statement.settings != self._settings:
             self._use_settings(statement.settings)
         self._counters.adopt(statement.counters)
-        self._authorizer.refusal = None
+        self._authorizer.refusal, self._authorizer.has_analyzed = None, False
         statement_time.ms = self._time_ms = statement.time_ms
 
     def execute(self, statement: Statement, most_bytes: int = MAX_RESULT) -> StmtResult:
@@ -183,7 +207,7 @@ class Connection:
         try:
             for args in statement.args if statement.many else (statement.args,):
                 for row in cursor.execute(sql, args, prepare_flags=mode):
-                    if statement.many:
+                    if statement.many or not row:  # `incremental_vacuum` has rows of no column
                         continue
                     result.cols = result.cols or _columns(cursor)
                     result.rows.append(row)
@@ -196,7 +220,7 @@ class Connection:
             self._authorizer.mode = Mode.INTERNAL
             cursor.close(force=True)
         self._counters.count(result, statement.dml)
-        if not statement.dml and keyword(sql) == "ANALYZE":
+        if not statement.dml and (self._authorizer.has_analyzed or keyword(sql) == "ANALYZE"):
             self._announce_statistics()
         if not (result.cols or statement.many) and statement.dml and _RETURNING.search(sql):
             result.cols = self.describe(sql, mode).cols
@@ -237,15 +261,15 @@ class Connection:
             self.db.execute("SELECT 1 FROM main.sqlite_schema LIMIT 1").fetchall()
         cursor = self.db.cursor()
         cursor.exec_trace = _refuse_write
-        self._authorizer.mode = Mode.READ
+        self._authorizer.mode = mode = Mode.SETTING if statement.sql in self._pragmas else Mode.READ
         try:
-            cursor.execute(statement.sql, statement.args, prepare_flags=Mode.READ)
+            cursor.execute(statement.sql, statement.args, prepare_flags=mode)
         finally:
             self._authorizer.mode = Mode.INTERNAL
         try:
             return Rows(self, cursor, _columns(cursor))
         except apsw.ExecutionCompleteError:  # there is no row
-            return Rows(self, cursor, self.describe(statement.sql).cols)
+            return Rows(self, cursor, self.describe(statement.sql, mode).cols)
 
     def resume(self) -> None:
         """Give the calling thread the time of the last statement, whose rows it will fetch."""

@@ -53,7 +53,7 @@ class ClientCounters:
             self._db.create_module(_SINK, sink, eponymous_only=True)
             self._has_sink = True
         if self._db.changes() != self._changes:
-            self._db.execute(_INSERT_ROWS, (self._changes,))
+            self._db.execute(_INSERT_ROWS, (self._changes,)).fetchall()
             self.adopt(None)
         self.in_sqlite = True
 

@@ -33,6 +33,9 @@ PRAGMA_SETTINGS: Final = {
     "reverse_unordered_selects": REVERSE_UNORDERED_SELECTS,
 }
 
+PRAGMAS_LEVEL: Final = 5
+"""Members of a lower feature level ignore `Profile.pragmas`."""
+
 Counters: TypeAlias = tuple[int, int, int]
 """A client's `last_insert_rowid()`, `changes()` and `total_changes()`."""
 
@@ -65,6 +68,8 @@ class Profile(_Record):
 
     functions: list[Function] = []
     case_sensitive_like: bool = False
+    pragmas: list[str] = []
+    """The statements that have changed the other settings, oldest first."""
 
 
 # -- single writes --

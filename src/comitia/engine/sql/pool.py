@@ -40,7 +40,12 @@ class ConnectionPool:
                     self.lent += 1
                     return connection
         connection = Connection(self._connect())
-        connection.configure(profile)
+        try:
+            connection.is_provisional = not connection.db.pragma("schema_version")
+            connection.configure(profile)
+        except BaseException:
+            connection.pages.close()
+            raise
         with self._mutex:
             self.lent += 1
         return connection
@@ -49,15 +54,16 @@ class ConnectionPool:
         """Take back a connection that was released."""
         connection.caller = connection.should_stop = None
         now_s, idle = time.monotonic(), self._idle
+        stays = connection.reusable and not connection.is_provisional
         with self._mutex:
             self.lent -= 1
-            if connection.reusable:
+            if stays:
                 idle.append((connection, now_s + IDLE_S))
             while len(idle) > IDLE_CONNECTIONS and (
                 len(idle) > MAX_IDLE_CONNECTIONS or idle[0][1] < now_s
             ):
                 idle.pop(0)[0].pages.close()
-        if not connection.reusable:
+        if not stays:
             connection.pages.close()
 
     def close(self) -> None:

@@ -14,7 +14,7 @@ from itertools import islice, pairwise
 from typing import Final
 
 from comitia.engine.sql.errors import failure
-from comitia.wire import sql_text
+from comitia.wire import pragmas, sql_text
 from comitia.wire.hrana import INTERNAL_PREFIX
 
 MAX_TEXT: Final = 16 << 20
@@ -47,12 +47,11 @@ class Classification:
     sql: str
     """The text without the comments and semicolons around it."""
     name: str = ""
-    """In lower case: the PRAGMA, the savepoint, the database, or the mode of BEGIN."""
-    value: str | None = None
-    """The argument of a PRAGMA."""
+    """In lower case: the savepoint, the database, or the mode of BEGIN."""
+    pragma: pragmas.Pragma | None = None
     dml: bool = False
     frees_space: bool = False
-    """Whether it is a DELETE, a DROP or VACUUM, which a nearly full disk still allows."""
+    """Whether it is a DELETE, a DROP or a vacuum, which a nearly full disk still allows."""
     temporary: bool = False
     """Whether it creates something in the temporary schema."""
 
@@ -78,9 +77,6 @@ _CONTROLS: Final = [  # they match a statement's tokens, joined by zero characte
     )
 ]
 _DROP_DATABASE: Final = re.compile(rf"drop\0database(?:\0if\0exists)?\0{_NAME}")
-_PRAGMA: Final = re.compile(
-    rf"pragma\0(?:[^\0]+\0\.\0)?{_NAME}(?:\0=\0(?P<value>.+)|\0\(\0(?P<argument>.+)\0\))?"
-)
 
 
 def classify(sql: str) -> Classification:
@@ -106,12 +102,12 @@ def _classify(text: str) -> Classification:
         return _write(sql, keyword)
     if keyword == "WITH" and _DML_AFTER_WITH.search(sql_text.without_quoted(sql)):
         return _write(sql, keyword)
+    if keyword == "PRAGMA" and (pragma := pragmas.parse(sql)):
+        frees_space, temporary = pragma.name == "incremental_vacuum", pragma.schema == "temp"
+        return Classification(
+            Kind.PRAGMA, sql, pragma=pragma, frees_space=frees_space, temporary=temporary
+        )
     tokens = _head(sql)
-    if pragma := _PRAGMA.fullmatch(tokens):
-        value = pragma["value"] or pragma["argument"]
-        value = value and sql_text.unquote(value.replace("\0", ""))
-        name = sql_text.unquote(pragma["name"])
-        return Classification(Kind.PRAGMA, sql, name, value, temporary=_is_temporary(sql))
     for kind, pattern in _CONTROLS:
         if control := pattern.fullmatch(tokens):
             name = control.groupdict().get("name") or ""

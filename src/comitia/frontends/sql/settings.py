@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
 import msgspec
@@ -12,22 +14,23 @@ from comitia.engine.sql.messages import PRAGMA_SETTINGS, Counters, Profile, Stat
 from comitia.frontends.sql.classification import Classification
 from comitia.frontends.sql.engine_session import VALUE_TYPES, EngineSession
 from comitia.wire.hrana import Col, Function, StmtResult, Value
+from comitia.wire.pragmas import Pragma
 
 MAX_FUNCTIONS: Final = 1000
+MAX_PRAGMA_TEXT: Final = 10_000
+"""The most characters of all `Profile.pragmas`, which every request to the engine carries."""
 MAX_SECONDS: Final = 86_400
 _FIXED: Final[dict[str, Value]] = {
     "journal_mode": "wal",
     "locking_mode": "normal",
     "journal_size_limit": -1,
     "mmap_size": 0,
-    "secure_delete": 0,
     "wal_autocheckpoint": 1000,
-    "analysis_limit": 0,
     "soft_heap_limit": 0,
     "hard_heap_limit": 0,
     "threads": 0,
 }
-"""PRAGMAs about a member's resources, which answer a new value with the one that stays."""
+"""PRAGMAs about locks, journals and memory, which answer a new value with the one that stays."""
 _REMEMBERED: Final[dict[str, Value]] = {
     "synchronous": 2,
     "cache_size": -2000,
@@ -36,15 +39,9 @@ _REMEMBERED: Final[dict[str, Value]] = {
     "read_uncommitted": 0,
     "fullfsync": 0,
     "checkpoint_fullfsync": 0,
-    "cell_size_check": 0,
-    "automatic_index": 1,
-    "trusted_schema": 1,
     "query_only": 0,
 }
-"""PRAGMAs that a stream may set and read back.  Only `query_only` has an effect."""
-_IGNORED: Final = frozenset({"optimize", "incremental_vacuum", "shrink_memory"})
-_FILE_FORMAT: Final = frozenset({"auto_vacuum", "encoding", "page_size"})
-"""SQLite also ignores new values for these, once the file exists."""
+"""Others of that kind, which a stream may set and read back.  Only `query_only` has an effect."""
 _WORDS: Final = {
     "on": 1, "yes": 1, "true": 1, "normal": 1, "file": 1, "full": 2, "memory": 2, "extra": 3,
 }  # fmt: skip
@@ -61,6 +58,7 @@ class StreamSettings:
         self._profile = Profile()
         self._own_functions: list[Function] = []
         self._remembered: dict[str, Value] = {}
+        self._pragmas: dict[str, str] = {}  # the `Profile.pragmas`, by their settings
 
     @property
     def readonly(self) -> bool:
@@ -103,12 +101,36 @@ class StreamSettings:
         self._publish_profile()
 
     def _publish_profile(self) -> None:
+        self._profile.pragmas = list(self._pragmas.values())
         plain = self._profile == Profile()
         self._session.profile = b"" if plain else messages.encode(self._profile)
 
-    def pragma(self, name: str, value: str | None, in_transaction: bool) -> StmtResult | None:
-        """Execute a PRAGMA; return None if it is about the database, not about the stream."""
-        number = None if value is None else _number(value)
+    @property
+    def needed_level(self) -> int:
+        """The feature level that another member needs to execute the stream's writes."""
+        return messages.PRAGMAS_LEVEL if self._pragmas else 0
+
+    @contextmanager
+    def adding(self, setting: str, sql: str) -> Iterator[None]:
+        """Make the PRAGMA `sql` the last of the profile, and take that back if the block raises."""
+        before = self._pragmas
+        after = {key: each for key, each in before.items() if key != setting} | {setting: sql}
+        if sum(map(len, after.values())) > MAX_PRAGMA_TEXT:
+            raise failure(
+                "SQLITE_TOOBIG", f"PRAGMAs may have {MAX_PRAGMA_TEXT:,} characters in all"
+            )
+        self._pragmas = after
+        self._publish_profile()
+        try:
+            yield
+        except BaseException:
+            self._pragmas = before
+            self._publish_profile()
+            raise
+
+    def pragma(self, pragma: Pragma, in_transaction: bool) -> StmtResult | None:
+        """Execute a PRAGMA that the stream answers itself; return None if SQLite must do so."""
+        name, number = pragma.name, None if pragma.value is None else number_in(pragma.value)
         if name in PRAGMA_SETTINGS:
             bit = PRAGMA_SETTINGS[name]
             if number is None:
@@ -132,7 +154,7 @@ class StreamSettings:
         elif name == "case_sensitive_like" and number is not None:
             self._profile.case_sensitive_like = bool(number)
             self._publish_profile()
-        elif not (name in _IGNORED or (name in _FILE_FORMAT and number is not None)):
+        else:
             return None
         return StmtResult()
 
@@ -156,8 +178,9 @@ def _is_valid(function: Function) -> bool:
     return 0 < len(name.encode()) <= 255 and "\0" not in name and -1 <= function.narg <= 127
 
 
-def _number(value: str) -> int:
+def number_in(value: str) -> int:
+    """Return the number that the argument of a PRAGMA stands for."""
     try:
-        return int(value[:18])
+        return int(value[:18], 16 if value.startswith("0x") else 10)
     except ValueError:
         return _WORDS.get(value, 0)

@@ -11,6 +11,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -24,12 +25,15 @@ from comitia.frontends.sql.database_access import sqlite_version
 from comitia.frontends.sql.engine_session import EngineSession
 from comitia.frontends.sql.free_space import own_free_space, require
 from comitia.frontends.sql.removal import remove_database
-from comitia.frontends.sql.settings import MAX_SECONDS, StreamSettings, single_value
+from comitia.frontends.sql.settings import MAX_SECONDS, StreamSettings, number_in, single_value
 from comitia.frontends.sql.transaction import Transaction
 from comitia.wire.hrana import UNAVAILABLE, HranaError, StmtResult
-from comitia.wire.sql_text import keyword
+from comitia.wire.pragmas import Pragma
+from comitia.wire.sql_text import keyword, quote
 
-_STORED_PRAGMAS: Final = ("application_id", "user_version")
+_VACUUM_MODE: Final = "SELECT page_count, auto_vacuum FROM pragma_page_count, pragma_auto_vacuum"
+_VACUUM_MODES: Final = {"full": 1, "1": 1, "incremental": 2, "2": 2}
+_DEFAULT_OPTIMIZATIONS, _OF_ALL_TABLES = 0xFFFE, 0x10000  # masks of `PRAGMA optimize`
 _USED_BYTES: Final = """
     SELECT (page_count - freelist_count) * page_size
     FROM pragma_page_count, pragma_freelist_count, pragma_page_size
@@ -76,8 +80,8 @@ class StatementRunner:
             return result
         if args and not isinstance(args, dict):
             raise failure("SQLITE_RANGE", "Incorrect number of bindings supplied. It takes none.")
-        if text.kind is Kind.PRAGMA:
-            return await self._pragma(text, paged)
+        if text.pragma is not None:
+            return await self._pragma(text, text.pragma, paged)
         if text.kind is Kind.VACUUM:
             await self._vacuum(text)
         elif text.kind is Kind.DROP_DATABASE:
@@ -172,6 +176,7 @@ class StatementRunner:
             or self.settings.flags & messages.DEFER_FOREIGN_KEYS
             or databases.backend.quota.full
             or databases.uses_statements(session.options.database)
+            or databases.backend.usable < self.settings.needed_level
             or not all(text.dml for text in texts)
             or len(messages.encode(statements)) > MAX_SINGLE_BYTES
         ):
@@ -189,7 +194,7 @@ class StatementRunner:
             raise failure(UNAVAILABLE, "the stream was closed")
         options = replace(self.session.options, time_limit=MAX_SECONDS)  # the statement has its own
         transaction = self._transaction = Transaction(self.session, options=options)
-        has_steps = statement.many or keyword(text.sql) == "ANALYZE"  # which must share a commit
+        has_steps = statement.many or _analyzes(text)  # which must share a commit
         change = messages.Change(statement, text.temporary, implicit=not has_steps)
         try:
             reply = await transaction.write(change, text.frees_space)
@@ -203,7 +208,7 @@ class StatementRunner:
         self.check_writable()
         if self.transaction is not None:
             raise failure("SQLITE_ERROR", "cannot VACUUM from within a transaction")
-        ((size,),) = _result(await self.ask(messages.Query(Statement(_USED_BYTES)))).rows
+        (size,) = await self._row(_USED_BYTES)
         require(own_free_space(self._databases.backend), "VACUUM", 2 * size, temporary=size)
         outcome = await self._write_alone(
             text, replace(self.settings.statement(text, ()), sql="VACUUM")
@@ -211,15 +216,15 @@ class StatementRunner:
         if outcome.error is not None:
             raise HranaError(outcome.error)
 
-    async def _pragma(self, text: Classification, paged: bool) -> StmtResult:
-        name, value, transaction = text.name, text.value, self.transaction
-        if (result := self.settings.pragma(name, value, transaction is not None)) is not None:
+    # -- PRAGMAs --
+
+    async def _pragma(self, text: Classification, pragma: Pragma, paged: bool) -> StmtResult:
+        name, value, transaction = pragma.name, pragma.value, self.transaction
+        if (result := self.settings.pragma(pragma, transaction is not None)) is not None:
             if name == "defer_foreign_keys" and transaction is not None:
                 defers = self.settings.flags & messages.DEFER_FOREIGN_KEYS
                 transaction.defer_foreign_keys(bool(defers))
             return result
-        if name in _STORED_PRAGMAS and value is not None:
-            return await self.write(text, self.settings.statement(text, ()))
         if name == "data_version":  # as in SQLite, only the commits of others change it
             ((commits,),) = _result(await self.ask(messages.CountCommits())).rows
             return single_value(name, commits - self.session.own_commits + 1)
@@ -231,7 +236,50 @@ class StatementRunner:
             if value not in (None, "changesets", "statements", "pages"):
                 raise failure("SQLITE_ERROR", "comitia_replication is always pages")
             return single_value(name, value or "pages")
-        return await self._query(text, (), paged, True)
+        if pragma.writes:
+            return await self._writing_pragma(text, pragma)
+        if not pragma.setting:
+            return await self._query(text, (), paged, True)
+        with self.settings.adding(pragma.setting, text.sql):
+            return await self._query(text, (), False, True)
+
+    async def _writing_pragma(self, text: Classification, pragma: Pragma) -> StmtResult:
+        if pragma.name not in ("application_id", "user_version"):
+            await self._databases.sync()
+            if self._databases.uses_statements(self.session.options.database):
+                return StmtResult()  # as the members that execute such a log do
+        if pragma.name == "optimize":
+            return await self._optimize(text, pragma)
+        if not pragma.setting:
+            return await self.write(text, self.settings.statement(text, ()))
+        # A client repeats its settings after each failover, and must not need the lock for that.
+        with self.settings.adding(pragma.setting, text.sql):
+            pages, mode = await self._row(_VACUUM_MODE)
+            wanted = _VACUUM_MODES.get(pragma.value or "")
+            if wanted and (text.temporary or not pages or mode not in (0, wanted)):
+                await self.write(text, self.settings.statement(text, ()))
+        return StmtResult()
+
+    async def _optimize(self, text: Classification, pragma: Pragma) -> StmtResult:
+        """Look at all tables: a pooled connection does not know which ones this client has used.
+
+        For these, SQLite always asks for the write lock.  Programs count on a statement that
+        usually does nothing, so it also does nothing if it cannot have the lock.
+        """
+        mask = _DEFAULT_OPTIMIZATIONS if pragma.value is None else number_in(pragma.value)
+        schema = f"{quote(pragma.schema)}." if pragma.schema else ""
+        text = dataclasses.replace(text, sql=f"PRAGMA {schema}optimize({mask | _OF_ALL_TABLES})")
+        try:
+            return await self.write(text, self.settings.statement(text, ()))
+        except HranaError as refused:
+            is_aborted = self.transaction is not None and self.transaction.aborted is not None
+            if is_aborted or refused.error.code not in ("SQLITE_BUSY", "SQLITE_READONLY"):
+                raise
+            return StmtResult()
+
+    async def _row(self, sql: str) -> tuple[Any, ...]:
+        (row,) = _result(await self.ask(messages.Query(Statement(sql)))).rows
+        return row
 
     # -- transactions --
 
@@ -286,6 +334,10 @@ class StatementRunner:
         if self._transaction is not None:
             self._transaction.rollback()
         self.session.close()
+
+
+def _analyzes(text: Classification) -> bool:
+    return text.pragma.name == "optimize" if text.pragma else keyword(text.sql) == "ANALYZE"
 
 
 def _result(reply: Reply) -> StmtResult:

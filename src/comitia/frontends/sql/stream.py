@@ -170,8 +170,12 @@ class Stream:
             assert isinstance(described, hrana.DescribeResult)
             described.params = list(sql_text.parameter_names(text.sql))  # apsw omits the prefixes
             return described
-        if text.kind is Kind.PRAGMA and text.value is None and text.name != "comitia_digest":
-            return hrana.DescribeResult([], (await self._runner.execute(text)).cols, False, True)
+        if (pragma := text.pragma) is not None:
+            is_cheap = (
+                pragma.value is None and not pragma.writes and pragma.name != "comitia_digest"
+            )
+            cols = (await self._runner.execute(text)).cols if is_cheap else []
+            return hrana.DescribeResult([], cols, False, not pragma.writes)
         return hrana.DescribeResult(
             [], [], False, text.kind not in (Kind.VACUUM, Kind.DROP_DATABASE)
         )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 import threading
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
 from hashlib import blake2b
 from pathlib import Path
@@ -25,6 +25,7 @@ from comitia.engine.sql.file_checks import first_damage
 from comitia.engine.sql.legacy.log_writer import LogWriter
 from comitia.engine.sql.legacy.messages import encode
 from comitia.engine.sql.legacy.pool import ConnectionPool
+from comitia.engine.sql.legacy.time_zone import time_zone
 from comitia.system import fsync
 
 CHECKPOINT_PAGES: Final = 8000
@@ -42,10 +43,15 @@ class LegacyDatabase:
         self._digest: bytes | None = None
         self._digesting = threading.Lock()
         self._is_sound: bool | None = None
+        self._zone = ExitStack()
+        if self.file.position.number:  # mere reads used to create a file, which nothing converts
+            self._zone.enter_context(time_zone.utc())
 
     def execute(self, commands: Sequence[EngineCommand]) -> list[bytes | None]:
         """Execute and commit `commands`, and return the encoded `Outcome` of each wanted one."""
         self._digest = self._is_sound = None
+        if not self.file.position.number:
+            self._zone.enter_context(time_zone.utc())
         pairs = zip(commands, self._writer.execute(commands), strict=True)
         self.file.measure()
         return [encode(outcome) if command.wanted else None for command, outcome in pairs]
@@ -86,6 +92,7 @@ class LegacyDatabase:
 
     def close(self) -> None:
         """Close the file and the idle connections."""
+        self._zone.close()
         self._writer.close()
         self.pool.close()
         self.file.close()

@@ -11,11 +11,12 @@ import apsw
 
 from comitia.engine.pages.connection import PageConnection
 from comitia.engine.sql import messages
-from comitia.engine.sql.connection import STATEMENT_ERRORS, Connection
+from comitia.engine.sql.connection import STATEMENT_ERRORS, Connection, Rows
 from comitia.engine.sql.errors import failure, foreign_key_violation
 from comitia.engine.sql.legacy import connection as legacy
 from comitia.engine.sql.legacy.authorizer import Mode
 from comitia.engine.sql.legacy.messages import Piece, Statement, Write, WritePieces, encode
+from comitia.engine.sql.legacy.time_zone import time_zone
 from comitia.system import random
 from comitia.wire.hrana import UNAVAILABLE, Call, HranaError, Return, StmtResult
 
@@ -41,6 +42,14 @@ class TrialConnection(Connection):
         self._legacy.begin()
         room = MAX_GROWTH_BYTES // self.db.pragma("page_size")
         self.db.pragma("max_page_count", self.db.pragma("page_count") + room)
+
+    def _apply_pragmas(self, pragmas: list[str]) -> None:
+        """Do nothing: the log's executor knows none of them."""
+
+    def query(self, statement: messages.Statement) -> Rows:
+        return super().query(
+            messages.Statement("") if statement.sql in self._pragmas else statement
+        )
 
     def run_preamble(self, preamble: list[str]) -> None:
         for sql in preamble:
@@ -68,7 +77,8 @@ class TrialConnection(Connection):
         self.caller, self._legacy.profile = recording, self.profile
         db.execute("SAVEPOINT statement")
         try:
-            result = self._legacy.execute(record, Mode.TRIED_WRITE)
+            with time_zone.utc():
+                result = self._legacy.execute(record, Mode.TRIED_WRITE)
             self._legacy.flush_virtual_tables()
             self._record(record, legacy.outcome_digest(record, result))
         except apsw.FullError:
