@@ -11,31 +11,35 @@ import gc
 import os
 import re
 import shutil
+import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
-from zlib import crc32
 
 import pytest
+from forked_starts import ForkedStarts
 from hypothesis import settings
+from hypothesis.internal.conjecture import providers
 from timeouts import PATIENT, steady_variables
+
+# Many containers set this variable.  Every process of a test would then compile all its modules.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+sys.dont_write_bytecode = False
 
 # A busy machine is no finding.  CI judges a change, so it tries the same examples each time.
 settings.register_profile("comitia", deadline=None, derandomize="CI" in os.environ)
 settings.load_profile("comitia")
 
-pytest_plugins = ["comitia.testing", "pytester"]
+pytest_plugins = ["comitia.testing", "pytester", "selection"]
 
-COMPUTATIONS = tuple(f"tests/{name}/" for name in ("check", "history", "protocols", "sim", "tla"))
-"""Searches and simulations: they start no server, and give the same result on every machine."""
+REAL_STARTS = ("tests/cli/", "tests/extension/", "tests/released/")
+"""The start of a process is the subject of these tests, and of those marked `real_start`."""
+forked_starts = ForkedStarts()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--regenerate", action="store_true", help="write scenarios and diagrams down as they go now"
-    )
-    parser.addoption(
-        "--part", default="0/1", metavar="K/N", help="run one in N of the searches and simulations"
     )
     parser.addoption(
         "--store",
@@ -45,27 +49,30 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    part, parts = map(int, config.getoption("--part").split("/"))
-    left_out = {
-        item
-        for item in items
-        if item.nodeid.startswith(COMPUTATIONS) and (crc32(item.nodeid.encode()) - part) % parts
-    }
-    if config.getoption("--store") != "memory":
-        left_out |= {item for item in items if item.get_closest_marker("in_memory")}
-    items[:] = [item for item in items if item not in left_out]
-    config.hook.pytest_deselected(items=list(left_out))
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Keep the garbage collector from the objects that are created during collection.
 
-
-def pytest_collection_finish() -> None:
-    """Exclude the objects created during collection from garbage collection.
-
-    Scanning them stalls a slow machine for seconds, which members, leases and clients in this
-    process would treat as a failure in some unrelated test.
+    Scanning them doubles the time of the collection.  Later it would stall a slow machine for
+    seconds, which members, leases and clients in this process would treat as a failure.
     """
-    gc.collect()
-    gc.freeze()
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+def pytest_sessionstart(session: pytest.Session) -> None:
+    forked_starts.install()
+    if session.config.getoption("--quick"):
+        # Hypothesis would parse all 1,500 imported modules, to try their constants as examples.
+        providers.is_local_module_file = lambda path: False
+
+
+def pytest_sessionfinish() -> None:
+    forked_starts.close()
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -94,7 +101,10 @@ def pytest_make_collect_report():
     return judged((yield))
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
+    tests_a_start = item.nodeid.startswith(REAL_STARTS) or item.get_closest_marker("real_start")
+    forked_starts.enabled = not tests_a_start
     for mark in item.iter_markers("peer"):
         assert mark.args, "the mark `peer` must name the program that the test needs"
         for program in mark.args:

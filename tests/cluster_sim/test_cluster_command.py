@@ -95,9 +95,9 @@ def test_an_impossible_simulation_is_refused(words: str, said: str) -> None:
 
 def test_a_failed_assertion_of_a_scenario_fails_the_test(simulated) -> None:
     async def scenario(cluster) -> None:
-        assert len(cluster.ids) == 4
+        assert len(cluster.ids) == 4, f"{len(cluster.ids)} members"
 
-    with pytest.raises(pytest.fail.Exception, match=r"(?s)assert 3 == 4.*--sim-seed 0"):
+    with pytest.raises(pytest.fail.Exception, match=r"(?s)3 members.*--sim-seed 0"):
         simulated(scenario)
 
 

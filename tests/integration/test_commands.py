@@ -28,7 +28,7 @@ from comitia.ops.cluster_status import ClusterUnreachable
 from comitia.ops.local_cluster import Ports
 from comitia.system.ports import free_ports
 
-pytestmark = pytest.mark.usefixtures("patience")
+pytestmark = [pytest.mark.usefixtures("patience"), pytest.mark.real_start]
 
 started: list[subprocess.Popen[str]] = []
 

@@ -15,6 +15,7 @@ from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.ops.temporary_cluster import temporary_cluster
 
 
+@pytest.mark.real_start
 @pytest.mark.slow
 def test_nodes_outlive_the_thread_that_started_them_and_end_cleanly_when_hung_up_on(
     tmp_path: Path,

@@ -13,16 +13,11 @@ from comitia.protocols import load
 LASTS_MS = 10_000
 CASES = tuple(permutations(range(1, 6), 3))
 """Of five members: who leads, who still hears it, and who is alone."""
-QUICK = {(1, 2, 5), (5, 1, 4), (3, 5, 1)}
 
 
 @pytest.mark.slow
 @every_log
-@pytest.mark.parametrize(
-    "case",
-    [pytest.param(case, marks=[] if case in QUICK else [pytest.mark.slow]) for case in CASES],
-    ids=str,
-)
+@pytest.mark.parametrize("case", CASES, ids=str)
 def test_a_quorum_goes_on_although_the_former_leader_is_heard_by_one_of_it(
     protocol: str, case: tuple[int, int, int]
 ) -> None:
