@@ -118,8 +118,7 @@ def plan_replacement(
     lost = member
     if member not in members:
         # The configuration of a node that was replaced before still shows its first ID.
-        others = [peer for peer in coordinator.peers if peer.node in members - {status.node}]
-        lost = next((peer.node for peer in others if peer.http == successor.at), lost)
+        lost = _predecessor_by_address(coordinator, successor) or member
     if successor_id not in (None, status.node):
         raise MembershipError(f"the node at {successor.at} is n{status.node}, not n{successor_id}")
     if status.node == lost and status.outside is None:
@@ -130,6 +129,12 @@ def plan_replacement(
         )
     needs_id = successor_id is None and status.outside is not None
     new = max(coordinator.free, status.free) if needs_id else status.node
+    if new in coordinator.voters and lost in members:
+        raise MembershipError(
+            f"n{new} is a voter already, so it cannot take the place of n{lost}: start a node with "
+            f"an empty data directory as n{coordinator.free}, and name it with --with; to go on "
+            f"with one member less: comitia members remove n{lost}"
+        )
     if coordinator.quorum:  # only the operator names the nodes that are trusted
         return Replacement(member, successor, new, nodes)
     staying = [peer.http for peer in coordinator.peers if peer.node in members - {lost}]
@@ -145,12 +150,15 @@ def _find_successor(
     the id or at the address of `member`.
     """
     found, failed, where = cluster_status(nodes)
-    was_at = next((peer.http for peer in coordinator.peers if peer.node == member), None)
     for id, status in found.items():
-        refused = id == member and status.outside is not None
-        in_its_place = refused or status.instead_of == member or where[id] == was_at
+        candidate = Successor(status, where[id])
+        at_its_address = (
+            id not in coordinator.voters
+            and _predecessor_by_address(coordinator, candidate) == member
+        )
+        in_its_place = member in (id, status.instead_of) or at_its_address
         if id == successor_id or (successor_id is None and in_its_place):
-            return Successor(status, where[id])
+            return candidate
     if successor_id is not None:
         reason = failed.get(successor_id, "it has not connected to any member")
         raise MembershipError(
@@ -159,10 +167,28 @@ def _find_successor(
     if member not in (*coordinator.voters, *coordinator.learners):
         raise MembershipError(f"n{member} is not a member")
     reason = failed.get(member, "its address is unknown")
+    was_at = next((peer.http for peer in coordinator.peers if peer.node == member), None)
+    if any(where[id] == was_at for id in found if id in coordinator.voters):
+        free = coordinator.free
+        raise MembershipError(
+            f"n{member} cannot be reached from here ({reason}): give each member an HTTP address "
+            f"of its own, or start the new node as n{free}, and run here: comitia members add "
+            f"n{free}; comitia members remove n{member}"
+        )
     raise MembershipError(
         f"nobody answers where n{member} was ({reason}): start it as before, with a new data "
         "directory, or give the --http address of the node that takes its place"
     )
+
+
+def _predecessor_by_address(coordinator: NodeStatus, successor: Successor) -> int | None:
+    """Return the other member that had the HTTP address of `successor`, if exactly one had.
+
+    Members on different machines may all have the same loopback address, which then names nobody.
+    """
+    others = {*coordinator.voters, *coordinator.learners} - {successor.status.node}
+    there = {peer.node for peer in coordinator.peers if peer.http == successor.at} & others
+    return there.pop() if len(there) == 1 else None
 
 
 def _successor_at(address: str) -> Successor:

@@ -161,6 +161,9 @@ def replace(
         click.echo(f"plan: {found.description}")
         confirm(yes)
         found.execute(_print_progress)
+    elif found.successor.status.instead_of != found.lost:  # nothing shows that it replaced NODE
+        click.echo(f"nothing to do: n{found.new} is a voter, and n{found.lost} is not a member")
+        return
     click.echo(f"n{found.new} has taken the place of n{found.lost}")
 
 
