@@ -6,7 +6,7 @@ import dataclasses
 import time
 
 import pytest
-from timeouts import copy_in_use
+from timeouts import copy_in_use, wait
 
 import comitia
 from comitia.embedded.proxy import access_to
@@ -89,6 +89,43 @@ def test_data_of_the_first_version_are_upgraded_once(tmp_path):
             assert stock.take("chair", note="now") == f"{4 - reserved} now"
 
 
+class Tidied(Second):
+    """The release after the upgrade, without the body of version 1."""
+
+    @comitia.command(since=2)
+    def take(self, item, count=1, note=""):
+        return Second.take.function(self, item, count, note)
+
+
+def killed_in_version_1(tmp_path):
+    """Return a data directory whose log has a call of version 1, and no snapshot."""
+    with opened(First, tmp_path / "first") as stock:
+        stock.take("chair")
+        copy_in_use(tmp_path / "first", tmp_path / "killed")
+    return tmp_path / "killed"
+
+
+def test_after_an_upgrade_a_killed_member_needs_no_older_body(tmp_path):
+    data = killed_in_version_1(tmp_path)
+    with opened(Second, data) as stock:
+        assert stock.reserve("chair") == 1
+        compaction = access_to(stock).member._host.compaction
+        wait(lambda: compaction.durable_slot, "the snapshot")
+        assert stock.take("chair", note="left") == "3 left"
+        copy_in_use(data, tmp_path / "upgraded")
+        assert compaction.snapshot_count == 1
+    with opened(Tidied, tmp_path / "upgraded") as stock:
+        assert (stock.of("chair"), stock.reserve("chair")) == (3, 2)
+
+
+def test_a_body_that_was_removed_too_early_is_named_and_can_be_put_back(tmp_path):
+    data = killed_in_version_1(tmp_path)
+    with pytest.raises(comitia.Error, match=r"Tidied\.take from version 1.*older=\{1: "):
+        opened(Tidied, data)
+    with opened(Second, data) as stock:
+        assert stock.of("chair") == 4
+
+
 def test_older_code_does_not_open_newer_data(tmp_path):
     with opened(Second, tmp_path) as stock:
         stock.reserve("chair")
@@ -135,6 +172,9 @@ def test_new_methods_are_there_once_all_members_run_them(tmp_path):
     assert [stock.of("chair") for stock in stocks.values()] == [1, 1, 1]  # so each has it all
     states = {access_to(stock).member.machine.pack_object() for stock in stocks.values()}
     assert len(states) == 1
+    hosts = [access_to(stock).member._host for stock in stocks.values()]
+    wait(lambda: not any(host.compaction.required_slot for host in hosts), "the snapshots")
+    assert all(host.compaction.snapshot_count for host in hosts)
     for stock in stocks.values():
         comitia.close(stock)
 

@@ -286,9 +286,16 @@ class ObjectMachine:
         """Log an error, once, if two members have different code for `method`.
 
         `command` carries a fingerprint of the code at the member that proposed it.  This is
-        compared with the fingerprint of the local code.
+        compared with the fingerprint of the local code.  Raises OutdatedCode if there is no local
+        code for the present version.
         """
-        name, own = method.function.__qualname__, code_signature(method, self.level)
+        name, version = method.function.__qualname__, max(1, self.level)
+        if method.body(version) is None:
+            raise OutdatedCode(
+                f"the log has a call of {name} from version {version}, and this code has no body "
+                f"for that version: put it back as older={{{version}: ...}} for one more start"
+            )
+        own = code_signature(method, version)
         self._signatures[command[0]] = command[4]
         if signatures_differ(own, command[4]):
             log.error(

@@ -16,7 +16,7 @@ import selectors
 import socket
 import threading
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
@@ -85,7 +85,10 @@ class ObjectService(ReplicatedService):
 
     applies_early = False  # that replay needs every applied entry in this member's own log
 
-    def __init__(self, machine: ObjectMachine) -> None:
+    def __init__(
+        self, machine: ObjectMachine, on_upgrade: Callable[[Slot], None] = lambda slot: None
+    ) -> None:
+        """`on_upgrade` gets the slot in which the object has changed to a later version."""
         # Calls arrive in rounds, so the rules that collect the commands of clients are off.
         self._coalescing = Coalescing(enabled=False)
         super().__init__(
@@ -94,7 +97,7 @@ class ObjectService(ReplicatedService):
             coalescing=self._coalescing,
         )
         self.polling.enabled = False
-        self._object = machine
+        self._object, self._on_upgrade = machine, on_upgrade
         self.applied_index: AppliedIndex | None = None
 
     def is_distant(self) -> bool:
@@ -108,7 +111,10 @@ class ObjectService(ReplicatedService):
         if self.member and self.applied_index is not None:
             assert isinstance(self._node, Raft)
             self.applied_index.record(self._node, slot)  # before any caller gets its reply
+        version = self._object.level
         super().apply(slot, value)
+        if 0 < version < self._object.level:
+            self._on_upgrade(slot)
 
     @property
     def usable(self) -> int:
@@ -142,7 +148,7 @@ class EmbeddedMember:
         machine.can_fork = fork_snapshot.CAN_FORK
         machine.alone = not config.members
         machine.mutation_check = MutationCheck(machine)
-        self._service = ObjectService(machine)
+        self._service = ObjectService(machine, self._on_upgrade)
         self._service.settings = config
         self._service.gate.on_change.append(self._on_gate)
         self._leases = LeaseExpiry(self._service, machine)
@@ -360,6 +366,13 @@ class EmbeddedMember:
             if queries is not None and queries.found and contents is not None:
                 queries.found = False
                 contents.compare_soon()
+
+    def _on_upgrade(self, slot: Slot) -> None:
+        """Take a snapshot at once: the next release of the program may lack the older methods, and
+        a process that a signal ends takes no final snapshot.
+        """
+        assert self._host is not None
+        self._host.compaction.required_slot = slot
 
     @property
     def _damaged(self) -> bool:

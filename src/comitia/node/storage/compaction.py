@@ -176,6 +176,10 @@ class Compaction:
         """Whether cheap snapshots may come early; false if a child process bears their unknown
         cost.
         """
+        self.required_slot: Slot = 0
+        """A slot that no restart may replay, or 0.  The log is cut behind it as soon as possible,
+        even if a lagging member then needs the snapshot.
+        """
         self._due_bytes = self._bytes_at_snapshot = 0
         self._early_bytes = self._early_s = math.inf  # the cost of the first snapshot is unknown
         self._pending_cut: Compact | None = None  # the log before this snapshot is still needed
@@ -264,14 +268,18 @@ class Compaction:
         """
         host = self._host
         if self._pending_cut is not None:
-            if not self._laggard_needs_log():
+            if self.required_slot or not self._laggard_needs_log():
                 self._cut(self._pending_cut)
             return
         written = host.storage.written_bytes
         early = written < max(self.log_bytes, self._due_bytes) and not self.exceeds_budget(
             DUE_FRACTION
         )
-        if early and (written < self._early_bytes or time.monotonic() < self._early_s):
+        if (
+            early
+            and (written < self._early_bytes or time.monotonic() < self._early_s)
+            and not self.required_slot
+        ):
             return
         if self._busy:
             return
@@ -279,7 +287,7 @@ class Compaction:
             # There is no application state to save: the node's own state is simply written again.
             self._due_bytes = written + 2 * self.log_bytes
             self.rewrite_log()
-        elif host.node.keeps or self._laggard_needs_log():
+        elif host.node.keeps or (not self.required_slot and self._laggard_needs_log()):
             return  # the node decides when, or does not want it yet
         elif host.applied > host.snapshot_slot and time.monotonic() >= self._not_before_s:
             self.begin(prioritized=early or (self.allows_early and not self.snapshot_count))
@@ -293,6 +301,8 @@ class Compaction:
         """Let the node drop the log before the snapshot that was taken last."""
         self._host.request(request)
         self._pending_cut, self._uncut_bytes = None, 0
+        if request.slot >= self.required_slot:
+            self.required_slot = 0
 
     def exceeds_budget(self, fraction: float) -> bool:
         """Return whether the log entries that are already applied take up more than the
