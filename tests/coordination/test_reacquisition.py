@@ -6,12 +6,16 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
 from test_locks import end_sessions, take_away
+from timeouts import wait
 
 import comitia
+from comitia.coordination.backends import cluster
+from comitia.coordination.backends.redis_client import NoAnswer, RedisConnectionPool
 from comitia.coordination.locks import HeldLock
 from comitia.coordination.session import LockSession
 
@@ -114,3 +118,54 @@ def test_a_session_that_is_closed_leads_no_more(member: str, connect: Connect) -
     session = connect(member)
     with pytest.raises(comitia.Lost, match="was closed"):
         session.lead("x").run(lambda held: session.close())
+
+
+class Outage:
+    """No request reaches a server until `over` is set."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.over, self.requests = False, 0
+        call = RedisConnectionPool.call
+
+        async def interrupted(client, *words):
+            if self.over:
+                return await call(client, *words)
+            self.requests += 1
+            raise NoAnswer("the network is down")
+
+        monkeypatch.setattr(RedisConnectionPool, "call", interrupted)
+        monkeypatch.setattr(cluster, "RETRY_S", 3600)  # so a request gives up after one round
+
+
+async def token_of(held: HeldLock) -> int:
+    return held.token
+
+
+@pytest.mark.parametrize(
+    "run",
+    [
+        lambda election: election.run(lambda held: held.token),
+        lambda election: asyncio.run(election.run.aio(token_of)),
+    ],
+    ids=["thread", "task"],
+)
+def test_a_standby_that_has_never_led_outlasts_an_outage_and_warns_once(
+    member: str, connect: Connect, monkeypatch, caplog, run
+) -> None:
+    session, outage = connect(member, ttl=60), Outage(monkeypatch)
+    with ThreadPoolExecutor() as threads:
+        standby = threads.submit(run, session.lead("x"))
+        wait(lambda: outage.requests >= 3 or standby.done(), "three attempts")
+        outage.over = True
+        assert standby.result() > 0
+    [warning] = [each for each in caplog.messages if "still trying" in each]
+    assert "the network is down" in warning
+
+
+def test_a_standby_with_a_timeout_hears_of_an_outage(
+    member: str, connect: Connect, monkeypatch
+) -> None:
+    session = connect(member, ttl=60)
+    Outage(monkeypatch)
+    with pytest.raises(comitia.Unreachable, match="the network is down"):
+        session.lead("x", wait=100).run(lambda held: held.token)

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
+import math
 import os
 import sys
 import threading
@@ -34,6 +36,10 @@ RETRY_S = 0.1
 """The delay before a failed attempt is retried."""
 CLEANUP_TIMEOUT_S = 1.0
 """How long a failed acquisition waits for its withdrawal, so that a retry finds no old claim."""
+WARN_EVERY_S = 60.0
+"""How often `run` repeats its warning during an outage."""
+
+log = logging.getLogger("comitia.coordination")
 
 
 class LockOptions(NamedTuple):
@@ -535,16 +541,20 @@ class LockRunner:
         In an election, a deposed leader thus becomes a candidate again.  Each call of `work` gets a
         new fencing token, and starts only after the previous call has ended.  A thread cannot be
         cancelled, so `work` must return when `held.lost` is true, or let `held.check()` raise
-        `Lost`.  The lock's timeout `wait` applies to each acquisition separately.
+        `Lost`.
+
+        The lock's timeout `wait` applies to each acquisition separately.  While the servers do not
+        answer, this keeps trying and logs warnings.  Only a caller with a timeout that has never
+        held the lock gets `Unreachable`.
         """
-        begun = False
+        retries = _Retries(self._lock)
         while True:
             try:
                 with self._lock as held:
-                    begun = True
+                    retries.on_held()
                     return work(held)
             except (Lost, Unreachable) as error:
-                self._raise_unless_retryable(error, begun)
+                retries.raise_unless_retryable(error)
             time.sleep(RETRY_S)
 
     async def aio(self, work: Callable[[HeldLock], Awaitable[R]]) -> R:
@@ -553,16 +563,32 @@ class LockRunner:
         If the lock is lost, `work` is cancelled.  The lock is then reacquired and `work` is called
         again.
         """
-        begun = False
+        retries = _Retries(self._lock)
         while True:
             try:
                 async with self._lock as held:
-                    begun = True
+                    retries.on_held()
                     return await work(held)
             except (Lost, Unreachable) as error:
-                self._raise_unless_retryable(error, begun)
+                retries.raise_unless_retryable(error)
             await asyncio.sleep(RETRY_S)
 
-    def _raise_unless_retryable(self, error: CoordinationError, begun: bool) -> None:
-        if self._lock._runtime.closed or not (begun or isinstance(error, Lost)):
+
+class _Retries:
+    """Decides whether one call of `LockRunner` goes on after an error, and warns of outages."""
+
+    def __init__(self, lock: DistributedLock) -> None:
+        self._lock = lock
+        self._outlasts_outages = lock._options.wait_s is None
+        self._warned_s = -math.inf
+
+    def on_held(self) -> None:
+        self._outlasts_outages, self._warned_s = True, -math.inf
+
+    def raise_unless_retryable(self, error: Lost | Unreachable) -> None:
+        outage = isinstance(error, Unreachable)
+        if self._lock._runtime.closed or (outage and not self._outlasts_outages):
             raise error
+        if outage and elapsed_s() - self._warned_s >= WARN_EVERY_S:
+            self._warned_s = elapsed_s()
+            log.warning("still trying to acquire %s: %s", self._lock._claim(), error)
