@@ -66,8 +66,8 @@ def read_client_file(path: str | os.PathLike[str], client: str | None = None) ->
         if number_of(name) > 0:
             raise KeysError(f"{name} is a replica; a client needs a key such as c1")
         keyring = Keyring(directory, number_of(name))
+        settings = GatewaySettings(keyring, file.addresses(), file.cluster, file.timeout_ms)
         if (descriptor := _reserve(keyring.own)) is not None:
-            settings = GatewaySettings(keyring, file.addresses(), file.cluster, file.timeout_ms)
             settings.release = weakref.finalize(settings, os.close, descriptor)
             return settings
     raise KeysError(

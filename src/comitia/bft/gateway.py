@@ -57,6 +57,11 @@ TOO_FEW_REPLICAS = NotExecuted(
     Reason.NO_QUORUM, "too few replicas are reached to tell a lie from the truth; try again"
 )
 
+UNCONFIRMED = NotExecuted(
+    Reason.NO_QUORUM,
+    "too few of the listed replicas agree on who the members are; list all of them, and try again",
+)
+
 TIMED_OUT = NotExecuted(Reason.NO_ANSWER, "the replicas did not answer in time; try again")
 
 
@@ -103,13 +108,15 @@ class Gateway:
         members: Collection[NodeId],
         replicas: ReplicaTransport,
         timeout_ms: int = TIMEOUT_MS,
+        witnesses: int = 0,
     ) -> None:
         """Create the PBFT client with the ID `client`, for the replicas `members`.
 
         A command times out after `timeout_ms`, plus a transfer time that grows with its size.
+        Commands wait until `witnesses` replicas have reported the same membership.
         """
         self.client, self._replicas = client, replicas
-        self._replica_set = ReplicaSet(members)
+        self._replica_set = ReplicaSet(members, witnesses)
         self.intake = FlowControl(timeout_ms)
         self.intake.expire_overdue = self._fail_timed_out
         self._waiting: deque[PendingBatch] = deque()
@@ -128,6 +135,7 @@ class Gateway:
         self._scheduled = False  # `_turn` is scheduled
         self._heard = False  # replicas have answered since the last `_turn`
         self._retry_timer: asyncio.TimerHandle | None = None
+        self._confirm_timer: asyncio.TimerHandle | None = None
         self._pause_s, self._request_bytes = RETRY_S, 0
         """The delay before the request is resent, and its size times the number of replicas."""
         self._polling, self._linger = ClientPolling(self.intake), GatewayLinger(self.intake)
@@ -209,6 +217,14 @@ class Gateway:
         """
         return self._reads.due or (self._in_flight is None and bool(self._waiting))
 
+    @property
+    def _may_send(self) -> bool:
+        """Whether the client knows the members, and the time from 2f + 1 of them.
+
+        With fewer clocks, a Byzantine replica could choose the median.
+        """
+        return self._replica_set.confirmed and len(self._clocks) >= 2 * self.needed - 1
+
     def _wake(self) -> None:
         if not self._scheduled and self._due:
             self._scheduled = True
@@ -227,8 +243,7 @@ class Gateway:
         if self._polling.continues(heard):
             self._wake()
             return
-        # With fewer than 2f + 1 clocks, a Byzantine replica could choose the median.
-        if len(self._clocks) >= 2 * self.needed - 1:
+        if self._may_send:
             if self._reads.due:
                 self._read()
             if self._in_flight is None and self._waiting:
@@ -279,8 +294,8 @@ class Gateway:
         retry.
         """
         self._sequence += 1
-        replica_set, self._pause_s = self._replica_set, RETRY_S
-        self._votes = ReplyQuorum(replica_set.needed, replica_set.quorum, replica_set.epoch)
+        self._pause_s = RETRY_S
+        self._count_anew()
         batch = Batch(
             self.client,
             self._incarnation,
@@ -291,10 +306,15 @@ class Gateway:
         )
         operation = encode_batch(batch)
         self._audit.expect(self._timestamp)
-        self._request_bytes = len(operation) * len(replica_set.members)
+        self._request_bytes = len(operation) * len(self._replica_set.members)
         self._send = self._replicas.request(self.client, self._timestamp, operation)
         self._send()
         self._repeat_later(self._request_bytes)
+
+    def _count_anew(self) -> None:
+        """Forget the replies so far, and count by the thresholds of the present membership."""
+        replica_set = self._replica_set
+        self._votes = ReplyQuorum(replica_set.needed, replica_set.quorum, replica_set.epoch)
 
     @property
     def _timestamp(self) -> int:
@@ -396,13 +416,32 @@ class Gateway:
         """Ask the replicas for the current membership."""
         self._replicas.ask(encode(ReplicaQuery(MEMBERSHIP_QUERY)))
 
+    def on_report(self, src: NodeId, now_ms: int, supported_level: int) -> None:
+        """Handle the report that replica `src` sends when the client connects."""
+        self.on_clock(src, now_ms)
+        self.supported_levels[src] = supported_level
+        self._confirm_members()
+
+    def _confirm_members(self) -> None:
+        """Ask for the membership until it is confirmed: a replica that is starting ignores this."""
+        if self._confirm_timer is not None:
+            self._confirm_timer.cancel()
+        if not self._replica_set.confirmed and self._replicas.connected:
+            self.ask_who()
+            loop = asyncio.get_running_loop()
+            self._confirm_timer = loop.call_later(RETRY_S, self._confirm_members)
+
     def _on_members(self, src: NodeId, reply: ReplicaReply) -> None:
+        needed = self.needed
         newcomers = self._replica_set.on_told(src, reply.replies)
         if newcomers is not None:
             members = self._replica_set.members
             self._clocks = {id: ahead for id, ahead in self._clocks.items() if id in members}
             self._lapsed.intersection_update(members)
             self._replicas.follow(members, newcomers)
+            if self.needed > needed:  # the request in flight was counting on fewer liars
+                self._count_anew()
+            self._wake()
 
     def _remove_lapsed(self) -> None:
         """Make the replicas delete expired keys, by sending them an empty request.
@@ -474,15 +513,17 @@ class Gateway:
         """
         if objection := self._replicas.objection:
             return NotExecuted(Reason.NO_QUORUM, objection)
-        return TOO_FEW_REPLICAS if len(self._replicas.connected) < self.needed else TIMED_OUT
+        if len(self._replicas.connected) < self.needed:
+            return TOO_FEW_REPLICAS
+        return TIMED_OUT if self._replica_set.confirmed else UNCONFIRMED
 
     @property
     def obstacle(self) -> str:
         """Return why a request could not be verified now, or "" if it could."""
-        has_time = len(self._clocks) >= 2 * self.needed - 1
-        if has_time and len(self._replicas.connected) >= self.needed:
+        if self._may_send and len(self._replicas.connected) >= self.needed:
             return ""
-        return self._replicas.objection or TOO_FEW_REPLICAS.text
+        refusal = self._refusal
+        return (TOO_FEW_REPLICAS if refusal is TIMED_OUT else refusal).text
 
     def end(self) -> None:
         """Fail all waiting and future commands, because the replicas will not answer any more."""

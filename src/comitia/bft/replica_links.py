@@ -8,6 +8,7 @@ from pathlib import Path
 
 from comitia.bft.gateway import Gateway
 from comitia.bft.messages import ReplicaInfo
+from comitia.bft.replica_tracking import witnesses_needed
 from comitia.kernel import Codec, NodeId, replace
 from comitia.node.clocks import wall_ms
 from comitia.node.config import TIMEOUT_MS
@@ -51,11 +52,12 @@ class GatewaySettings:
         `password_file`; that file is reloaded when it changes.  If `tls` names a directory with a
         certificate, the clients connect with TLS.
 
-        Raises CertificateError.
+        Raises CertificateError, and ConfigError if `members` lists too few replicas.
         """
         self.password, self.password_file = password, password_file
         self.certificates = Certificates(Path(tls), {keyring.id}) if tls else None
         self.keyring, self.members = keyring, dict(members)
+        self.witnesses = witnesses_needed(members, keyring.certificates)
         self.cluster, self.timeout_ms = cluster, timeout_ms
         self.release: Callable[[], object] = lambda: None
         """Lets other clients on this machine use the key: see `read_client_file`."""
@@ -82,7 +84,9 @@ class ReplicaLinks:
         self.links = PeerLinks(
             identity, MemoryAddressBook(Path("/dev/null/book"), places), None, ring
         )
-        self.gateway = Gateway(ring.id, self._members, self, settings.timeout_ms)
+        self.gateway = Gateway(
+            ring.id, self._members, self, settings.timeout_ms, settings.witnesses
+        )
 
     def start(self) -> None:
         """Connect to all replicas."""
@@ -138,6 +142,8 @@ class ReplicaLinks:
 
         The certificates and addresses of `newcomers`, the replicas that have joined, are stored.
         """
+        if {*members} == {*self._members}:
+            return
         self._ring.learn({each.id: each.certificate for each in newcomers})
         came = [AddressEntry(each.id, Address.parse(each.at)) for each in newcomers]
         left = [place for place in self.links.book.entries if place.id not in members]
@@ -146,8 +152,7 @@ class ReplicaLinks:
         self.links.book.update([*came, *(replace(place, gone=True) for place in left)], wall_ms())
 
     def _on_report(self, src: NodeId, report: PeerReport) -> None:
-        self.gateway.on_clock(src, report.now_ms)
-        self.gateway.supported_levels[src] = report.supported_level
+        self.gateway.on_report(src, report.now_ms, report.supported_level)
 
     @property
     def connected(self) -> list[NodeId]:

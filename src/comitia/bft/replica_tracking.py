@@ -4,6 +4,9 @@ The membership can change after a client has started, so the client regularly as
 it knows.  It believes an answer that f + 1 of them share; the answer lists the members with their
 addresses and certificates.
 
+The client's own list may be incomplete or outdated, and f depends on the true membership.  So the
+client sends no request before the replicas have confirmed a membership: see `witnesses_needed`.
+
 For each request, one replica sends the full reply and the others send only its digest (PBFT,
 section 5.1).  This role rotates.  With four replicas, one faulty replica would thus delay every
 fourth reply, so the client marks such a replica as suspect for a while.
@@ -19,6 +22,9 @@ import msgspec
 
 from comitia.bft.messages import Membership, ReplicaInfo, decode_membership
 from comitia.kernel import NodeId
+from comitia.node.config import ConfigError
+from comitia.node.tls.keyring import MEMBERS
+from comitia.protocols.pbft.state import max_faulty
 from comitia.quorums.byzantine import quorum_size
 from comitia.system import time
 
@@ -36,25 +42,56 @@ def designated_replier(members: Sequence[NodeId], number: int) -> NodeId:
     return members[number % len(members)]
 
 
+def witnesses_needed(listed: Collection[NodeId], certified: Iterable[NodeId]) -> int:
+    """Return how many of the `listed` replicas must agree on the first membership that a client
+    believes.  `certified` has the IDs of all its certificates.  Raises ConfigError.
+
+    A liar would confirm a short list, so the replicas cannot tell the client how many of them to
+    ask.  But the certificates can: f is taken as if every replica that has one were a member.
+    Certificates of former members pile up, so a list that tolerates a liar needs at most its own
+    quorum, without which that cluster would serve nobody.  A shorter list needs two replicas if it
+    has two, in case certificates are missing as well.
+    """
+    known = {*listed, *(id for id in certified if id > 0)}
+    needed = max_faulty(len(known)) + 1
+    if liars := max_faulty(len(listed)):
+        return min(needed, quorum_size(len(listed), liars))
+    if needed > len(listed):
+        raise ConfigError(
+            f"members: {len(listed)} of the {len(known)} replicas in {MEMBERS} cannot outvote a "
+            f"liar: list all of them, or delete from {MEMBERS} those that are not members"
+        )
+    return max(needed, min(2, len(listed)))
+
+
 class ReplicaSet:
     """The current replicas, their quorum sizes, and the suspected ones among them."""
 
-    def __init__(self, members: Collection[NodeId]) -> None:
-        """Start from `members`, the IDs of the replicas that the client knows initially."""
+    def __init__(self, members: Collection[NodeId], witnesses: int = 0) -> None:
+        """Start from `members`, the IDs of the replicas that the client knows initially.
+
+        `witnesses` of them must confirm or correct this list; 0 if it is known to be right.
+        """
+        self._witnesses = witnesses
         self.members = tuple(sorted(members))
         self.epoch = 0
         self._answers: dict[NodeId, Membership] = {}
         self._suspected: dict[NodeId, float] = {}  # when each suspicion ends, in that order
 
     @property
+    def confirmed(self) -> bool:
+        """Whether `members` is a true membership, and not just what the client was told."""
+        return not self._witnesses
+
+    @property
     def needed(self) -> int:
         """Return f + 1: any set of this many replicas contains a correct one."""
-        return (len(self.members) - 1) // 3 + 1
+        return self._witnesses or max_faulty(len(self.members)) + 1
 
     @property
     def quorum(self) -> int:
         """Return the quorum size: any two sets of this many replicas share a correct one."""
-        return quorum_size(len(self.members), self.needed - 1)
+        return quorum_size(len(self.members), max_faulty(len(self.members)))
 
     def suspect(self, number: int) -> None:
         """Suspect the designated replier of request `number` of being faulty, for `SUSPICION_S`
@@ -79,8 +116,8 @@ class ReplicaSet:
     def on_told(self, src: NodeId, packed: bytes | None) -> tuple[ReplicaInfo, ...] | None:
         """Record the encoded cluster membership that replica `src` reports.
 
-        Once f + 1 replicas report the same newer membership, adopt it and return the replicas that
-        it adds.  Until then return None.
+        Once f + 1 replicas report the same first or newer membership, adopt it and return the
+        replicas that it adds.  Until then return None.
         """
         try:
             reply = decode_membership(packed or b"")
@@ -91,7 +128,7 @@ class ReplicaSet:
             (each.epoch, tuple(member.id for member in each.members))
             for each in self._answers.values()
         )
-        if found is None or found[0] <= self.epoch:
+        if found is None or (self.confirmed and found[0] <= self.epoch):
             return None
         epoch, ids = found
         newcomers = []
@@ -107,7 +144,7 @@ class ReplicaSet:
                 if member is None:
                     return None
                 newcomers.append(member)
-        self.epoch, self.members = epoch, ids
+        self.epoch, self.members, self._witnesses = epoch, ids, 0
         self._answers.clear()
         return tuple(newcomers)
 

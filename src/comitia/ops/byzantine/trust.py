@@ -38,14 +38,19 @@ class Trust:
 
     @classmethod
     def of_client_file(cls, path: Path) -> Trust:
-        """Trust the members in a client.toml.  Raises ConfigError and KeysError."""
+        """Trust the members in a client.toml.  Raises ConfigError and KeysError.
+
+        If they are too few to outvote a liar, and there are enough certificates, all those count.
+        """
         from comitia.bft.client_file import parse_client_file
 
         file = parse_client_file(path)
         known, members = cls.of_keys(Path(file.keys)), file.addresses()
         if missing := members.keys() - known.keys.keys():
             raise KeysError(f"n{min(missing)} is missing from the keys {known.source}")
-        return cls({id: known.keys[id] for id in members}, known.source, file.cluster)
+        incomplete = max_faulty(len(known.keys)) and not max_faulty(len(members))
+        keys = known.keys if incomplete else {id: known.keys[id] for id in members}
+        return cls(keys, known.source, file.cluster)
 
     @property
     def needed(self) -> int:
