@@ -21,7 +21,9 @@ from comitia.failover.planning.actions import (
     Follow,
     Open,
     Promote,
+    Rebuild,
 )
+from comitia.failover.servers.audit import clone_obstacle
 from comitia.failover.servers.connection import Connection, ConnectionLost, ServerError
 from comitia.failover.servers.headroom import Headroom, leave_reserved_connection
 from comitia.failover.servers.inspection import dialect_of
@@ -375,3 +377,27 @@ def test_no_replica_can_fetch_what_is_purged(pair):
     wait(purged, "the purge")
     pair.do(Admit("db1", "db2"), FOLLOW)
     assert "1236" in pair.until("db2", lambda found: found.error).error
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("kind", ["mysql"], indirect=True, scope="session")
+@pytest.mark.parametrize(
+    ("change", "undo", "reason"),
+    [
+        ("CREATE TABLE shop.old (i INT) ENGINE = MyISAM", "DROP TABLE shop.old", "shop.old"),
+        ("CREATE TABLE mysql.own (i INT NOT NULL) ENGINE = CSV", "DROP TABLE mysql.own", "CSV"),
+        ("REVOKE REFERENCES ON *.* FROM {}", "GRANT REFERENCES ON *.* TO {}", "cannot see all"),
+    ],
+)
+def test_no_clone_begins_that_might_empty_a_table(pair, change, undo, reason):
+    user = pair.servers.login.user
+    pair.sql("db1", change.format(user))
+    try:
+        with pytest.raises(ServerError, match=reason):
+            pair.do(Rebuild("db2", "db1"))
+        found = pair.see("db2")
+        assert found.applying and not found.damaged
+    finally:
+        pair.sql("db1", undo.format(user))
+    with Connection(pair.servers.addresses["db1"], pair.servers.login, PATIENCE_S) as donor:
+        assert clone_obstacle(donor) == ""

@@ -106,7 +106,7 @@ def _divergence(planner: Planner, name: str) -> str:
     if not (found.clones or planner.policy.hook):
         return f"{text}; save what you need, and restore it from a backup of the primary"
     if name in planner.topology.rebuildable:
-        return f"{text}; it is being rebuilt"
+        return f"{text}; {planner.survey.failures.get(name) or 'it is being rebuilt'}"
     return f"{text}; save what you need, then: comitia mysql rebuild {name}"
 
 

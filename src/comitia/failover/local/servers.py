@@ -118,6 +118,7 @@ def create_template(kind: str, directory: Path) -> None:
         "FLUSH PRIVILEGES",
         f"CREATE USER {CONTROLLER_USER} IDENTIFIED BY '{password}'",
         *grants(kind, CONTROLLER_USER),
+        f"GRANT REFERENCES ON *.* TO {CONTROLLER_USER}",  # to see the tables before a clone
         f"CREATE USER admin IDENTIFIED BY '{password}'",
         "GRANT ALL ON *.* TO admin WITH GRANT OPTION",
         f"CREATE DATABASE {DATABASE}",

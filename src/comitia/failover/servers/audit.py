@@ -1,6 +1,7 @@
 """Looks for tables, accounts and events that a failover does not protect.
 
-These queries may open every table, so only `comitia mysql check` runs them, and no controller.
+These queries may open every table, so `comitia mysql check` runs them, and a controller only asks
+about tables before it clones.
 """
 
 from __future__ import annotations
@@ -16,6 +17,16 @@ _UNSAFE_TABLES = """
     SELECT CONCAT(table_schema, '.', table_name, ' (', engine, ')') AS name
     FROM information_schema.tables WHERE engine != 'InnoDB'
     AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
+"""
+_UNCLONED_TABLES = """
+    SELECT CONCAT(table_schema, '.', table_name, ' (', engine, ')') AS name
+    FROM information_schema.tables
+    WHERE engine NOT IN (
+        'InnoDB', 'PERFORMANCE_SCHEMA', 'MEMORY', 'BLACKHOLE', 'FEDERATED', 'MRG_MYISAM'
+    ) AND (table_schema, table_name) NOT IN (('mysql', 'general_log'), ('mysql', 'slow_log'))
+"""
+"""MySQL's tables that store rows on disk outside InnoDB.  An empty one counts as well, because it
+may get rows during the clone.
 """
 _READ_ONLY_ADMIN, _SUPER = 1 << 33, 1 << 15
 _MARIADB_ADMINISTRATORS = f"""
@@ -44,6 +55,27 @@ def audit(db: Connection, primary: bool) -> Iterator[Finding]:
         yield from _findings(db, primary)
     except (ConnectionLost, ServerError) as error:  # a server with very many tables takes too long
         yield Finding(f"its tables, accounts and events are unchecked: {error}", "", blocking=False)
+
+
+def clone_obstacle(donor: Connection) -> str:
+    """Return why a clone of the MySQL server `donor` may lack rows, or "" if it would have all.
+
+    A clone copies only InnoDB.  It creates other tables empty, but reports the donor's GTIDs, so
+    nothing would show the loss afterwards.  Raises ServerError and ConnectionLost.
+    """
+    if tables := [row["name"] for row in donor.rows(_UNCLONED_TABLES)]:
+        return (
+            f"a clone would empty {_listed(tables)}; convert each with ALTER TABLE ... ENGINE = "
+            "InnoDB on the primary, or restore this server from a backup"
+        )
+    grants, user = _grants(donor), donor.login.user
+    sees_all = _held(grants, r"\*") & {"ALL PRIVILEGES", "REFERENCES", "SELECT"}
+    if not sees_all or re.search(r"^REVOKE .*\b(REFERENCES|SELECT)\b", grants, re.MULTILINE):
+        return (
+            f"a clone empties tables outside InnoDB, and {user} cannot see all tables; on the "
+            f"primary: GRANT REFERENCES ON *.* TO {user}"
+        )
+    return ""
 
 
 def _findings(db: Connection, primary: bool) -> Iterator[Finding]:
@@ -81,12 +113,21 @@ def _starts_scheduler(db: Connection) -> bool:
     )
 
 
+def _grants(db: Connection) -> str:
+    return "\n".join(str(*row.values()) for row in db.rows("SHOW GRANTS"))
+
+
+def _held(grants: str, scope: str) -> set[str]:
+    """Return the privileges in `grants` for the databases that match the pattern `scope`."""
+    lists = re.findall(rf"^GRANT (.*?) ON (?:{scope})\.\* TO ", grants, re.MULTILINE)
+    return set(re.split(", ?", ",".join(lists)))
+
+
 def _check_grants(db: Connection, version: str) -> Iterator[Finding]:
-    user, grants = db.login.user, "\n".join(str(*row.values()) for row in db.rows("SHOW GRANTS"))
+    user, grants = db.login.user, _grants(db)
 
     def missing(needed: tuple[str, ...], scope: str) -> list[str]:
-        lists = re.findall(rf"^GRANT (.*?) ON (?:{scope})\.\* TO ", grants, re.MULTILINE)
-        held = set(re.split(", ?", ",".join(lists)))
+        held = _held(grants, scope)
         return [] if "ALL PRIVILEGES" in held else [each for each in needed if each not in held]
 
     if missing(("CREATE", "SELECT", "INSERT", "DELETE"), r"\*|`comitia`"):
@@ -94,6 +135,8 @@ def _check_grants(db: Connection, version: str) -> Iterator[Finding]:
         yield Finding(text, f"GRANT ALL ON comitia.* TO {user};")
     if lacking := ", ".join(missing(optional_privileges(version), r"\*")):
         text = f"{user} lacks {lacking}: events may not follow the primary, or tables go unchecked"
+        if "REFERENCES" in lacking and "MariaDB" not in version:
+            text += " and no server is cloned"
         yield Finding(text, f"GRANT {lacking} ON *.* TO {user};", blocking=False)
 
 

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.position import Position
-from comitia.failover.servers.connection import Connection, Row, ServerError
+from comitia.failover.servers.audit import clone_obstacle
+from comitia.failover.servers.connection import Connection, ConnectionLost, Row, ServerError
 from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect
 from comitia.failover.servers.headroom import make_room
 from comitia.failover.servers.observer import Finding, Positions
@@ -41,6 +42,7 @@ _BACKUP_LOCKS = """
 """
 """The locks of LOCK INSTANCE FOR BACKUP and of FLUSH TABLES WITH READ LOCK."""
 _CLONE_CONNECTIONS = 2
+_AUDIT_S = 60.0
 _APPLY_S, _POLL_S = 5, 0.01
 
 
@@ -231,8 +233,19 @@ class MySql(Dialect):
             *options.values(),
         )
 
+    def _check_donor(self, donor: Address) -> None:
+        """Raise ServerError unless a clone of `donor` would have all its rows."""
+        try:
+            with Connection(donor, self.db.login, _AUDIT_S) as db:
+                obstacle = clone_obstacle(db)
+        except (ConnectionLost, ServerError) as error:
+            raise ServerError(0, f"{donor}: {error}") from error
+        if obstacle:
+            raise ServerError(0, obstacle)
+
     def _clone(self, donor: Address) -> None:
         db, login = self.db, self.db.login
+        self._check_donor(donor)
         db.run("STOP REPLICA", "SET GLOBAL super_read_only = 0")  # read_only still holds
         db.rows("SET GLOBAL clone_valid_donor_list = %s", f"{donor.host}:{donor.port}")
         make_room(donor, login, _CLONE_CONNECTIONS)
