@@ -5,17 +5,16 @@ from __future__ import annotations
 import asyncio
 import socket
 
-import structlog
-
 from comitia.bft.replica_links import GatewaySettings, ReplicaLinks
 from comitia.frontends.redis.listener import RedisListener
 from comitia.node.listen_addresses import listening_socket
 from comitia.service.auth import PasswordFile
 from comitia.service.member_process import stop_signal_event
 from comitia.system.addresses import Address
+from comitia.system.logging import Logger
 from comitia.system.systemd import notify
 
-log = structlog.get_logger("comitia")
+log = Logger("comitia")
 
 
 async def run(settings: GatewaySettings, redis: Address) -> None:

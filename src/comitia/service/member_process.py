@@ -9,8 +9,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import structlog
-
 from comitia import extension
 from comitia.kernel import Protocol as KernelProtocol
 from comitia.machines.memory_check import checking_memory
@@ -28,12 +26,13 @@ from comitia.service.member import ClusterMember
 from comitia.service.server import Server
 from comitia.service.stalls.runaway import RunawayGuard, check_allocation
 from comitia.system import gc as collector
+from comitia.system.logging import Logger
 from comitia.system.memory_limit import share_heap, trim_heap
 from comitia.system.systemd import notify
 
 CLOCK_WAIT_S = 2.0
 """How long a starting member waits to learn cluster time from a peer before it serves clients."""
-log = structlog.get_logger("comitia")
+log = Logger("comitia")
 
 
 class ServerMember:

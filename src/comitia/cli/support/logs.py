@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import logging
 import os
 import sys
@@ -11,6 +12,22 @@ from comitia.system.nonblocking_stderr import nonblocking
 
 if TYPE_CHECKING:
     from comitia.node.config import Config
+
+
+def _import_structlog() -> None:
+    """Import structlog as if rich were not installed.
+
+    It would load rich and pygments, a fifth of a node's imports, only to draw tracebacks.  A server
+    writes those as plain text.
+    """
+    hidden = "rich" not in sys.modules
+    if hidden:
+        sys.modules["rich"] = None  # type: ignore[assignment]  # makes its import fail
+    try:
+        importlib.import_module("structlog")
+    finally:
+        if hidden:
+            del sys.modules["rich"]
 
 
 def log_errors_only() -> None:
@@ -28,6 +45,7 @@ def logs_to_stderr(config: Config) -> None:
 
     The server keeps running even if the reader of its logs hangs or exits.
     """
+    _import_structlog()
     import structlog
 
     sys.stderr = nonblocking(sys.stderr)

@@ -10,14 +10,14 @@ from collections import Counter
 from types import FrameType
 from typing import Final
 
-import structlog
-
 LEVELS: Final = ("debug", "info", "warning", "error")
 SAMPLE_S: Final = 0.005
 
 
 def set_log_level(level: str) -> None:
     """Log messages of `level` or above from this moment."""
+    import structlog  # a member inside another program does not use it
+
     number = logging.getLevelNamesMapping()[level.upper()]
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(number))
 
