@@ -2,6 +2,8 @@
 
 Without a compiler, the package is built without the extension.  `COMITIA_EXTENSION=off` leaves it
 out in any case, and `COMITIA_EXTENSION=required` makes a failure to compile it an error.
+
+A wheel also gets the digest of its sources: see `comitia.build_id`.
 """
 
 from __future__ import annotations
@@ -44,6 +46,8 @@ class Extension(BuildHookInterface):
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         self._scratch = tempfile.TemporaryDirectory()
+        if version != "editable":
+            self._stamp(build_data)
         loader = runpy.run_path(str(FOLDER / "__init__.py"))
         wish = os.environ.get(loader["SWITCH"], "").lower()
         if wish in loader["OFF"]:
@@ -59,6 +63,12 @@ class Extension(BuildHookInterface):
         else:
             build_data["force_include"][str(built)] = f"comitia/extension/{NAME}"
             build_data.update(pure_python=False, infer_tag=True)
+
+    def _stamp(self, build_data: dict[str, Any]) -> None:
+        build_id = runpy.run_path(str(FOLDER.parent / "build_id.py"))
+        stamp = Path(self._scratch.name) / build_id["STAMP"]
+        stamp.write_text(build_id["source_digest"]())
+        build_data["force_include"][str(stamp)] = f"comitia/{stamp.name}"
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         self._scratch.cleanup()

@@ -143,7 +143,7 @@ groups:
           action: "Raise LimitNOFILE, or have clients share connections."
       - alert: ComitiaVersionsDiffer
         expr: >-
-          count by (job) (count by (job, version) (comitia_build_info)) > 1
+          count by (job) (count by (job, version, build) (comitia_build_info)) > 1
           or max by (job) (comitia_feature_level) > min by (job) (comitia_feature_level)
         for: 1d
         labels: {severity: warning}

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from comitia.build_id import STAMP, source_digest
+
 pytestmark = pytest.mark.campaign
 
 ROOT = Path(__file__).parents[2]
@@ -39,6 +41,18 @@ def test_a_wheel_has_the_extension_if_it_can_be_built(variables, said: str, tmp_
     program = "from comitia import extension; print(extension.described())"
     command = [sys.executable, "-S", "-c", program]
     assert subprocess.check_output(command, cwd=tmp_path, env={}, text=True).startswith(said)
+
+
+def test_a_wheel_that_is_made_from_an_sdist_is_the_same_build_as_the_checkout(tmp_path: Path):
+    pip = [sys.executable, "-m", "pip", "-q"]
+    subprocess.run([*pip, "install", "--target", tmp_path / "tools", "build"], check=True)
+    environment = os.environ | {"PYTHONPATH": str(tmp_path / "tools"), "COMITIA_EXTENSION": "off"}
+    command = [sys.executable, "-P", "-m", "build", "--outdir", tmp_path, ROOT]
+    subprocess.run(command, env=environment, check=True)  # the sdist, and from that the wheel
+    with zipfile.ZipFile(*tmp_path.glob("*.whl")) as files:
+        files.extractall(tmp_path)
+    installed = tmp_path / "comitia"
+    assert (installed / STAMP).read_text() == source_digest(str(installed)) == source_digest()
 
 
 def test_a_required_extension_that_cannot_be_built_is_an_error(tmp_path: Path) -> None:

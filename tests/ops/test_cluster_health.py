@@ -12,6 +12,7 @@ import google_crc32c
 import pytest
 from node_cluster import Cluster, eventually
 
+from comitia.build_id import build_id
 from comitia.cli.commands.operate.status import _table
 from comitia.frontends.registry import servable_protocols
 from comitia.kernel import replace
@@ -59,10 +60,11 @@ def test_members_with_other_versions_are_named(tmp_path: Path) -> None:
 
     found, metrics = asyncio.run(life())
     assert not [note for note in assess_health(found, {}).notes if "version" in note]
-    version = found[1].version
-    assert f'comitia_build_info{{version="{version}"}} 1.0' in metrics
-    found[2].version = "0.1.0"
-    told = f"versions differ (n1, n3: {version}; n2: 0.1.0): "
+    version, build = found[1].version, found[1].build
+    assert build == build_id()
+    assert f'comitia_build_info{{build="{build}",version="{version}"}} 1.0' in metrics
+    found[2].build, found[3].build = "", "0badc0de"  # earlier versions report none
+    told = f"versions differ (n1: {version}+{build}; n2: {version}; n3: {version}+0badc0de): "
     assert any(note.startswith(told) for note in assess_health(found, {}).notes)
 
 

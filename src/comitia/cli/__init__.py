@@ -17,6 +17,7 @@ from typing import Any
 import click
 
 from comitia import __version__
+from comitia.build_id import build_id, full_version
 from comitia.cli.support.environment import environment_warnings, print_warnings
 from comitia.cli.support.renamed_option import suggest_shown_flags
 from comitia.ops.errors import OperationError
@@ -156,8 +157,21 @@ def _choose_hashes(words: list[str]) -> None:
         os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
 
 
+def _print_version(context: click.Context, option: click.Parameter, wanted: bool) -> None:
+    if wanted and not context.resilient_parsing:
+        click.echo(f"comitia, version {full_version(__version__, build_id())}")
+        context.exit()
+
+
 @click.group(cls=SubcommandGroup, context_settings={"help_option_names": ["-h", "--help"]})
-@click.version_option(__version__, prog_name="comitia")
+@click.option(
+    "--version",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_print_version,
+    help="Show the version and the build, and exit.",
+)
 @click.pass_context
 def main(context: click.Context) -> None:
     """Consensus protocols to run, simulate and read.

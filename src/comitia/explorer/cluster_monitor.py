@@ -310,7 +310,7 @@ def _members(polled: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
                 rtt_ms=rtts.get(id),
                 sync_ms=status.sync_p99_ms,
                 log_bytes=status.log_bytes,
-                version=status.version,
+                version=status.full_version,
                 redis=status.doors.get("redis", ""),
                 http=polled.where.get(id, ""),
                 trouble=trouble or status.outside or "",

@@ -371,7 +371,7 @@ def different_versions(found: Mapping[int, NodeStatus]) -> list[str]:
     """Return a warning if the nodes run different versions, as during a rolling upgrade."""
     running: dict[str, list[str]] = {}
     for id, status in sorted(found.items()):
-        running.setdefault(status.version, []).append(f"n{id}")
+        running.setdefault(status.full_version, []).append(f"n{id}")
     if len(running) < 2:
         return []
     who = "; ".join(f"{', '.join(ids)}: {version}" for version, ids in running.items())

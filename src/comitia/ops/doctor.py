@@ -123,7 +123,7 @@ def check_cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
         leader = "none" if reference.leader is None else f"n{reference.leader}"
         yield health.serves, f"leader: {leader}"
     if not different_versions(found):
-        yield True, f"version: {reference.version}"
+        yield True, f"version: {reference.full_version}"
     for line in (*extension_usage(found), *describe_differences(found)):
         yield True, line
     for note in health.notes:

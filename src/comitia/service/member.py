@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from comitia.build_id import build_id
 from comitia.kernel import Protocol, replace
 from comitia.kernel.placement import Placement
 from comitia.node.application_interface import NO_PLACEMENTS, Application
@@ -95,6 +96,7 @@ class ClusterMember:
             HttpServer,
         )
 
+        build_id()  # now, before an upgrade replaces the files
         addresses = dict(frontends or {})
         api = (
             AdminApi(self.host, addresses)

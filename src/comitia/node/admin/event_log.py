@@ -18,6 +18,7 @@ from typing import Final
 import msgspec
 
 from comitia import __version__
+from comitia.build_id import build_id, full_version
 from comitia.kernel.cluster_time import AGREE_MS
 from comitia.node.admin.fault_tolerance import local_troubles
 from comitia.node.admin.integrity import content_facts
@@ -68,7 +69,7 @@ class EventLog:
 
     def start(self) -> None:
         """Log that the node has started, and begin to poll the node's state for changes to log."""
-        self._record("start", f"started, version {__version__}")
+        self._record("start", f"started, version {full_version(__version__, build_id())}")
         self._host.file_checks.on_event = partial(self._record, "files")
         self._timer.start()
         self._check()

@@ -18,6 +18,7 @@ from prometheus_client.core import (
 )
 
 from comitia import __version__
+from comitia.build_id import build_id
 from comitia.node.admin.fault_tolerance import health
 from comitia.node.admin.service_health import summaries, unready_services
 from comitia.node.admin.status import unready
@@ -119,8 +120,10 @@ class Metrics:
             ("etcd_server_proposals_applied", "As comitia_applied_slot", host.applied),
         ):
             yield CounterMetricFamily(name, text, value)
-        version = GaugeMetricFamily("comitia_build_info", "1, for this version", labels=["version"])
-        version.add_metric([__version__], 1.0)
+        version = GaugeMetricFamily(
+            "comitia_build_info", "1, for this version and build", labels=["version", "build"]
+        )
+        version.add_metric([__version__, build_id()], 1.0)
         yield version
         yield from self._by_peer()
         yield from self._quorums()

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from comitia import __version__, extension
+from comitia.build_id import build_id, full_version
 from comitia.kernel import Evidence, QuorumRule, Replica
 from comitia.kernel.placement import DEFAULT_PRIORITY
 from comitia.node.admin.fault_tolerance import NOT_APPLYING, health, why_not_participating
@@ -138,6 +139,13 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     """The evidence of Byzantine faults that this node keeps."""
     diagnosis: str = ""
     """Names a method of the replicated object that this node found to be not deterministic."""
+    build: str = ""
+    """The digest of the sources that the node runs; empty from an earlier version."""
+
+    @property
+    def full_version(self) -> str:
+        """The version with the build, as `comitia --version` prints it."""
+        return full_version(self.version, self.build)
 
     @property
     def system(self) -> ExpressedSystem:
@@ -161,6 +169,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         node=host.id,
         protocol=host.protocol.name,
         version=__version__,
+        build=build_id(),
         extension=extension.described(),
         role=view.role,
         epoch=view.epoch,

@@ -107,6 +107,7 @@ class ReplicaStatuses(dict[int, NodeStatus]):
             node=0,
             protocol=example.protocol,
             version=next(iter(shared((s.version for s in statuses), needed)), "unknown"),
+            build=next(iter(shared((s.build for s in statuses), needed)), ""),
             role="",
             epoch=epoch,
             led=True,

@@ -133,7 +133,7 @@ def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int
                 "-" if leads or not follows else str(max(0, last - status.applied)),
                 "-" if leads or not follows else _ms(rtts.get(id)),
                 _ms(status.sync_p99_ms),
-                status.version,
+                status.full_version,
             ]
         )
     _add_placements(rows, nodes, reference)
