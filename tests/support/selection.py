@@ -26,7 +26,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     mark = item.get_closest_marker("protocols_in_ci")
-    if mark and item.callspec.params["protocol"] not in mark.args:
+    if mark and not any(value in mark.args for value in item.callspec.params.values()):
         item.add_marker("campaign")
 
 
