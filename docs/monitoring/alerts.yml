@@ -43,7 +43,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} serves, and stops when one more member fails"
+          summary: "{{ $labels.job }} serves, but one more failure stops it, or leaves a service without a quorum of intact copies"
           action: "`comitia status` names who is in trouble, and what to do."
       - alert: ComitiaNodeDown
         expr: up == 0 and on (job) count by (job) (comitia_build_info) > 0

@@ -56,6 +56,7 @@ MEANINGS = {
     "--unprotected": ("accept other machines without protection", "gateway mysql serve"),
     "--url": ("the URL that the Python client takes", "elect export import lock sql"),
     "--wait": ("the seconds to wait before giving up", "elect lock mysql"),
+    "--without": ("go on without this service", "backup members quorums"),
     "--yes": ("ask for no confirmation", "skip"),
     "--zone": ("where a member runs", "members serve"),
 }

@@ -4,10 +4,11 @@ restore`, on an operator's machine.
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
+from collections.abc import Collection, Coroutine
 from pathlib import Path
 from random import Random
 from typing import Any, TypeVar
+from urllib.parse import urlencode
 
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.disk import Disk
@@ -25,7 +26,9 @@ HOST = f"{SUBNET}.199"
 DIRECTORY = Path("operator")
 
 
-async def take_backup(cluster: SimulatedCluster, id: int) -> Path | None:
+async def take_backup(
+    cluster: SimulatedCluster, id: int, without: Collection[str] = ()
+) -> Path | None:
     """Download a backup from member `id` and check it; return None if no whole one has arrived."""
     world, history = cluster.world, cluster.history
     least = history.applied_by(world.now)
@@ -37,7 +40,8 @@ async def take_backup(cluster: SimulatedCluster, id: int) -> Path | None:
             check_backup(cluster, f"a backup of n{id}", verify_backup(backup), least)
 
     try:
-        path.write_bytes(await cluster.download(id, "/backup", {}))
+        query = urlencode({"without": without}, doseq=True)
+        path.write_bytes(await cluster.download(id, f"/backup?{query}", {}))
         await as_operator(cluster, verify())
     except (OSError, BackupError, BackupFailed) as error:
         if isinstance(error, BackupFailed) and not isinstance(error.__cause__, BackupError):
@@ -53,7 +57,7 @@ def check_backup(cluster: SimulatedCluster, name: str, found: BackupSummary, lea
     world, digests = cluster.world, cluster.history.digests
     if found.slot < least:
         world.fail("backups", f"{name} ends at slot {found.slot}, before {least}")
-    if cluster.checks_members and not found.stalled:
+    if cluster.checks_members and not (found.stalled or found.without):
         memory, files = (digests[found.slot, part][0] for part in ("memory", "files"))
         if found.digest != whole_digest(memory, files).hex():
             world.fail("backups", f"{name} differs from slot {found.slot}")

@@ -25,6 +25,7 @@ from comitia.machines.state_machine import Command
 from comitia.node.host import Host
 from comitia.quorums import parse
 from comitia.service.batching.pending import PendingBatch
+from comitia.service.stalls.replay import NO_COPY
 
 if TYPE_CHECKING:
     from comitia.cluster_sim.raft_checks import RaftHistory
@@ -167,7 +168,11 @@ class MemberChecks(HostObserver):
 
     def _reported(self, _: None) -> None:
         record, history = self._host.repair.record, self._history
-        if record.damaged and self._host.id not in history.suspect:
+        # A damaged member's snapshot leaves the service out, and so passes the damage on.
+        inherited = bool(history.suspect) and all(
+            each.reason == NO_COPY for each in record.damaged.values()
+        )
+        if record.damaged and self._host.id not in history.suspect and not inherited:
             self._fail("no-alarms", f"reports damage that no fault has caused: {record.damaged}")
         if record.disputed and not history.altered:
             self._fail("no-alarms", f"reports that the members differ: {record.disputed}")

@@ -198,7 +198,7 @@ class ClusterMonitor:
             leader=lookout.leader,
             led=lookout.led,
             members=_members(polled, outlook),
-            quorums=quorum_lines(lookout, outlook.troubles) + pin_lines(lookout),
+            quorums=quorum_lines(lookout, outlook.failed) + pin_lines(lookout),
             cut=_broken_links(polled.found),
             notes=outlook.notes,
             data=outlook.data,

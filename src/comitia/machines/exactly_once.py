@@ -341,7 +341,11 @@ class SessionTable:
 
         `apply` may be called while the chunks are being read.
         """
-        return chain((self._head(),), self.machine.snapshot())
+        return self.snapshot_with(self.machine.snapshot())
+
+    def snapshot_with(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+        """Return a snapshot in which `chunks` stand for the state machine."""
+        return chain((self._head(),), chunks)
 
     def checkpoint(self, directory: str) -> Iterator[bytes]:
         """Like `snapshot`, but the state machine may refer to its files: see `FileOwner`."""

@@ -402,7 +402,13 @@ class Multiplexer(FileOwner):
 
         `apply` may be called while the chunks are being read.
         """
-        return self._joined(lambda name, machine: machine.snapshot())
+        return self.snapshot_with({})
+
+    def snapshot_with(self, sections: Mapping[bytes, Iterator[bytes]]) -> Iterator[bytes]:
+        """Return a snapshot in which `sections` stand for the machines of these names."""
+        return self._joined(
+            lambda name, machine: sections[name] if name in sections else machine.snapshot()
+        )
 
     def checkpoint(self, directory: str) -> Iterator[bytes]:
         """Return a checkpoint of all state machines; each gets a subdirectory of `directory`."""
@@ -541,6 +547,20 @@ def section_of(chunks: Iterable[bytes], name: bytes) -> Iterator[bytes]:
         if not parts.name:
             return
     yield from parts.next()
+
+
+def replace_sections(
+    chunks: Iterable[bytes], changes: Mapping[bytes, Callable[[Iterator[bytes]], Iterator[bytes]]]
+) -> Iterator[bytes]:
+    """Yield a snapshot, with the section of each machine in `changes` passed through its change."""
+    parts, name = _SnapshotSections(chunks), b""
+    while True:
+        section = parts.next()
+        yield from map(_escaped, changes[name](section) if name in changes else section)
+        deque(section, maxlen=0)
+        if not (name := parts.name):
+            return
+        yield MARK + name
 
 
 def services_of(machine: StateMachine) -> dict[str, StateMachine]:

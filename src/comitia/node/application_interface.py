@@ -28,6 +28,27 @@ from comitia.system.operator_statistics import Reporter, Usage
 NO_PLACEMENTS = "only servers of raft, multipaxos, viewstamped and zab have zones and priorities"
 
 
+class PartialCopies(Protocol):
+    """Makes snapshots that leave services out, and say so to whoever restores them."""
+
+    @property
+    def services(self) -> Collection[str]:
+        """The names of all services."""
+
+    @property
+    def level(self) -> int:
+        """The feature level from which a member can restore such a snapshot."""
+
+    def refusal(self, without: Collection[str]) -> str | None:
+        """Return why these services cannot be left out; None if they can."""
+
+    def snapshot(self, without: Collection[str]) -> Iterator[bytes]:
+        """Like `Application.snapshot`, but read nothing of these services."""
+
+    def strip(self, chunks: Iterator[bytes], without: Collection[str]) -> Iterator[bytes]:
+        """Return the `chunks` of a stored snapshot without these services; for any thread."""
+
+
 @old_members("foresee", "knows")
 class Application:
     """The service that a host runs on top of its node; a subclass overrides the methods that it
@@ -144,6 +165,11 @@ class Application:
         next chunk is not ready yet.
         """
         return iter(())
+
+    @property
+    def partial_copies(self) -> PartialCopies | None:
+        """Leaves services out of a copy of the state; None unless they fail alone."""
+        return None
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the application's whole state by the state in `chunks`, which an earlier call of

@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from comitia.kernel import (
     Compact,
@@ -19,14 +20,19 @@ from comitia.kernel.coverage_marks import mark
 from comitia.kernel.request import MARKER_PREFIX, Propose
 from comitia.node.admin.admin_requests import AdminOperations
 from comitia.node.effect_queue import EffectQueue
+from comitia.node.intact_copies import IntactCopies, MemberCopies
 from comitia.node.node_state import NodeState
 from comitia.node.storage import snapshots
 from comitia.node.storage.compaction import Compaction
 from comitia.node.storage.file_snapshots import FileSnapshots
+from comitia.node.storage.partial_snapshot import PartialSnapshot
 from comitia.node.timers import Timers
 from comitia.node.transport import frames
 from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.system.logging import Logger
+
+if TYPE_CHECKING:
+    from comitia.node.leader_handover import LeaderHandover
 
 RESTORED_BYTES = 2 << 20
 """The largest snapshot that is restored in the event loop; a larger one causes a restart."""
@@ -43,7 +49,9 @@ class Delivery(NodeState):
     transfers: SnapshotTransfers
     compaction: Compaction
     file_snapshots: FileSnapshots
+    partial_snapshot: PartialSnapshot
     operations: AdminOperations
+    handover: LeaderHandover
     backlog: EffectQueue
     restart_needed: asyncio.Event
     """Set when the node must start again, and so restore its state in a thread: a snapshot is too
@@ -59,6 +67,26 @@ class Delivery(NodeState):
     def _enqueue_message(self, src: NodeId, message: Message) -> None:
         raise NotImplementedError
 
+    @property
+    def copies(self) -> IntactCopies:
+        """Which members have each service intact, by their latest reports.
+
+        The table is empty if members may be Byzantine: one liar could block every change.
+        """
+        if self.protocol.byzantine is not None:
+            return IntactCopies()
+        view, reports = self.view, self.links.reports
+        rows = {
+            id: MemberCopies.of(reports[id], is_behind=not self.handover.kept_up(reports[id]))
+            for id in self.reachable
+            if reports[id].committed  # a new member has no copy yet
+        }
+        rows[self.id] = MemberCopies(
+            tuple(self.repair.damaged), tuple(self.application.stalled), not self.caught_up
+        )
+        members = sorted(rows.keys() & {*view.voters, *view.learners})
+        return IntactCopies({id: rows[id] for id in members})
+
     def post(self, to: NodeId, message: Message) -> None:
         """Send `message` to the node `to`; a message to this node itself is queued as its input."""
         if to == self.id:
@@ -73,16 +101,39 @@ class Delivery(NodeState):
         `message`.
 
         If that file is a checkpoint, take a complete snapshot for the protocol's next attempt.
+        Services that are damaged here are left out.
         """
-        if self.repair.copy_refusal or not self.application.may_send_snapshot(to):
+        if not self._is_source_for(to) or not self.application.may_send_snapshot(to):
             return  # the protocol asks again
         try:
             try:
-                self.transfers.send(to, self.protocol.codec.encode(message), slot)
+                if (directory := self._outgoing_directory(slot)) is not None:
+                    self.transfers.send(to, self.protocol.codec.encode(message), slot, directory)
             except snapshots.NotComplete:
                 self.file_snapshots.request_complete(to, slot)
         except (snapshots.SnapshotError, OSError) as error:
             log.error("cannot send a snapshot", node=to, error=str(error))
+
+    def _is_source_for(self, peer: NodeId) -> bool:
+        """Return whether `peer` may get this member's state, except for its damaged services."""
+        damaged, partial = self.repair.damaged, self.application.partial_copies
+        if self.repair.copy_refusal_without(damaged):
+            return False
+        if not damaged:
+            return True
+        if partial is None or partial.refusal(damaged) or peer not in self.reachable:
+            return False
+        # This member hands over to such a voter, from which `peer` then gets more.
+        better = self.copies.less_damaged_than(self.id).intersection(self.view.voters) - {peer}
+        return not better and self.links.reports[peer].supported_level >= partial.level
+
+    def _outgoing_directory(self, slot: Slot) -> Path | None:
+        """Return where the snapshot of `slot` for a peer lies; None until it is written."""
+        damaged, partial = tuple(self.repair.damaged), self.application.partial_copies
+        if not damaged:
+            return self._snapshot_dir
+        assert partial is not None
+        return self.partial_snapshot.prepare(slot, damaged, partial)
 
     def deliver(self, slot: Slot, value: bytes) -> None:
         """Apply a decided value, or put it back if the application must first read its disk."""

@@ -50,6 +50,7 @@ from comitia.node.storage.durable_state import FILE_REMOVED, Storage
 from comitia.node.storage.file_checks import FileChecks
 from comitia.node.storage.file_snapshots import FileSnapshots
 from comitia.node.storage.identity import OutdatedDisk
+from comitia.node.storage.partial_snapshot import PartialSnapshot
 from comitia.node.timers import Timers
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring
@@ -117,6 +118,7 @@ class Host(Delivery):
         self.repair = StateRepair(self, directory)
         self.compaction = Compaction(self, self._snapshot_dir)
         self.file_snapshots = FileSnapshots(self, self._snapshot_dir)
+        self.partial_snapshot = PartialSnapshot(directory, self.transfers.verify_thread)
         self.file_checks = FileChecks(self, directory)
         self._paused_at_bytes = 0  # the size of the log when the application last paused delivery
         self.clocks = Clocks(self, directory)
@@ -326,6 +328,7 @@ class Host(Delivery):
         await self.handover.close()
         await self.file_checks.close()
         self.file_snapshots.close()
+        self.partial_snapshot.discard()
         await self.compaction.close()
         await self.transfers.close()
         deadline_s = time.monotonic() + CLOSING_S

@@ -211,8 +211,12 @@ class LeaderHandover:
             self._full_checks = self._slow_checks = 0
             return None
         candidates = self._candidate_sync_ms()
-        if host.repair.damaged and candidates:
-            return self._best_candidate(candidates), "its data are damaged"
+        if host.repair.damaged and (
+            sounder := host.copies.less_damaged_than(host.id) & {*candidates}
+        ):
+            return self._best_candidate(
+                {id: candidates[id] for id in sounder}
+            ), "its data are damaged"
         self._full_checks = self._full_checks + 1 if storage.space_warning is not None else 0
         if storage.space_warning is not None and self._full_checks >= FULL_CHECKS and candidates:
             return self._best_candidate(candidates), storage.space_warning
@@ -259,7 +263,7 @@ class LeaderHandover:
 
     def _candidate_sync_ms(self) -> dict[NodeId, float]:
         """Return the fsync latency in ms of each voter that could take over: it is connected,
-        accepts writes and has kept up with the log.
+        accepts writes, has kept up with the log, and has no damage that this member has not.
         """
         host, view = self._host, self._host.view
         if view.rule or view.joint:
@@ -273,7 +277,8 @@ class LeaderHandover:
             if id in view.voters
             and id in host.links.connected
             and report.disk is None
-            and not (report.damaged or report.stuck)
+            and not report.stuck
+            and all(service in host.repair.damaged for service in report.damaged)
             and self.kept_up(report)
         }
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shutil
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
@@ -117,13 +117,17 @@ class StateRepair:
 
     @property
     def copy_refusal(self) -> str | None:
-        """Why this member's state must not be copied; None if it may."""
-        if self.damaged:
-            return f"this member's data of {', '.join(self.damaged)} are damaged"
+        """Why this member's whole state must not be copied; None if it may."""
+        return self.copy_refusal_without(())
+
+    def copy_refusal_without(self, without: Collection[str]) -> str | None:
+        """Return why this member must not give a copy of its other services; None if it may."""
+        if damaged := [service for service in self.damaged if service not in without]:
+            return f"this member's data of {', '.join(damaged)} are damaged"
         for service, dispute in self.record.disputed.items():
             # Without the other side, this copy is the only one with which the cluster can go on.
             other_side = set(dispute.differing) - self.damaged_members(service)
-            if not other_side.isdisjoint(self._host.reachable):
+            if service not in without and not other_side.isdisjoint(self._host.reachable):
                 return f"the members' data of {service} differ, and no majority agrees"
         return None
 

@@ -15,19 +15,23 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
+from urllib.parse import urlencode
 
 import msgspec
+from msgspec.structs import replace
 
 from comitia import protocols
 from comitia.bft import ReplicaService
 from comitia.clients.admin import credentials, http_connection
-from comitia.frontends.registry import server_factory
+from comitia.frontends.registry import FRONTENDS, server_factory
 from comitia.kernel import DecodeError, QuorumRule
 from comitia.machines.file_owner import FileError
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.zookeeper.tree import RESERVED
 from comitia.node.admin.integrity import Integrity, describe
+from comitia.node.admin.status import NodeStatus
 from comitia.node.application_files import whole_digest
+from comitia.node.intact_copies import IntactCopies, without_options
 from comitia.node.storage.backup_file import Backup, BackupError, open_private
 from comitia.node.storage.snapshots import extend
 from comitia.ops.byzantine.agreed_status import ReplicaStatuses
@@ -96,6 +100,8 @@ class BackupSummary(msgspec.Struct, kw_only=True):
     """The members that had them, or why the data are not confirmed."""
     stalled: list[str] = []
     """The services of which it has an older state and the unapplied commands."""
+    without: list[str] = []
+    """The services that it leaves out."""
     signers: tuple[int, ...] = ()
     """The Byzantine replicas whose signatures were verified."""
     has_object: bool = False
@@ -119,6 +125,7 @@ class BackupSummary(msgspec.Struct, kw_only=True):
             f"  taken {self.taken} by version {self.version}; all checksums and the digest match",
             *[f"  {self.comparison}"] * bool(self.comparison),
             *stalled_lines(self.stalled),
+            *omitted_lines(self.without),
             *not_restored_lines(self.rule, self.placements),
             f"  digest {self.digest}",
         ]
@@ -144,12 +151,26 @@ def stalled_lines(services: list[str]) -> list[str]:
     ]
 
 
-def take_backup(nodes: tuple[str, ...], file: Path, only_confirmed: bool = False) -> BackupSummary:
+def omitted_lines(services: list[str]) -> list[str]:
+    """Return a warning for each service that was left out of a copy."""
+    return [f"  {name} is LEFT OUT: a new cluster begins without its data" for name in services]
+
+
+def check_service_names(names: Collection[str]) -> None:
+    """Raise OperationError if an operator has named a service that does not exist."""
+    for name in sorted({*names}.difference(FRONTENDS)):
+        raise OperationError(f"there is no service {name}, only {', '.join(FRONTENDS)}")
+
+
+def take_backup(
+    nodes: tuple[str, ...], file: Path, only_confirmed: bool = False, without: Collection[str] = ()
+) -> BackupSummary:
     """Download a backup of the cluster to `file`, which must not exist.  Raises OperationError.
 
     `nodes` holds the HTTP addresses of some nodes.  The file appears only when the whole backup
-    is on disk and has been verified.
+    is on disk and has been verified.  The services in `without` are left out.
     """
+    check_service_names(without)
     if not file.absolute().parent.is_dir():
         raise BackupFailed(f"{file.absolute().parent} is not a directory: make it first")
     if file.exists():
@@ -157,10 +178,14 @@ def take_backup(nodes: tuple[str, ...], file: Path, only_confirmed: bool = False
     part = file.with_name(f".{file.name}.{os.getpid()}.part")
     try:
         cluster = cluster_status(nodes)
+        if without and isinstance(cluster.found, ReplicaStatuses):
+            raise BackupFailed(
+                "Byzantine replicas sign only their whole state: leave out --without"
+            )
         if isinstance(cluster.found, ReplicaStatuses) and not _predates_signatures(cluster.found):
             summary = _take_certified(cluster.found, cluster.where, part)
         else:
-            summary = _take_from_one(cluster, part, only_confirmed)
+            summary = _take_from_one(cluster, part, only_confirmed, without)
         part.rename(file)
         sync_directory(file.parent)
     except BackupError as error:
@@ -195,9 +220,17 @@ def _take_certified(replicas: ReplicaStatuses, where: dict[int, str], part: Path
         return verify_backup(copy, trust, certificate)
 
 
-def _take_from_one(cluster: ClusterStatus, part: Path, only_confirmed: bool) -> BackupSummary:
+def _take_from_one(
+    cluster: ClusterStatus, part: Path, only_confirmed: bool, without: Collection[str]
+) -> BackupSummary:
     """Write the backup of a single member to `part`."""
-    confirmed, comparison = _download(_candidates(cluster), part)
+    candidates = _candidates(cluster, without)
+    try:
+        confirmed, comparison = _download(candidates, part, without)
+    except BackupFailed as error:
+        # Poll again: the attempts may have found the damage.
+        advice = _ways_out(cluster_status(tuple(cluster.where.values())), without)
+        raise BackupFailed("\n  ".join([str(error), *advice])) from error
     if isinstance(cluster.found, ReplicaStatuses):
         confirmed = False
         comparison = "NOT CONFIRMED: it is the word of one replica; upgrade them, so that they sign"
@@ -209,20 +242,50 @@ def _take_from_one(cluster: ClusterStatus, part: Path, only_confirmed: bool) -> 
     return summary
 
 
-def _candidates(cluster: ClusterStatus) -> dict[int, str]:
+def _own_copies(cluster: ClusterStatus) -> IntactCopies:
+    """Return what each member says of itself; those of earlier versions say nothing."""
+    rows = {id: status.copies.members.get(id) for id, status in sorted(cluster.found.items())}
+    return IntactCopies({id: row for id, row in rows.items() if row is not None})
+
+
+def _ways_out(cluster: ClusterStatus, without: Collection[str]) -> Iterator[str]:
+    """Yield the options with which a backup may succeed, if no member has all other services."""
+    disputed = {
+        service
+        for status in cluster.found.values()
+        if status.integrity and status.integrity.contents
+        for service, result in status.integrity.contents.services.items()
+        if result.verdict == "disputed"
+    }
+    rows = _own_copies(cluster).members.values()
+    obstacles = min(((row.impaired | disputed) - {*without} for row in rows), key=len, default=())
+    if obstacles:
+        yield f"to save the other services: {without_options([*without, *obstacles])}"
+
+
+def _candidates(cluster: ClusterStatus, without: Collection[str]) -> dict[int, str]:
     """Return the HTTP addresses of the nodes to ask for a backup, in order: the most up-to-date
     follower first, then the leader, then those of a version that cannot compare its data.  Nodes
-    with unavailable services come last.
+    that do not have all wanted services intact come last.  Raises BackupFailed.
     """
     found, _, where = cluster
     ordered = sorted(
         found.values(), key=lambda s: (not s.integrity, s.leader == s.node, -s.applied, s.node)
     )
-    ordered.sort(key=lambda s: sum(UNAVAILABLE in each.alarms for each in s.services.values()))
+    rows = _own_copies(cluster).members
+    if without and not (ordered := [status for status in ordered if status.node in rows]):
+        raise BackupFailed("no backup: no member's version can leave a service out: upgrade one")
+
+    def count_impaired(status: NodeStatus) -> int:
+        if status.node in rows:
+            return len(rows[status.node].impaired.difference(without))
+        return sum(UNAVAILABLE in each.alarms for each in status.services.values())
+
+    ordered.sort(key=count_impaired)
     return {status.node: where[status.node] for status in ordered}
 
 
-def _download(candidates: dict[int, str], part: Path) -> tuple[bool, str]:
+def _download(candidates: dict[int, str], part: Path, without: Collection[str]) -> tuple[bool, str]:
     """Download a backup into the temporary file `part`, trying the HTTP addresses in `candidates`
     in order.  Return `BackupSummary.confirmed` and `BackupSummary.comparison`.
 
@@ -237,13 +300,13 @@ def _download(candidates: dict[int, str], part: Path) -> tuple[bool, str]:
         reasons, retry = [], False
         for id, at in candidates.items():
             try:
-                before[id] = before.get(id) or _compared(id, at)
+                before[id] = before.get(id) or _compared(id, at, without)
                 with open(part, "wb", opener=open_private) as file:
-                    for chunk in _chunks(at):
+                    for chunk in _chunks(at, without):
                         extend(file, chunk)
                     file.flush()
                     sync(file.fileno())
-                return _confirmation(id, before.pop(id), at)
+                return _confirmation(id, before.pop(id), at, without)
             except DownloadFailed as error:
                 reasons.append(f"{at}: {error}")
                 retry = retry or (error.retryable and time.monotonic() < deadline_s)
@@ -251,27 +314,31 @@ def _download(candidates: dict[int, str], part: Path) -> tuple[bool, str]:
     raise BackupFailed("no backup: " + "\n  ".join(reasons))
 
 
-def _compared(id: int, at: str) -> Integrity | str:
+def _compared(id: int, at: str, without: Collection[str]) -> Integrity | str:
     """Compare the members, and return the report of member `id`, or why it has none.
 
-    Raises DownloadFailed if its data may be wrong.
+    The report omits the services in `without`.  Raises DownloadFailed if other data may be wrong.
     """
     try:
         report = compare_at(at)
     except NotVerified as error:
         return str(error)
     assert report.contents is not None
-    for service, result in report.contents.services.items():
+    results = {name: each for name, each in report.contents.services.items() if name not in without}
+    for service, result in results.items():
         if result.differing and (result.verdict == "disputed" or id not in result.agreeing):
             raise DownloadFailed(describe(service, result))
     for damage in report.contents.damaged:
-        raise DownloadFailed(f"its data of {damage.service} are damaged: {damage.reason}")
-    return report
+        if damage.service not in without:
+            raise DownloadFailed(f"its data of {damage.service} are damaged: {damage.reason}")
+    return Integrity(report.files, replace(report.contents, services=results))
 
 
-def _confirmation(id: int, before: Integrity | str, at: str) -> tuple[bool, str]:
+def _confirmation(
+    id: int, before: Integrity | str, at: str, without: Collection[str]
+) -> tuple[bool, str]:
     """Compare again after the copy of member `id`.  Raises DownloadFailed."""
-    after = before if isinstance(before, str) else _compared(id, at)
+    after = before if isinstance(before, str) else _compared(id, at, without)
     if isinstance(before, str) or isinstance(after, str):
         # An unconfirmed backup is better than none, as when the disks take no writes.
         return False, f"NOT CONFIRMED: the data of n{id} were not compared: {after}"
@@ -287,12 +354,13 @@ def _confirmation(id: int, before: Integrity | str, at: str) -> tuple[bool, str]
     return True, f"copied from n{id}, and compared with {node_names(others)}"
 
 
-def _chunks(at: str) -> Iterator[bytes]:
+def _chunks(at: str, without: Collection[str]) -> Iterator[bytes]:
     """Yield the backup that the node at `at` streams.  Raises DownloadFailed."""
     connection = http_connection(at, REPLY_TIMEOUT_S)
     try:
         # `_download` asks for the comparisons, since those of large data outlast a request.
-        connection.request("POST", "/backup?compare=false", "{}", credentials.headers)
+        query = urlencode({"compare": "false", "without": without}, doseq=True)
+        connection.request("POST", f"/backup?{query}", "{}", credentials.headers)
         response = connection.getresponse()
         if response.status != 200:
             body = json.loads(response.read())
@@ -366,6 +434,12 @@ def stalled_in(service: ReplicatedService) -> list[str]:
     return loader.stalled if isinstance(loader, BacklogLoader) else []
 
 
+def omitted_in(service: ReplicatedService) -> list[str]:
+    """Return the services that a `loaded_backup` leaves out."""
+    loader = service.machine.supervision if isinstance(service.machine, Multiplexer) else None
+    return loader.omitted if isinstance(loader, BacklogLoader) else []
+
+
 def _signers(
     backup: Backup, trust: Trust | None, certificate: Certificate | None
 ) -> Signers | None:
@@ -391,7 +465,11 @@ def verify_backup(
     """
     header, signers = backup.header, _signers(backup, trust, certificate)
     with loaded_backup(backup, without=None) as service:
-        stalled, has_object = stalled_in(service), holds_object(service)
+        stalled, without, has_object = (
+            stalled_in(service),
+            omitted_in(service),
+            holds_object(service),
+        )
         digest = whole_digest(service.digest(), service.files.digest()())
         facts, files = service.machine.facts(), service.files.sizes
         placed = service.placements.members
@@ -424,6 +502,7 @@ def verify_backup(
         digest=digest.hex(),
         files=files,
         stalled=stalled,
+        without=without,
         has_object=has_object,
         rule=header.rule,
         placements={

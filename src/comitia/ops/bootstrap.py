@@ -229,10 +229,13 @@ class Bootstrap:
         for host in self._hosts.values():
             if host.failure.done():
                 host.failure.result()
-            for damage in host.repair.damaged.values():
-                raise BootstrapError(damage.reason)
+            self._check_damage(host)
             if host.storage.full or host.storage.space_warning is not None:
                 raise BootstrapError(host.storage.stuck or host.storage.space_warning)
+
+    def _check_damage(self, host: Host) -> None:
+        for damage in host.repair.damaged.values():
+            raise BootstrapError(damage.reason)
 
 
 def write_identities(

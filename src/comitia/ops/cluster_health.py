@@ -21,7 +21,6 @@ from comitia.ops.byzantine.agreed_status import (
 from comitia.ops.byzantine.tolerance import tolerance_of
 from comitia.ops.quorum_report import missing_zones
 from comitia.quorums.rules import can_serve
-from comitia.quorums.survival import failures_tolerated
 from comitia.system.operator_statistics import UNAVAILABLE
 
 SLOW_SYNC_MS = 50.0
@@ -38,9 +37,11 @@ class ClusterHealth:
     """The status of the node whose view counts: the leader, or `ReplicaStatuses.agreed`."""
     members: list[int]
     troubles: dict[int, str]
-    """The members that cannot be counted on for a quorum, each with the reason."""
+    """The unhealthy members, each with the reason."""
     tolerates: int
-    """How many more members may fail; negative if the quorum is lost already."""
+    """How many more members may fail, so that a quorum still has every service intact; negative if
+    the quorum of votes is lost already.
+    """
     serves: bool
     stale_nodes: list[str]
     """Warnings about running nodes of a cluster from whose data this one was restored."""
@@ -56,6 +57,11 @@ class ClusterHealth:
     """False if fewer than f + 1 Byzantine replicas agree, so that nothing is known."""
     trust: str = ""
     """The root of trust of a Byzantine cluster's assessment."""
+
+    @property
+    def failed(self) -> list[int]:
+        """The members in `troubles` on whose votes a quorum cannot count."""
+        return self.reference.failed_among(self.troubles)
 
     def last_slot(self, found: Mapping[int, NodeStatus]) -> int:
         """Return the slot from which the lag of the nodes is measured."""
@@ -107,7 +113,8 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
     reference = _reference_node(found)
     members = sorted({*reference.voters, *reference.learners})
     troubles = _troubles(reference, members, found, failed)
-    tolerates = failures_tolerated(reference.system, troubles) if reference.voters else -1
+    copies, lost_votes = reference.copies, reference.failed_among(troubles)
+    tolerates = copies.failures_tolerated(reference.system, lost_votes) if reference.voters else -1
     if reference.tolerates is not None:
         tolerates = min(tolerates, reference.tolerates)
     stale_nodes = sorted({each for status in found.values() for each in status.revenants})
@@ -115,9 +122,10 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
     data = agreement_of(found, reference)
     notes = [
         *data.disputes,
+        *map(copies.describe, copies.impaired),
         *_alarms(served),
         *(_line(id, reason) for id, reason in sorted(troubles.items())),
-        *_no_election(reference, troubles),
+        *_no_election(reference, lost_votes),
         *missing_zones(reference),
         *repair_notes(found),
         *_non_members(members, troubles, found),
@@ -297,7 +305,7 @@ def _troubles(
     found: Mapping[int, NodeStatus],
     failed: Mapping[int, str],
 ) -> dict[int, str]:
-    """Return the `members` that cannot be counted on for a quorum, as a map from id to reason."""
+    """Return the unhealthy `members`, as a map from id to reason."""
     troubles: dict[int, str] = {}
     for id in members:
         status = found.get(id)

@@ -6,6 +6,7 @@ A node with an empty disk has forgotten its votes, so it must not rejoin under i
 from __future__ import annotations
 
 import time
+from collections.abc import Collection
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -53,13 +54,13 @@ class Replacement(NamedTuple):
             f"then it takes the place of n{self.lost}, which leaves for good"
         )
 
-    def execute(self, on_progress: OnProgress) -> None:
+    def execute(self, on_progress: OnProgress, without: Collection[str] = ()) -> None:
         """Execute the steps that remain.  Raises OperationError."""
         if self.new != self.successor.status.node:
             self._assign_id()
         address = self.successor.status.address or None
         self._inherit_placement()  # first, because the swap makes the replacement `done`
-        add_voter(self.nodes, self.new, address, on_progress, leaving=self.lost)
+        add_voter(self.nodes, self.new, address, on_progress, leaving=self.lost, without=without)
 
     def _inherit_placement(self) -> None:
         """Keep the zone and priority of a member that has only got a new disk and a new ID."""

@@ -4,7 +4,8 @@ A new member first joins as a learner, then catches up, and only then votes; the
 replaces keeps voting until then.  So no step needs a larger quorum than the cluster had before.
 
 The argument `nodes` holds the HTTP addresses of some nodes of the cluster.  The `plan_` functions
-check a change and describe it, but change nothing until the caller executes the `Plan`.
+check a change and describe it, but change nothing until the caller executes the `Plan`.  The
+argument `without` names the services that a change may leave with too few intact copies.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from functools import partial
 from typing import NamedTuple
 
 from comitia.clients.untrusted import printable
+from comitia.kernel import QuorumRule
 from comitia.node.admin.status import NodeStatus
 from comitia.ops.admin_requests import ChangeOutcomeUnknown, ChangeRejected, request_change
 from comitia.ops.byzantine.tolerance import describe_size
@@ -110,24 +112,25 @@ def plan_promotion(nodes: tuple[str, ...], id: int, on_progress: OnProgress) -> 
     )
 
 
-def plan_demotion(nodes: tuple[str, ...], id: int) -> Plan:
+def plan_demotion(nodes: tuple[str, ...], id: int, without: Collection[str] = ()) -> Plan:
     """Plan to make the voter `id` a learner.  Raises OperationError."""
     status, _ = find_coordinator(nodes, leaving=id)
     if id not in status.voters:
         raise MembershipError(f"n{id} is not a voter")
-    voters = set(status.voters) - {id}
+    voters, learners = set(status.voters) - {id}, {*status.learners, id}
     if not voters:
         raise MembershipError(f"n{id} is the only voter")
 
     def demote() -> None:
         try:
-            change_members(nodes, voters, {*status.learners, id}, leaving=id)
+            change_members(nodes, voters, learners, leaving=id, without=without)
         except LearnersUnsupported as error:
             raise LearnersUnsupported(
                 f"{status.protocol} has no learners, so n{id} remains a voter"
             ) from error
 
-    return Plan(f"make n{id} a learner; {_with_fewer_voters(status, voters)}", demote)
+    consequences = _with_fewer_voters(status, voters, learners, without)
+    return Plan(f"make n{id} a learner; {consequences}", demote)
 
 
 def _with_one_more_voter(status: NodeStatus, id: int) -> str:
@@ -138,25 +141,52 @@ def _with_one_more_voter(status: NodeStatus, id: int) -> str:
     return text
 
 
-def _with_fewer_voters(status: NodeStatus, voters: set[int]) -> str:
+def _with_fewer_voters(
+    status: NodeStatus, voters: set[int], learners: set[int], without: Collection[str]
+) -> str:
+    """Say what remains after a change to these members.  Raises MembershipError."""
+    copies = status.copies
+    tolerance = _tolerance(status, voters, voters.intersection(status.failed))
+    if copies.impaired:
+        system = system_of(voters, _rule_with(status, voters))
+        endangered = copies.endangered_by_members(status.voters, voters, learners, system)
+        if not set(endangered).issubset(without):
+            raise MembershipError(copies.refusal(endangered))
     unhealthy = [id for id in sorted(voters) if f"n{id}" in status.troubles]
     lines = [
-        f"{len(voters)} voters remain, {_tolerance(status, voters, unhealthy)}",
+        f"{len(voters)} voters remain, {tolerance}",
         *(f"n{id} is in trouble: {status.troubles[f'n{id}']}" for id in unhealthy),
     ]
+    for id in {*status.voters, *status.learners} - voters - learners:
+        lines += _warnings_for_leaving(status, id)
     return "\n  ".join(lines)
+
+
+def _warnings_for_leaving(status: NodeStatus, id: int) -> list[str]:
+    """Return a line for each service that no member but `id` is known to have intact."""
+    copies = status.copies
+    return [
+        f"WARNING: {copies.describe(service)}: keep what is left of the data directory of n{id}"
+        for service in copies.impaired
+        if copies.current_holders(service) <= {id}
+    ]
+
+
+def _rule_with(status: NodeStatus, voters: set[int]) -> QuorumRule | None:
+    try:
+        return rule_after(status.rule, status.voters, voters) if status.led else None
+    except ValueError as error:
+        raise MembershipError(str(error)) from error
 
 
 def _tolerance(status: NodeStatus, voters: set[int], unhealthy: Collection[int] = ()) -> str:
     """Say what the cluster survives after a change to `voters`.  Raises MembershipError."""
     if status.quorum:
         return describe_size(status, len(voters), len(unhealthy))
-    try:
-        rule = rule_after(status.rule, status.voters, voters) if status.led else None
-    except ValueError as error:
-        raise MembershipError(str(error)) from error
-    survives = survival(system_of(voters, rule), zones_of(status, voters), unhealthy)
-    lines = [f"{max(0, survives.members)} of them may fail"]
+    rule = _rule_with(status, voters)
+    system = system_of(voters, rule)
+    survives = survival(system, zones_of(status, voters), unhealthy)
+    lines = [f"{max(0, status.copies.failures_tolerated(system, unhealthy))} of them may fail"]
     if status.rule is not None or status.zones:
         lines += [f"quorums: {describe_rule(rule)}", *survives.lines()]
     return "\n  ".join(lines)
@@ -175,7 +205,7 @@ def plan_key_recovery(nodes: tuple[str, ...], id: int) -> Plan:
     )
 
 
-def plan_removal(nodes: tuple[str, ...], id: int) -> Plan:
+def plan_removal(nodes: tuple[str, ...], id: int, without: Collection[str] = ()) -> Plan:
     """Plan to remove the member `id`.  Raises OperationError."""
     status, _ = find_coordinator(nodes, leaving=id)
     voters, learners = set(status.voters) - {id}, set(status.learners) - {id}
@@ -184,8 +214,8 @@ def plan_removal(nodes: tuple[str, ...], id: int) -> Plan:
     if not voters:
         raise MembershipError(f"n{id} is the only voter")
     return Plan(
-        f"remove n{id}; {_with_fewer_voters(status, voters)}",
-        partial(change_members, nodes, voters, learners, leaving=id),
+        f"remove n{id}; {_with_fewer_voters(status, voters, learners, without)}",
+        partial(change_members, nodes, voters, learners, leaving=id, without=without),
     )
 
 
@@ -195,6 +225,7 @@ def change_members(
     learners: Iterable[int],
     addresses: Mapping[int, str] | None = None,
     leaving: int = 0,
+    without: Collection[str] = (),
 ) -> None:
     """Set the voters and learners, and wait until the change has taken effect.
 
@@ -203,7 +234,12 @@ def change_members(
     """
     status, at = find_coordinator(nodes, leaving)
     wanted = sorted(voters), sorted(learners)
-    body = {"voters": wanted[0], "learners": wanted[1], "places": addresses or {}}
+    body: dict[str, object] = {
+        "voters": wanted[0],
+        "learners": wanted[1],
+        "places": addresses or {},
+    }
+    body |= accepted_risks(status, without)
     if status.quorum and wanted[1]:
         raise LearnersUnsupported("PBFT has no learners: add it as a voter")
     try:
@@ -231,6 +267,11 @@ def change_members(
                 "remaining data: stop all nodes, then comitia rescue"
             ) from error
         raise
+
+
+def accepted_risks(leader: NodeStatus, without: Collection[str]) -> dict[str, list[str]]:
+    """Return the field `without` of a request, unless the leader's version checks no copies."""
+    return {"without": sorted(without)} if without and leader.copies.members else {}
 
 
 def _request_from_all(nodes: tuple[str, ...], body: object, leaving: int) -> None:
@@ -280,7 +321,12 @@ def check_changeable(nodes: tuple[str, ...], leaving: int = 0) -> None:
 
 
 def add_voter(
-    nodes: tuple[str, ...], id: int, address: str | None, on_progress: OnProgress, leaving: int = 0
+    nodes: tuple[str, ...],
+    id: int,
+    address: str | None,
+    on_progress: OnProgress,
+    leaving: int = 0,
+    without: Collection[str] = (),
 ) -> None:
     """Add node `id`, whose peer address is `address`, as a voter.  Raises OperationError.
 
@@ -303,10 +349,14 @@ def add_voter(
         await_catch_up(nodes, id, on_progress, leaving)
     status, _ = find_coordinator(nodes, leaving)
     voters, learners = set(status.voters), set(status.learners)
+    for line in _warnings_for_leaving(status, leaving) if leaving else ():
+        on_progress(line)
     if leaving in learners:
-        change_members(nodes, voters, learners - {leaving}, leaving=leaving)
+        change_members(nodes, voters, learners - {leaving}, leaving=leaving, without=without)
     else:
-        change_members(nodes, {*voters, id} - {leaving}, learners - {id}, addresses, leaving)
+        change_members(
+            nodes, {*voters, id} - {leaving}, learners - {id}, addresses, leaving, without
+        )
 
 
 def await_catch_up(

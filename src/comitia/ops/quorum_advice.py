@@ -102,7 +102,7 @@ def _commit_times_ms(
     leader: NodeStatus, system: ExpressedSystem, latencies: Latencies
 ) -> dict[int, float]:
     """Return the time of a commit under each voter that could lead now."""
-    healthy = {id for id in leader.voters if f"n{id}" not in leader.troubles}
+    healthy = set(leader.voters).difference(leader.failed)
     if not can_serve(system, healthy):
         return {}
     times_ms = {id: latencies.commit_ms(system, id) for id in sorted(healthy)}

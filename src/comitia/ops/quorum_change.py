@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from functools import partial
 
@@ -14,7 +14,7 @@ from comitia.ops.admin_requests import ChangeOutcomeUnknown, request_change
 from comitia.ops.cluster_status import ClusterUnreachable, cluster_status, node_names
 from comitia.ops.errors import OperationError
 from comitia.ops.leadership import find_coordinator
-from comitia.ops.membership import CHANGE_S, POLL_S, OnProgress, Plan
+from comitia.ops.membership import CHANGE_S, POLL_S, OnProgress, Plan, accepted_risks
 from comitia.ops.quorum_latency import Latencies
 from comitia.ops.quorum_report import describe_rule, serving_sets, zones_of
 from comitia.quorums import ExpressedSystem, members_of
@@ -76,25 +76,35 @@ def _expand(status: NodeStatus, text: str) -> str:
 
 
 def plan_quorums(
-    nodes: tuple[str, ...], commit: str, elect: str | None, on_progress: OnProgress
+    nodes: tuple[str, ...],
+    commit: str,
+    elect: str | None,
+    on_progress: OnProgress,
+    without: Collection[str] = (),
 ) -> Plan | None:
-    """Plan to change the quorum system; None if it is in force already.  Raises OperationError."""
+    """Plan to change the quorum system; None if it is in force already.  Raises OperationError.
+
+    The services in `without` need no quorum of intact copies afterwards.
+    """
     leader, _ = find_coordinator(nodes)
     rule = parse_rule(leader, commit, elect)
     if _is_in_force(leader, rule):
         return None
     lines = describe_change(leader, rule, Latencies(cluster_status(nodes).found))
-    return Plan("\n  ".join(lines), partial(_execute, nodes, leader, rule, on_progress))
+    endangered = leader.copies.endangered_by_quorums(leader.system, system_of(leader.voters, rule))
+    if not set(endangered).issubset(without):
+        raise QuorumError(leader.copies.refusal(endangered))
+    return Plan("\n  ".join(lines), partial(_execute, nodes, leader, rule, on_progress, without))
 
 
 def describe_change(leader: NodeStatus, rule: QuorumRule | None, latencies: Latencies) -> list[str]:
     """Return what `rule` gains and loses.  Raises QuorumError if its quorums are not alive."""
     old, new = system_of(leader.voters, leader.rule), system_of(leader.voters, rule)
     unhealthy = [id for id in leader.voters if f"n{id}" in leader.troubles]
-    if not can_serve(new, set(leader.voters).difference(unhealthy)):
-        reasons = "; ".join(leader.troubles[f"n{id}"] for id in unhealthy)
+    if not can_serve(new, set(leader.voters).difference(failed := leader.failed)):
+        reasons = "; ".join(leader.troubles[f"n{id}"] for id in failed)
         raise QuorumError(
-            f"the cluster would stop: no quorum is alive without {node_names(unhealthy)}: {reasons}"
+            f"the cluster would stop: no quorum is alive without {node_names(failed)}: {reasons}"
         )
     lines = [f"change the quorums from {describe_rule(leader.rule)} to {describe_rule(rule)}"]
     for label, system in (("before:", old), ("after: ", new)):
@@ -136,14 +146,18 @@ def _is_in_force(leader: NodeStatus, rule: QuorumRule | None) -> bool:
 
 
 def _execute(
-    nodes: tuple[str, ...], planned: NodeStatus, rule: QuorumRule | None, on_progress: OnProgress
+    nodes: tuple[str, ...],
+    planned: NodeStatus,
+    rule: QuorumRule | None,
+    on_progress: OnProgress,
+    without: Collection[str],
 ) -> None:
     leader, at = _await_support(nodes, on_progress)
     if leader.voters != planned.voters or leader.rule not in (planned.rule, rule):
         raise QuorumError("the voters or their quorums have changed since the plan: plan again")
     body = {"commit": None} if rule is None else {"commit": rule.commit, "elect": rule.elect}
     try:
-        request_change(at, "/quorums", body)
+        request_change(at, "/quorums", body | accepted_risks(leader, without))
     except ChangeOutcomeUnknown:  # the next leader may complete the change
         if not any(_is_in_force(status, rule) for status, _ in _poll_leader(nodes, CHANGE_S)):
             raise

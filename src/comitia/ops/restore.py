@@ -22,7 +22,14 @@ from comitia.machines.state_machine import Restorable
 from comitia.machines.store import DIRECTORY as STORE_FILES
 from comitia.machines.store import StoreConvertible, StoreName
 from comitia.node.storage.backup_file import Backup, BackupError
-from comitia.ops.backup import BackupSummary, holds_object, loaded_backup, stalled_in, verify_backup
+from comitia.ops.backup import (
+    BackupSummary,
+    holds_object,
+    loaded_backup,
+    omitted_in,
+    stalled_in,
+    verify_backup,
+)
 from comitia.ops.bootstrap import Bootstrap, BootstrapError
 from comitia.ops.byzantine.trust import configured
 from comitia.ops.errors import OperationError
@@ -48,7 +55,7 @@ class NewCluster(NamedTuple):
     store: StoreName | None = None
     """Where it keeps its Redis keys, if not where the old cluster did."""
     without: tuple[str, ...] = ()
-    """The stalled services that begin empty."""
+    """The services that begin empty: stalled ones, or those that the data leave out."""
 
 
 def new_cluster(
@@ -149,7 +156,7 @@ def restore_backup(
     """
     gc.collect()  # free the copy of the state that verifying the backup has built
     with loaded_backup(backup, cluster.without) as service:
-        for name in sorted({*cluster.without} - {*stalled_in(service)}):
+        for name in sorted({*cluster.without} - {*stalled_in(service), *omitted_in(service)}):
             raise RestoreFailed(f"{name} is not stalled: leave out --without; nothing was made")
         create_directories(cluster.data, partial(bootstrap_from, service, cluster, origins))
 

@@ -51,6 +51,7 @@ from comitia.service.contents.check import ContentCheck
 from comitia.service.key_expiry import KeyExpiry
 from comitia.service.machine_files import MachineFiles
 from comitia.service.outcome import NotExecuted, Reason, ReplyCallback, Unknown
+from comitia.service.partial_copies import ServiceOmission
 from comitia.service.peer_queries import PeerQueries
 from comitia.service.prefetching import ColdReads
 from comitia.service.proposals import ProposalQueue
@@ -259,6 +260,10 @@ class ReplicatedService(BaseService):
             return {}
         damaged = stalls.host.repair.damaged
         return {name: each.report for name, each in stalls.stalled.items() if name not in damaged}
+
+    @property
+    def partial_copies(self) -> ServiceOmission | None:
+        return None if self.stalls is None else ServiceOmission(self.stalls, self.sessions)
 
     def stall(self, service: str, reason: str) -> None:
         if self.stalls is not None:

@@ -39,7 +39,9 @@ class Copied:
         self.links = SimpleNamespace(identity=Identity("old", 1, "raft", 1), gate=None)
         self.view = View("leader", 2, 1, 5, 5, (1, 2, 3))
         self.storage, self.node = SimpleNamespace(written_bytes=0), PROTOCOL.make(1, (1, 2, 3))
-        self.repair = SimpleNamespace(copy_refusal=None, damaged={}, record=DamageRecord())
+        self.repair = SimpleNamespace(
+            copy_refusal_without=lambda without: None, damaged={}, record=DamageRecord()
+        )
         self.compaction = Compaction(self, directory)  # type: ignore[arg-type]
 
     async def settled(self) -> None:
@@ -217,22 +219,22 @@ def test_a_backup_waits_while_all_nodes_take_snapshots_of_their_own(
 ) -> None:
     asked: list[str] = []
 
-    def pieces(at: str) -> Iterator[bytes]:
+    def pieces(at: str, without: object) -> Iterator[bytes]:
         asked.append(at)
         if len(asked) < 4:
             raise backup.DownloadFailed("another snapshot is being taken", retryable=True)
         yield b"copy"
 
     monkeypatch.setattr(backup, "_chunks", pieces)
-    monkeypatch.setattr(backup, "_compared", lambda id, at: "no leader")
+    monkeypatch.setattr(backup, "_compared", lambda id, at, without: "no leader")
     monkeypatch.setattr(backup, "RETRY_DELAY_S", 0.0)
-    backup._download({1: "a", 2: "b"}, tmp_path / "part")
+    backup._download({1: "a", 2: "b"}, tmp_path / "part", without=())
     assert asked == ["a", "b", "a", "b"]
     assert (tmp_path / "part").read_bytes() == b"copy"
     monkeypatch.setattr(backup, "RETRY_TIMEOUT_S", 0.0)
     asked.clear()
     with pytest.raises(BackupFailed, match="a: another snapshot is being taken"):
-        backup._download({1: "a", 2: "b"}, tmp_path / "part")
+        backup._download({1: "a", 2: "b"}, tmp_path / "part", without=())
     assert asked == ["a", "b"]
 
 

@@ -57,9 +57,9 @@ def test_snapshots(syncs: list[int], tmp_path: Path) -> None:
 
 
 def test_backups(syncs: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(backup, "_chunks", lambda at: [*PIECES, b"end"])
-    monkeypatch.setattr(backup, "_compared", lambda id, at: "no leader")
-    backup._download({1: "n1"}, tmp_path / "copy")
+    monkeypatch.setattr(backup, "_chunks", lambda at, without: [*PIECES, b"end"])
+    monkeypatch.setattr(backup, "_compared", lambda id, at, without: "no leader")
+    backup._download({1: "n1"}, tmp_path / "copy", without=())
     assert (tmp_path / "copy").read_bytes() == b"".join(PIECES) + b"end"
     assert never_much(syncs)
 

@@ -15,7 +15,7 @@ without_option = click.option(
     "--without",
     metavar="SERVICE",
     multiple=True,
-    help="Give up all data of a stalled service whose commands cannot be applied.",
+    help="Give up all data of a service that is damaged, or whose commands cannot be applied.",
 )
 
 

@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from comitia.cli.support.confirm import confirm, yes_option
-from comitia.cli.support.node_options import node_option, output_option
+from comitia.cli.support.node_options import node_option, output_option, without_copies_option
 from comitia.cli.support.quorum_report import print_table
 
 if TYPE_CHECKING:
@@ -24,16 +24,23 @@ if TYPE_CHECKING:
 )
 @yes_option
 @node_option
-def set_(expression: str, elect: str | None, yes: bool, nodes: tuple[str, ...]) -> None:
+@without_copies_option
+def set_(
+    expression: str,
+    elect: str | None,
+    yes: bool,
+    nodes: tuple[str, ...],
+    without: tuple[str, ...] = (),
+) -> None:
     """Change the quorum system of a running cluster.
 
     EXPRESSION names the voters that may commit.  It may also be `majority`, or `zones` for a
     majority of the voters in a majority of the zones.  The command shows what is gained and lost,
-    and refuses a system that is unsafe or whose quorums are not alive.
+    and refuses a system that is unsafe or whose quorums are not alive or lack a service.
     """
     from comitia.ops.quorum_change import plan_quorums
 
-    plan = plan_quorums(nodes, expression, elect, lambda line: click.echo(f"  {line}"))
+    plan = plan_quorums(nodes, expression, elect, lambda line: click.echo(f"  {line}"), without)
     if plan is None:
         click.echo("these quorums are in force already")
         return

@@ -234,6 +234,14 @@ output_option = click.option(
 )
 
 
+without_copies_option = click.option(
+    "--without",
+    metavar="SERVICE",
+    multiple=True,
+    help="Go on although too few members would have this service intact.",
+)
+
+
 def node_id(text: str) -> int:
     """Parse the name of a node, such as n4 or 4, and return its ID.  Raises BadParameter."""
     digits = text.removeprefix("n")

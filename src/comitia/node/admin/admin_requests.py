@@ -21,12 +21,13 @@ from comitia.kernel import (
     replace,
 )
 from comitia.node.clocks import wall_ms
+from comitia.node.intact_copies import IntactCopies
 from comitia.node.quorum_support import majorities_only
 from comitia.node.transport.address_book import AddressEntry
 from comitia.node.transport.peer_status import SILENT_S
-from comitia.quorums import QuorumSystem, threshold
+from comitia.quorums import ExpressedSystem, QuorumSystem, threshold
 from comitia.quorums.byzantine import quorum_size
-from comitia.quorums.rules import can_serve, checked_rule, rule_after, system_of
+from comitia.quorums.rules import can_serve, checked_rule, rule_after, system_in, system_of
 from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.system.logging import Logger
@@ -49,6 +50,11 @@ class OperationRefused(Exception):
     """The node has refused an operator's request, which had no effect; the text says why."""
 
 
+def _refuse_endangered(copies: IntactCopies, services: list[str], without: Collection[str]) -> None:
+    if not set(services).issubset(without):
+        raise OperationRefused(copies.refusal(services))
+
+
 class AdminHost(typing.Protocol):
     """What `AdminOperations` needs from the `Host` that owns it."""
 
@@ -60,6 +66,10 @@ class AdminHost(typing.Protocol):
     @property
     def view(self) -> View:
         """The node's members and quorum system."""
+
+    @property
+    def copies(self) -> IntactCopies:
+        """Which members have each service intact."""
 
     def request(self, request: Request) -> None:
         """Pass `request` to the node."""
@@ -93,12 +103,14 @@ class AdminOperations:
         voters: frozenset[NodeId],
         learners: frozenset[NodeId],
         newcomers: Mapping[NodeId, Address | None],
+        without: Collection[str] = (),
     ) -> None:
         """Change the membership to `voters` and `learners`, after safety checks.
 
         This first connects to `newcomers`, the nodes to be added, and checks that a quorum of the
-        new voters is reachable.  Raises OperationRefused, in which case nothing was changed.  If
-        cancelled, the outcome is unknown.
+        new voters is reachable, and that no service but those in `without` loses copies that it
+        needs.  Raises OperationRefused, in which case nothing was changed.  If cancelled, the
+        outcome is unknown.
         """
         book = self._host.links.book
         if self._host.links.keyring is not None:
@@ -109,12 +121,15 @@ class AdminOperations:
         try:
             await self._wait_until_connected(newcomers, before)
             await self._check_quorum(system, voters)
+            copies, old_voters = self._host.copies, self._host.view.voters
+            endangered = copies.endangered_by_members(old_voters, voters, learners, system)
+            _refuse_endangered(copies, endangered, without)
             await self.reconfigure(voters, learners)
         except OperationRefused:
             self._restore_entries(newcomers, before)
             raise
 
-    def _system_with(self, voters: Collection[NodeId]) -> QuorumSystem:
+    def _system_with(self, voters: Collection[NodeId]) -> ExpressedSystem:
         """Return the quorum system after a change to `voters`.  Raises OperationRefused."""
         view, byzantine = self._host.view, self._host.protocol.byzantine
         if not voters:
@@ -129,15 +144,22 @@ class AdminOperations:
         except ValueError as error:
             raise OperationRefused(str(error)) from error
 
-    async def set_quorums(self, wanted: QuorumRule | None) -> None:
+    async def set_quorums(self, wanted: QuorumRule | None, without: Collection[str] = ()) -> None:
         """Change the quorum system; without `wanted`, to majorities.
+
+        The services in `without` need no quorum of intact copies afterwards.
 
         Raises ValueError for an invalid or unsafe system, and OperationRefused; nothing was changed
         then.  If cancelled, the outcome is unknown.
         """
         host, voters = self._host, self._host.view.voters
         rule = checked_rule(wanted, voters, host.protocol.quorum_needs)
-        await self._check_quorum(system_of(voters, rule), voters)
+        system = system_of(voters, rule)
+        await self._check_quorum(system, voters)
+        copies = host.copies
+        _refuse_endangered(
+            copies, copies.endangered_by_quorums(system_in(host.view), system), without
+        )
         if outdated := majorities_only(host.id, host.view, host.links.reports):
             raise OperationRefused(
                 "not all members are known to support quorum systems: upgrade, start or remove "

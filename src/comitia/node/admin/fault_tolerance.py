@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Final
 
 from comitia.kernel import NodeId
 from comitia.kernel.message import Record
-from comitia.node.admin.integrity import damage_of, damaged_services
+from comitia.node.admin.integrity import damaged_files, damaged_services
+from comitia.node.intact_copies import IntactCopies
 from comitia.node.tls.certificates import expiry_advice, has_expired
 from comitia.node.transport.peer_status import SILENT_S
 from comitia.quorums.rules import system_in
-from comitia.quorums.survival import failures_tolerated
 
 if TYPE_CHECKING:
     from comitia.node.host import Host
@@ -28,9 +28,13 @@ class MemberHealth(Record):
     """The health of all members, as one of them sees it."""
 
     troubles: tuple[tuple[NodeId, str], ...]
-    """The unhealthy members, which a quorum could not count on, each with the reason; sorted."""
+    """The unhealthy members, each with the reason; sorted."""
     tolerates: int
-    """How many more voters may fail; negative if the healthy ones are already no quorum."""
+    """How many more voters may fail, so that a quorum still has every service intact; negative if
+    the votes are already no quorum.
+    """
+    failed: frozenset[NodeId]
+    """The unhealthy members on whose votes a quorum cannot count; the others have damaged data."""
 
 
 def health(host: Host) -> MemberHealth:
@@ -57,16 +61,22 @@ def health(host: Host) -> MemberHealth:
         )
         troubles[most_isolated] = f"n{most_isolated} and {others} do not reach each other"
         broken_links = [pair for pair in broken_links if most_isolated not in pair]
-    return MemberHealth(tuple(sorted(troubles.items())), _failures_tolerated(host, troubles))
+    copies, failed = host.copies, frozenset(troubles)
+    for id in copies.members.keys() - failed:
+        if damaged := copies.damaged_at(id):
+            troubles[id] = damaged_services(damaged)
+    tolerates = _failures_tolerated(host, copies, failed)
+    return MemberHealth(tuple(sorted(troubles.items())), tolerates, failed)
 
 
-def _failures_tolerated(host: Host, unhealthy: Collection[NodeId]) -> int:
+def _failures_tolerated(host: Host, copies: IntactCopies, failed: Collection[NodeId]) -> int:
     view = host.view
     if not view.voters:
         return -1
     system = system_in(view)
     changing = set(system.members).difference(view.voters)  # the other side of a joint system
-    return failures_tolerated(system, {*unhealthy, *(id for id in changing if trouble(host, id))})
+    failed = {*failed, *(id for id in changing if trouble(host, id))}
+    return copies.failures_tolerated(system, failed)
 
 
 def no_answer_message(id: NodeId) -> str:
@@ -75,7 +85,7 @@ def no_answer_message(id: NodeId) -> str:
 
 
 def trouble(host: Host, id: NodeId) -> str | None:
-    """Return why member `id` is unhealthy; None if it is healthy."""
+    """Return why a quorum cannot count on the vote of member `id`; None if it can."""
     return next(local_troubles(host) if id == host.id else _troubles_of_peer(host, id), None)
 
 
@@ -91,7 +101,7 @@ def local_troubles(host: Host) -> Iterator[str]:
         yield f"the disk takes no writes: {reason}"
     if host.backlog.stuck:
         yield NOT_APPLYING
-    yield from damage_of(host)
+    yield from damaged_files(host)
     yield from _accusations(host, host.id)
 
 
@@ -155,8 +165,6 @@ def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
         yield f"the disk takes no writes: {report.disk}"
     if report.stuck:
         yield NOT_APPLYING
-    if report.damaged:
-        yield damaged_services(report.damaged)
     if not host.handover.kept_up(report):
         yield f"n{id} is catching up"
 

@@ -72,6 +72,8 @@ class MembersChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     learners: frozenset[int] = frozenset()
     places: dict[int, str] = {}
     """Peer addresses of members that are new."""
+    without: frozenset[str] = frozenset()
+    """The services that may be left with too few intact copies."""
 
 
 class QuorumsChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -81,6 +83,8 @@ class QuorumsChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """None stands for majorities."""
     elect: str | None = None
     """By default, the commit quorums also elect."""
+    without: frozenset[str] = frozenset()
+    """The services that may be left without a quorum of intact copies."""
 
     def rule(self) -> QuorumRule | None:
         """Return the requested rule, unchecked.  Raises ValueError."""
@@ -346,7 +350,7 @@ class AdminApi:
             newcomers = (change.voters | change.learners).difference(view.voters, view.learners)
             newcomer_addresses = {id: places.get(id) for id in sorted(newcomers)}
             await self._host.operations.reconfigure_with(
-                change.voters, change.learners, newcomer_addresses
+                change.voters, change.learners, newcomer_addresses, change.without
             )
             removed = {*view.voters, *view.learners} - change.voters - change.learners
             removed_entries = [
@@ -361,7 +365,7 @@ class AdminApi:
 
         async def perform(body: bytes) -> None:
             change = msgspec.json.decode(body, type=QuorumsChange)
-            await self._host.operations.set_quorums(change.rule())
+            await self._host.operations.set_quorums(change.rule(), change.without)
 
         return await self._run_operation(request, perform)
 
@@ -424,7 +428,7 @@ class AdminApi:
 
     async def backup(self, request: Request) -> Response:
         """Stream a backup that includes all acknowledged writes; see
-        `comitia.node.storage.backup_file`.
+        `comitia.node.storage.backup_file`.  Each `?without=SERVICE` leaves a service out.
         """
         if (refusal := self._refuse_change(request)) is not None:
             return refusal
@@ -434,14 +438,16 @@ class AdminApi:
                 f"{self._host.protocol.name} keeps a register for each key and no log: "
                 "there is no moment at which a copy could show all of them",
             )
+        without = request.query_params.getlist("without")
         try:
             await asyncio.wait_for(self._host.operations.catch_up(), OPERATION_S)
             compares = request.query_params.get("compare") != "false"
-            confirm = await self.verifications.confirm_backup() if compares else None
-            pieces = backup_file.stream(self._host, confirm)
+            confirm = await self.verifications.confirm_backup(without) if compares else None
+            pieces = backup_file.stream(self._host, confirm, without)
             head = await anext(pieces)
         except SnapshotBusy as error:
-            return error_response(409, str(error), again=not self._host.repair.copy_refusal)
+            is_final = self._host.compaction.copy_refusal(without) is not None
+            return error_response(409, str(error), again=not is_final)
         except TimeoutError:
             return error_response(504, "no quorum answers: a copy might lack what was acknowledged")
         return _BackupResponse(

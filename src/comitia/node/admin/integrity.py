@@ -45,10 +45,8 @@ def damaged_services(services: Iterable[str]) -> str:
     return f"its data of {', '.join(services)} are damaged, and await repair"
 
 
-def damage_of(host: Host) -> Iterator[str]:
-    """Yield the damage of this member that is not repaired yet."""
-    if host.repair.damaged:
-        yield damaged_services(host.repair.damaged)
+def damaged_files(host: Host) -> Iterator[str]:
+    """Yield the damage in the node's own files that is not repaired yet."""
     for finding in host.file_checks.unrepaired.values():
         yield f"it could not start again, because its {finding.owner} is damaged: {finding.reason}"
 

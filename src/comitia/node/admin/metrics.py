@@ -235,8 +235,8 @@ class Metrics:
         host, view, placements = self._host, self._host.view, self._host.application.placements
         if not view.voters:
             return
-        system, unhealthy = system_in(view), dict(health(host).troubles)
-        healthy = set(system.members).difference(unhealthy)
+        system = system_in(view)
+        healthy = set(system.members).difference(health(host).failed)
         commits = view.leader == host.id and system.is_write_quorum(healthy)
         yield GaugeMetricFamily(
             "comitia_election_quorum_lost",
@@ -260,6 +260,15 @@ class Metrics:
             "How many more voters may fail; negative when too many have",
             members.tolerates,
         )
+        copies, separable = self._host.copies, self._host.application.partial_copies
+        intact = GaugeMetricFamily(
+            "comitia_intact_copies",
+            "The members that answer, and have the service intact and up to date",
+            labels=["service"],
+        )
+        for service in () if separable is None else separable.services:
+            intact.add_metric([service], len(copies.current_holders(service)))
+        yield intact
         yield GaugeMetricFamily(
             "comitia_byzantine_protocol",
             "Whether other members may lie, so that alerts need the word of f + 1",

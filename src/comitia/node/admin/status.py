@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import resource
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -13,9 +14,10 @@ from comitia.build_id import build_id, full_version
 from comitia.kernel import Evidence, QuorumRule, Replica
 from comitia.kernel.placement import DEFAULT_PRIORITY
 from comitia.node.admin.fault_tolerance import NOT_APPLYING, health, why_not_participating
-from comitia.node.admin.integrity import Integrity, integrity
+from comitia.node.admin.integrity import Integrity, damaged_services, integrity
 from comitia.node.admin.password_consistency import mismatch_warning
 from comitia.node.admin.service_health import serves_nothing, summaries
+from comitia.node.intact_copies import IntactCopies, MemberCopies
 from comitia.node.quorum_support import majorities_only
 from comitia.node.tls.certificates import expiry_advice
 from comitia.quorums import ExpressedSystem, threshold
@@ -141,11 +143,29 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     """Names a method of the replicated object that this node found to be not deterministic."""
     build: str = ""
     """The digest of the sources that the node runs; empty from an earlier version."""
+    member_copies: dict[str, MemberCopies] = {}
+    """The rows of `copies`, by member name; empty from an earlier version."""
 
     @property
     def full_version(self) -> str:
         """The version with the build, as `comitia --version` prints it."""
         return full_version(self.version, self.build)
+
+    @property
+    def copies(self) -> IntactCopies:
+        """Which members have each service intact."""
+        return IntactCopies({int(name[1:]): row for name, row in self.member_copies.items()})
+
+    def failed_among(self, troubles: Mapping[int, str]) -> list[int]:
+        """Return the members in `troubles` whose votes are lacking, and not only some data."""
+        damaged_at = self.copies.damaged_at
+        return [id for id, why in troubles.items() if why != damaged_services(damaged_at(id))]
+
+    @property
+    def failed(self) -> list[int]:
+        """The voters on whose votes a quorum cannot count, as this node sees it."""
+        named = {id: self.troubles.get(f"n{id}") for id in self.voters}
+        return self.failed_among({id: why for id, why in named.items() if why is not None})
 
     @property
     def system(self) -> ExpressedSystem:
@@ -229,6 +249,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         level=host.application.supported_level,
         services=summaries(host),
         tolerates=members.tolerates,
+        member_copies={f"n{id}": row for id, row in host.copies.members.items()},
         zones={name: each.zone for name, each in placements.items() if each.zone},
         priorities={
             name: each.priority
@@ -249,7 +270,8 @@ def _is_progressing(host: Host, peer: int) -> bool:
     """Return whether a snapshot for `peer` is being taken, sent, or restored there."""
     report = host.links.reports.get(peer)
     sending = host.transfers.is_sending(peer, within_s=10)
-    return sending or host.file_snapshots.is_taking_for(peer) or bool(report and report.busy)
+    taking = host.file_snapshots.is_taking_for(peer) or host.partial_snapshot.is_writing
+    return sending or taking or bool(report and report.busy)
 
 
 def _password_warning(host: Host, peer: int) -> str | None:

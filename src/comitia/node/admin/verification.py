@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
+from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 import msgspec
@@ -74,34 +75,40 @@ class Verifications:
             return str(error)
         return integrity(host)
 
-    async def confirm_backup(self) -> Callable[[], Awaitable[None]] | None:
+    async def confirm_backup(
+        self, without: Collection[str]
+    ) -> Callable[[], Awaitable[None]] | None:
         """Compare before a copy, because a client may overwrite a wrong value during it.
 
         Return None if no majority confirms the data.  Otherwise return the comparison for the end
-        of the copy, which raises SnapshotBusy unless it confirms them again.
+        of the copy, which raises SnapshotBusy unless it confirms them again.  The services in
+        `without` do not count.
         """
         repair = self._host.repair
         before = repair.installs, repair.record.repaired
 
         async def confirm_again() -> None:
-            confirmed = await self._confirms(AFTER_BACKUP_S)
+            confirmed = await self._confirms(AFTER_BACKUP_S, without)
             if not confirmed or before != (repair.installs, repair.record.repaired):
                 raise SnapshotBusy(
-                    repair.copy_refusal or "no majority has confirmed the copied data"
+                    repair.copy_refusal_without(without)
+                    or "no majority has confirmed the copied data"
                 )
 
-        return confirm_again if await self._confirms(BEFORE_BACKUP_S) else None
+        return confirm_again if await self._confirms(BEFORE_BACKUP_S, without) else None
 
-    async def _confirms(self, within_s: float) -> bool:
-        if self._host.write_refusal or self._host.repair.copy_refusal:
+    async def _confirms(self, within_s: float, without: Collection[str]) -> bool:
+        refusal = partial(self._host.compaction.copy_refusal, without)
+        if self._host.write_refusal or refusal():
             return False
         try:
             result = await asyncio.wait_for(self._run("contents"), within_s)
         except TimeoutError:
             return False
-        if isinstance(result, str) or result.contents is None or self._host.repair.copy_refusal:
+        if isinstance(result, str) or result.contents is None or refusal():
             return False
-        return {each.confirmed for each in result.contents.services.values()} == {True}
+        results = result.contents.services.items()
+        return {each.confirmed for name, each in results if name not in without} == {True}
 
     def close(self) -> None:
         """Cancel all tasks."""

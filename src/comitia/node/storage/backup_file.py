@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import io
 import os
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import aclosing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -108,15 +108,16 @@ def open_private(path: str, flags: int) -> int:
 
 
 async def stream(
-    host: Host, confirm: Callable[[], Awaitable[None]] | None = None
+    host: Host, confirm: Callable[[], Awaitable[None]] | None = None, without: Collection[str] = ()
 ) -> AsyncGenerator[bytes]:
     """Yield the bytes of a backup of the state of `host`: the header first, and without the final
-    `Seal` record.  The backup is complete only if `confirm` returns after the copy.
+    `Seal` record.  The backup is complete only if `confirm` returns after the copy.  The services
+    in `without` are left out.
 
     Raises SnapshotBusy, possibly after some bytes have been yielded.
     """
     encoder = BackupEncoder()
-    async with aclosing(host.compaction.copy()) as copy:
+    async with aclosing(host.compaction.copy(without)) as copy:
         header_sent = False
         async for slot, chunk in copy:
             if not header_sent:

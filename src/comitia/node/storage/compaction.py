@@ -150,8 +150,8 @@ class CpuTimer:
 class StateCopy:
     """Tracks the progress of streaming the application's state to a reader, as for a backup."""
 
-    def __init__(self, slot: Slot) -> None:
-        self.slot = slot
+    def __init__(self, slot: Slot, without: Collection[str]) -> None:
+        self.slot, self.without = slot, without
         self.progress_s = time.monotonic()
 
     @property
@@ -237,6 +237,11 @@ class Compaction:
     def may_begin(self) -> bool:
         """Whether `begin` may be called: nothing reads the state, and no snapshot just failed."""
         return not self._busy and time.monotonic() >= self._not_before_s
+
+    @property
+    def may_begin_for_peer(self) -> bool:
+        """Like `may_begin`, but a peer's need comes before the log that a repair would use."""
+        return not self._has_reader and time.monotonic() >= self._not_before_s
 
     @property
     def grown_bytes(self) -> int:
@@ -468,10 +473,7 @@ class Compaction:
 
     @property
     def _busy(self) -> bool:
-        """Whether a snapshot or a streamed backup is reading the application's state.
-
-        Only one of them may do so at a time.  A backup whose reader has stalled does not count.
-        Nor does a backup of files, which may take any time, once the log has filled its memory.
+        """Whether the log must not be compacted now.
 
         A damaged member counts as busy while its log has room, because its repair needs that log.
         """
@@ -479,6 +481,15 @@ class Compaction:
             self.exceeds_budget(URGENT_FRACTION) or self._host.storage.space_warning
         ):
             return True
+        return self._has_reader
+
+    @property
+    def _has_reader(self) -> bool:
+        """Whether a snapshot or a streamed backup is reading the application's state.
+
+        Only one of them may do so at a time.  A backup whose reader has stalled does not count.
+        Nor does a backup of files, which may take any time, once the log has filled its memory.
+        """
         if self._task is not None:
             return True
         if self._active_copy is None or self._active_copy.stalled:
@@ -489,9 +500,9 @@ class Compaction:
         """Make a running `copy` fail, because a state machine that it reads has failed."""
         self._active_copy = None
 
-    async def copy(self) -> AsyncGenerator[tuple[Slot, bytes]]:
+    async def copy(self, without: Collection[str] = ()) -> AsyncGenerator[tuple[Slot, bytes]]:
         """Stream the application's current state, as for a backup; yield (last applied slot,
-        chunk).
+        chunk).  The services in `without` are left out.
 
         Raises SnapshotBusy at the start if another copy or snapshot is running.  May also raise it
         midway, if the caller consumes the chunks too slowly.
@@ -500,7 +511,7 @@ class Compaction:
             await self._host.settled()
         except TimeoutError as error:
             raise SnapshotBusy(str(error)) from error
-        copy = self.begin_copy()
+        copy = self.begin_copy(without)
         try:
             async for batch in self.read_copy(copy, self.capture(copy)):
                 for chunk in batch:
@@ -509,14 +520,14 @@ class Compaction:
         finally:
             self.end_copy(copy)
 
-    def begin_copy(self) -> StateCopy:
+    def begin_copy(self, without: Collection[str] = ()) -> StateCopy:
         """Reserve the state for one reader, until `end_copy`.  Raises SnapshotBusy."""
-        self._require_sound_state()
-        if self._busy:
+        self._require_sound_state(without)
+        if self._has_reader:
             raise SnapshotBusy("another copy or snapshot is being taken on this node")
         if self._host.application.files.ahead:
             raise SnapshotBusy("this node is still replaying its log")
-        copy = self._active_copy = StateCopy(self._host.applied)
+        copy = self._active_copy = StateCopy(self._host.applied, without)
         return copy
 
     def capture(self, copy: StateCopy) -> Iterator[bytes]:
@@ -525,6 +536,8 @@ class Compaction:
         if self._host.application.ahead:
             raise SnapshotBusy("this node has executed commands that are not decided yet")
         copy.slot = self._host.applied
+        if copy.without and (partial := self._host.application.partial_copies) is not None:
+            return partial.snapshot(copy.without)
         return self._host.application.snapshot()
 
     async def read_copy(
@@ -534,7 +547,7 @@ class Compaction:
         async for batch in paced(chunks, COPY_PAUSE_RATIO, time.thread_time):
             yield batch
             self._note_progress(copy)
-        self._require_sound_state()
+        self._require_sound_state(copy.without)
         self._note_progress(copy)
 
     def end_copy(self, copy: StateCopy) -> None:
@@ -547,8 +560,17 @@ class Compaction:
             raise SnapshotBusy(ABORTED)
         copy.progress_s = time.monotonic()
 
-    def _require_sound_state(self) -> None:
-        if reason := self._host.repair.copy_refusal:
+    def copy_refusal(self, without: Collection[str]) -> str | None:
+        """Return why no copy without these services may be taken, however often one is tried."""
+        if without:
+            if (partial := self._host.application.partial_copies) is None:
+                return "this cluster's services cannot be copied separately"
+            if reason := partial.refusal(without):
+                return reason
+        return self._host.repair.copy_refusal_without(without)
+
+    def _require_sound_state(self, without: Collection[str]) -> None:
+        if reason := self.copy_refusal(without):
             raise SnapshotBusy(reason)
 
     async def _write(

@@ -62,7 +62,7 @@ class FileSnapshots:
             return  # the protocol asks again if the peer returns and still needs it
         if (
             self._complete_slot >= slot
-            or not host.compaction.may_begin
+            or not host.compaction.may_begin_for_peer
             or now_s < self._not_before_s
         ):
             return

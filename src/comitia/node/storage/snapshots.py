@@ -262,11 +262,16 @@ class FrameFileReader:
         return chunk
 
 
-def read_chunks(path: Path) -> Iterator[bytes]:
-    """Yield the chunks of a snapshot.  Raises SnapshotError, possibly after some chunks."""
+def read_chunks(path: Path, only_complete: bool = False) -> Iterator[bytes]:
+    """Yield the chunks of a snapshot.  Raises SnapshotError, possibly after some chunks.
+
+    With `only_complete`, a checkpoint raises NotComplete.
+    """
     with _open(path) as file:
         if (magic := file.read(len(MAGIC))) not in (MAGIC, CHECKPOINT_MAGIC):
             raise SnapshotError(f"{path}, offset 0: not a snapshot of this format")
+        if only_complete and magic == CHECKPOINT_MAGIC:
+            raise NotComplete(f"{path} refers to files of this node")
         frames = FrameFileReader(file, path, google_crc32c.value(magic))
         while chunk := frames.next():
             yield chunk

@@ -82,7 +82,10 @@ _decode_progress = msgspec.msgpack.Decoder(Progress).decode
 class OutgoingSnapshot:
     """The progress of a snapshot that is being sent to one peer."""
 
-    def __init__(self, snapshot: SnapshotId, message: bytes, fd: int, now_s: float) -> None:
+    def __init__(
+        self, snapshot: SnapshotId, message: bytes, fd: int, directory: Path, now_s: float
+    ) -> None:
+        self.directory = directory
         self.snapshot, self.message, self.fd = snapshot, message, fd
         self.tree: MerkleTree | None = None
         """The proofs of the pieces, if members may be Byzantine."""
@@ -168,16 +171,18 @@ class SnapshotTransfers:
         """Return whether a snapshot is arriving."""
         return bool(self._incoming)
 
-    def send(self, to: NodeId, message: bytes, slot: Slot) -> None:
+    def send(self, to: NodeId, message: bytes, slot: Slot, directory: Path | None = None) -> None:
         """Begin to send the snapshot of `slot` to the peer `to`, together with the protocol's
-        `message`.
+        `message`.  The file is in `directory`, or else among the node's own snapshots.
 
-        If a transfer to that peer is already in flight, it normally continues instead.  Raises
-        SnapshotError, OSError.
+        If a transfer from there to that peer is already in flight, it normally continues instead.
+        Raises SnapshotError, OSError.
         """
         now_s = asyncio.get_running_loop().time()
-        outgoing = self._outgoing.get(to)
-        if outgoing is not None:
+        outgoing, directory = self._outgoing.get(to), directory or self._directory
+        if outgoing is not None and outgoing.directory != directory:
+            self._end_outgoing(to, outgoing)
+        elif outgoing is not None:
             outgoing.newest_slot = slot
             if outgoing.snapshot.slot == slot and outgoing.message != message:
                 outgoing.message = message  # the same snapshot, but the message of a later leader
@@ -188,9 +193,9 @@ class SnapshotTransfers:
                 return
             self._close(outgoing.fd)
             del self._outgoing[to]
-        path = snapshot_path(self._directory, slot)
+        path = snapshot_path(directory, slot)
         snapshot, fd = self.io_thread.run_blocking(partial(open_complete, path, slot))
-        outgoing = self._outgoing[to] = OutgoingSnapshot(snapshot, message, fd, now_s)
+        outgoing = self._outgoing[to] = OutgoingSnapshot(snapshot, message, fd, directory, now_s)
         log.info("sending snapshot", node=to, slot=slot, bytes=snapshot.size)
         if self._links.byzantine:
             self._spawn(self._build_tree_and_offer(to, outgoing, os.fdopen(os.dup(fd), "rb")))

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shutil
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 
 from comitia.kernel import Node, NodeId, Protocol, Slot
@@ -21,9 +21,11 @@ from comitia.kernel.leases import LeasingReplica
 from comitia.kernel.stable_state import StableCodec
 from comitia.machines.file_owner import FileError, FileOwner
 from comitia.machines.multiplexer import services_of
-from comitia.node.application_interface import Application
+from comitia.node.application_interface import Application, PartialCopies
 from comitia.node.host import Host
+from comitia.node.intact_copies import without_options
 from comitia.node.storage import backup_file, datadir
+from comitia.node.storage.compaction import SnapshotBusy
 from comitia.node.storage.snapshots import extend
 from comitia.node.transport.address_book import AddressEntry
 from comitia.ops.bootstrap import (
@@ -61,6 +63,10 @@ class SurvivorApplication(BootstrapApplication):
         """Return a snapshot of the state machine that is being recovered."""
         return self._service.snapshot()
 
+    @property
+    def partial_copies(self) -> PartialCopies | None:
+        return self._service.partial_copies
+
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Restore the state machine that is being recovered from the snapshot `chunks`."""
         self._service.restore(chunks)
@@ -95,15 +101,18 @@ class LogRecovery(Bootstrap):
         stand_ins: tuple[NodeId, ...],
         directory: Path,
         service: Callable[[], Application],
+        without: Collection[str] = (),
     ) -> None:
         """Prepare to recover the log of the node `survivor`.
 
         `stand_ins` are the ids of lost voters; a copy of the survivor will run under each of them.
-        The caller must have put the survivor's snapshots and files into `directory`/n<ID>.
+        The caller must have put the survivor's snapshots and files into `directory`/n<ID>.  The
+        services in `without` are left out.
         """
         super().__init__(protocol, cluster, tuple(sorted({survivor.id, *stand_ins})), directory)
         self._initial_members, self._survivor = initial_members, survivor
         self._stand_ins, self._service = stand_ins, service
+        self._without = without
         self._stalls: Supervisor | None = None
 
     async def write_backup(self, path: Path, mark: bytes) -> None:
@@ -131,7 +140,7 @@ class LogRecovery(Bootstrap):
             while host.compaction.running:
                 await self._pause()
             with path.open("wb") as file:
-                async for piece in backup_file.stream(host):
+                async for piece in backup_file.stream(host, without=self._without):
                     extend(file, piece)
                 file.flush()
                 sync(file.fileno())
@@ -139,10 +148,22 @@ class LogRecovery(Bootstrap):
             raise BootstrapError(
                 f"the surviving nodes did not recover their log in {TIMEOUT_S:.0f} s"
             ) from error
+        except (OSError, SnapshotBusy):
+            await self._pause()  # if the copy has met damage, this names the service
+            raise
         finally:
             if self._stalls is not None:
                 await self._stalls.close()
             await self._close()
+
+    def _check_damage(self, host: Host) -> None:
+        for service, damage in host.repair.damaged.items():
+            if service not in self._without:
+                options = without_options({*self._without, *host.repair.damaged})
+                raise BootstrapError(
+                    f"the data of {service} at n{host.id} are damaged ({damage.reason}): leave its "
+                    f"directory out, or give them up with {options}"
+                )
 
     async def _settle_services(self) -> None:
         """Wait until each service has executed the whole log, or has failed to catch up with it."""
@@ -150,7 +171,7 @@ class LogRecovery(Bootstrap):
             return
         for name, machine in services_of(stalls.multiplexer).items():
             attempts = None
-            while True:
+            while name not in self._without:
                 if (stalled := stalls.stalled.get(name)) is not None:
                     if attempts is None:
                         attempts = stalled.report.attempts

@@ -9,7 +9,7 @@ ranked, since each may know slots that another lacks, so their logs are merged s
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from comitia.kernel import Log, Node, NodeId, Protocol, Slot
@@ -38,11 +38,15 @@ def log_rank(protocol: Protocol, node: Node) -> Any:
     return view.epoch, view.last
 
 
-def merge_logs(protocol: Protocol, nodes: Mapping[NodeId, Node]) -> Node:
+def merge_logs(
+    protocol: Protocol, nodes: Mapping[NodeId, Node], preferred: Collection[NodeId] = ()
+) -> Node:
     """Return the node whose log a new leader would adopt; for MultiPaxos and PBFT, return a copy of
-    it with the other nodes' entries merged in.
+    it with the other nodes' entries merged in.  Among equal logs, that of a `preferred` node wins.
     """
-    node = nodes[max(sorted(nodes), key=lambda id: log_rank(protocol, nodes[id]))]
+    node = nodes[
+        max(sorted(nodes), key=lambda id: (log_rank(protocol, nodes[id]), id in preferred))
+    ]
     if isinstance(node, MultiPaxos):
         return _merge_acceptors(node, [n for n in nodes.values() if isinstance(n, MultiPaxos)])
     if isinstance(node, PbftReplica):

@@ -6,7 +6,7 @@ import asyncio
 import os
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -21,6 +21,7 @@ from comitia.kernel.stable_state import StableCodec
 from comitia.machines.file_owner import FileError
 from comitia.node.application_interface import Application
 from comitia.node.clocks import wall_ms
+from comitia.node.intact_copies import IntactCopies, MemberCopies, without_options
 from comitia.node.storage import damage_record, datadir
 from comitia.node.storage import identity as identity_file
 from comitia.node.storage.backup_file import Backup, BackupHeader, write
@@ -30,7 +31,13 @@ from comitia.node.storage.snapshots import SnapshotError, read_chunks, snapshot_
 from comitia.node.storage.wal import identity_in
 from comitia.node.storage.wal_segment import CorruptLog, Identity
 from comitia.node.transport.address_book import decode
-from comitia.ops.backup import not_restored_lines, stalled_lines, verify_backup
+from comitia.ops.backup import (
+    check_service_names,
+    not_restored_lines,
+    omitted_lines,
+    stalled_lines,
+    verify_backup,
+)
 from comitia.ops.bootstrap import BootstrapError
 from comitia.ops.byzantine.votes import shared
 from comitia.ops.cluster_status import node_names
@@ -47,6 +54,7 @@ from comitia.ops.rescue.voter_sets import missing_voters, stored_system, system_
 from comitia.ops.restore import NewCluster, create_directories, restore_backup
 from comitia.protocols.pbft.pbft import PbftReplica
 from comitia.quorums.survival import could_have_committed
+from comitia.service.partial_copies import doubts_users
 
 ClassLoader = Callable[[Protocol], Callable[[], object] | None]
 """Returns the class that the replicas of a protocol have run, if any."""
@@ -62,15 +70,17 @@ def read_surviving_data(
     scratch_parent: Path,
     load_protocol: Callable[[str], Protocol] = protocols.load,
     load_class: ClassLoader = lambda protocol: None,
+    without: Collection[str] = (),
 ) -> Iterator[SurvivingData]:
     """Recover a cluster's state from its surviving data `directories`, for use in a `with` block.
 
-    The work is done on temporary copies, which are created in `scratch_parent`.  Raises
-    OperationError.
+    The work is done on temporary copies, which are created in `scratch_parent`.  The services in
+    `without` are left out.  Raises OperationError.
     """
+    check_service_names(without)
     scratch_parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".rescue-", dir=scratch_parent) as scratch:
-        yield SurvivingData(directories, Path(scratch), load_protocol, load_class)
+        yield SurvivingData(directories, Path(scratch), load_protocol, load_class, without)
 
 
 class SurvivingData:
@@ -85,6 +95,7 @@ class SurvivingData:
         scratch: Path,
         load_protocol: Callable[[str], Protocol] = protocols.load,
         load_class: ClassLoader = lambda protocol: None,
+        without: Collection[str] = (),
     ) -> None:
         """Copy `directories` to `scratch`, and recover the state.  Raises OperationError.
 
@@ -92,12 +103,13 @@ class SurvivingData:
         directories.
         """
         self._load_protocol, self._load_class = load_protocol, load_class
-        self._scratch = scratch
+        self._scratch, self._without = scratch, without
         self.backup: Backup | None = None
         """The recovered state; None for a protocol without a log."""
         self._registers: dict[bytes, bytes] = {}
         self._agreeing = AgreeingReplicas({}, [], drops_batches=False)
         self._stalled: list[str] = []
+        self._omitted: list[str] = []
         self._placements: dict[str, str] = {}
         self.unreadable: list[str] = []
         """One line for each directory that was left out because it is damaged."""
@@ -153,10 +165,9 @@ class SurvivingData:
         _, self._new_server = server_factory(
             self.protocol, make_object=self._load_class(self.protocol), opaque_object=True
         )
-        self._state_directories = (
-            datadir.SNAPSHOTS,
-            *self._new_server().application.files.directories,
-        )
+        files = self._new_server().application.files
+        self._state_directories = (datadir.SNAPSHOTS, *files.directories)
+        self._given_up = {name for name, each in files.services.items() if each in self._without}
         self._initial_ids = _initial_members([directory for directory, _ in identities.values()])
         self._admissions = {
             id: Admission(id, identity.cluster, _read_identity(directory) or DiskIdentity(b""))
@@ -242,8 +253,12 @@ class SurvivingData:
             original = Storage(directory, identity, codec)  # locks the directory during the copy
             try:
                 for part in (datadir.WAL, *self._state_directories):
-                    if (directory / part).is_dir():
-                        shutil.copytree(directory / part, copy / part)
+                    try:
+                        if (directory / part).is_dir():
+                            shutil.copytree(directory / part, copy / part)
+                    except OSError:
+                        if part not in self._given_up:  # nothing depends on those files
+                            raise
             finally:
                 original.close()
             storage = Storage(copy, identity, codec)
@@ -265,8 +280,7 @@ class SurvivingData:
 
         The resulting state is written to a backup file, which is opened as `self.backup`.
         """
-        newest = merge_logs(self.protocol, nodes)
-        _refuse_damaged(self._directories[newest.id])
+        newest = self._choose_source(nodes)
         self.overwritten = {
             other: count
             for other, node in nodes.items()
@@ -280,7 +294,35 @@ class SurvivingData:
         self.backup = Backup(path, sealed=False)
         summary = verify_backup(self.backup)
         self.keys, self._stalled = summary.keys, summary.stalled
+        self._omitted = summary.without
         self._placements = summary.placements
+
+    def _choose_source(self, nodes: dict[int, Node]) -> Node:
+        """Return the node whose state and merged log are recovered.  Raises ValueError."""
+        records = {id: damage_record.read(self._directories[id]) for id in nodes}
+        copies = IntactCopies({id: MemberCopies(tuple(records[id].damaged)) for id in nodes})
+        without = () if self.protocol.byzantine is not None else self._without
+        intact = [
+            id
+            for id in nodes
+            if set(copies.damaged_at(id)).issubset(without)
+            and not (copies.damaged_at(id) and doubts_users(records[id]))
+        ]
+        newest = merge_logs(self.protocol, nodes, preferred=intact)
+        if newest.id in intact:
+            return newest
+        directory, record = self._directories[newest.id], records[newest.id]
+        ways = []
+        if intact:
+            ways.append(f"leave that directory out, and lose what {node_names(intact)} never got")
+        if not doubts_users(record):
+            ways.append(f"give them up with {without_options({*without, *record.damaged})}")
+        ways.append(f"accept them by deleting {directory / datadir.DAMAGE}")
+        reasons = "; ".join(damage.reason for damage in record.damaged.values())
+        raise ValueError(
+            f"the data of {', '.join(record.damaged)} in {directory} are damaged ({reasons}): "
+            + ", or ".join(ways)
+        )
 
     def _decide_pending(self, newest: Node, path: Path) -> None:
         """Commit all pending entries in the log of `newest`, the most up-to-date surviving node, by
@@ -301,6 +343,7 @@ class SurvivingData:
             missing_voters(self._system, [newest.id]),
             directory,
             lambda: self._new_server().application,
+            self._without,
         )
         asyncio.run(recovery.write_backup(path, os.urandom(16)))
 
@@ -334,6 +377,7 @@ class SurvivingData:
             *(f"  {reason}" for reason in self.unreadable),
             *(f"  {line}" for line in self._agreeing.lines),
             *stalled_lines(self._stalled),
+            *omitted_lines(self._omitted),
         ]
         for id, by in self.outdated.items():
             lines.append(
@@ -413,15 +457,6 @@ def _check_one_cluster(identities: Mapping[NodeId, tuple[Path, Identity]]) -> No
         raise ValueError(
             f"{' and '.join(map(str, found.values()))} are of different clusters: name the "
             "directories of one"
-        )
-
-
-def _refuse_damaged(directory: Path) -> None:
-    """Raise ValueError if the member of `directory` has found its own data wrong."""
-    for damage in damage_record.read(directory).damaged.values():
-        raise ValueError(
-            f"the data of {damage.service} in {directory} are damaged ({damage.reason}): leave "
-            f"that directory out, or accept its data by deleting {directory / datadir.DAMAGE}"
         )
 
 

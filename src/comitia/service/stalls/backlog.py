@@ -3,7 +3,7 @@
 | kinds, in this order | contents |
 |---|---|
 | `FILE`, `DATA` | the files to which the base refers, if the snapshot was made for a peer |
-| `BASE` | the machine's own last snapshot or checkpoint; none if it had no state then |
+| `BASE` | the machine's own last snapshot or checkpoint, or `OMITTED`; none if it had no state |
 | `JOURNAL` | its input since |
 
 The part of a sound machine counts as a backlog with nothing but a base.  No code of the machine
@@ -32,6 +32,12 @@ from comitia.system.fsync import sync, sync_directory
 
 MAGIC: Final = b"\0backlog 1\0"
 FILE, DATA, BASE, JOURNAL = b"F", b"D", b"B", b"J"
+OMITTED: Final = b"\xc1omitted"
+"""The base of a service that was left out of a copy.  No machine can decode it."""
+LOCAL: Final = b"\xc1local"
+"""Precedes a base that refers to this member's files, in a snapshot that is otherwise complete.  An
+earlier version stops here; it would take that base for a complete one, and delete the files.
+"""
 WORKING, CHECKPOINT = "working", "checkpoint"
 """A file's name begins with one of these: the machine's directory, or that of its checkpoint."""
 PIECE_BYTES = 1 << 20
@@ -67,6 +73,9 @@ class Backlog:
             chunks = (BASE + chunk for chunk in chain((first,), chunks) if chunk)
         self._chunks = chunks
         self._next_chunk = next(chunks, b"")  # empty at the end
+        self.is_omitted = self._next_chunk == BASE + OMITTED
+        if self._next_chunk == BASE + LOCAL:
+            self._next_chunk = next(chunks, b"")
 
     @classmethod
     def open(cls, directory: Path, slot: Slot, name: bytes) -> Backlog:

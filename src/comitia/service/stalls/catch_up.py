@@ -21,7 +21,7 @@ from comitia.node.stall_report import Stall
 from comitia.node.storage import datadir, snapshots
 from comitia.node.storage.compaction import CpuTimer
 from comitia.service.stalls import journal
-from comitia.service.stalls.backlog import BASE, DATA, FILE, JOURNAL, Backlog
+from comitia.service.stalls.backlog import BASE, DATA, FILE, JOURNAL, LOCAL, Backlog
 from comitia.service.stalls.crash_record import FatalBatch
 from comitia.service.stalls.journal import Entry, Event, Skip
 from comitia.service.stalls.replay import NO_SLOTS, Replay
@@ -387,14 +387,20 @@ class StalledService:
     # -- snapshots --
 
     def save(self, directory: str | None) -> Iterator[bytes]:
-        """Return the backlog, for a checkpoint in `directory` or else with its files."""
+        """Return the backlog, for a checkpoint in `directory` or else with its files.
+
+        Damaged working files are never included.  No peer gets them, and a copy in the member's own
+        snapshot would overwrite them when they are readable again, or an operator has fixed them.
+        """
         supervisor = self._supervisor
         supervisor.backlog_in_snapshot = True
         shared = b"" if self.shared is None else self.shared.save()
-        chunks = self._chunks(supervisor.base, supervisor.history.after(0), shared, directory)
+        has_files = directory is None and bool(supervisor.replay(self.name).working_directory)
+        is_local = has_files and self.report.service in self._host.repair.damaged
+        events = supervisor.history.after(0)
+        chunks = self._chunks(supervisor.base, events, shared, directory, is_local)
         mark("stall.backlog-saved")
-        copies_files = directory is None and bool(supervisor.replay(self.name).working_directory)
-        if copies_files:
+        if copies_files := has_files and not is_local:
             self.fail(_Interrupted())
         return self._in_background(chunks, self.report.attempts if copies_files else None)
 
@@ -415,17 +421,26 @@ class StalledService:
             yield from job.result()
 
     def _chunks(
-        self, base: Slot, events: list[tuple[Slot, Event]], shared: bytes, directory: str | None
+        self,
+        base: Slot,
+        events: list[tuple[Slot, Event]],
+        shared: bytes,
+        directory: str | None,
+        is_local: bool,
     ) -> Iterator[bytes]:
         """Yield the backlog in the snapshot of `base`, with `events` added to its journal."""
         backlog = self._open_backlog(base)
         header = backlog.header
         refers_to_files = header.is_checkpoint and not header.has_files
-        header.has_files |= refers_to_files and directory is None
+        # The directory of a checkpoint goes when a complete snapshot replaces that.
+        is_local = is_local and not (backlog.directory and Path(backlog.directory).exists())
+        header.has_files |= refers_to_files and directory is None and not is_local
         header.skipped = header.skipped + self._skipped(events)
         header.shared = shared
         yield header.encode()
-        if refers_to_files and directory is None:
+        if refers_to_files and is_local:
+            yield BASE + LOCAL
+        elif refers_to_files and directory is None:
             yield from backlog.pack_files(self._supervisor.replay(self.name).working_directory)
         elif refers_to_files and directory is not None:
             backlog.link_files(Path(directory))

@@ -23,6 +23,8 @@ class BacklogLoader(Supervision):
         self._replay, self._without = replay, without
         self.stalled: list[str] = []
         """The services that have a backlog."""
+        self.omitted: list[str] = []
+        """The services that the backup leaves out."""
 
     def restore(
         self, multiplexer: Multiplexer, name: bytes, chunks: Iterator[bytes], directory: str | None
@@ -36,8 +38,8 @@ class BacklogLoader(Supervision):
         machine = multiplexer.machine(name)
         backlog = Backlog(chunks, directory)
         service = name.decode() or next(iter(services_of(multiplexer)))  # the primary has no name
-        self.stalled.append(service)
-        if self._without is None or service in self._without:
+        (self.omitted if backlog.is_omitted else self.stalled).append(service)
+        if backlog.is_omitted or self._without is None or service in self._without:
             deque(chunks, maxlen=0)  # skip the backlog
             if backlog.header.shared:  # the other services need the users and the feature level
                 machine.restore([backlog.header.shared])

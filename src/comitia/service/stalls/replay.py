@@ -14,6 +14,7 @@ from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command, CommandSkipper
 from comitia.node.storage import datadir
+from comitia.node.storage.snapshots import SnapshotError
 from comitia.service.stalls.backlog import BASE, Backlog
 from comitia.service.stalls.crash_record import CrashRecord
 from comitia.service.stalls.journal import Calls, Entry, Forget
@@ -21,6 +22,7 @@ from comitia.service.stalls.runaway import MemoryGuard
 
 SKIPPED = Failure("ERR an operator has skipped this command")
 NO_SLOTS = range(0)
+NO_COPY = "this member has no copy: the sender of its snapshot had none intact"
 
 
 class Replay:
@@ -64,13 +66,16 @@ class Replay:
 
     def restore(self, backlog: Backlog) -> None:
         """Return the machine to the base of `backlog`.  This blocks."""
+        if backlog.is_omitted:
+            raise SnapshotError(NO_COPY)
         scratch = self._data / datadir.REPAIR / f"backlog-{self._name.decode()}"
         try:
             if backlog.header.has_files:
                 backlog.unpack_files(self.working_directory, scratch)
             base = (chunk[1:] for chunk in backlog.take(BASE))  # without the byte for the kind
             if first_chunk := next(base, b""):
-                directory = backlog.directory if backlog.header.is_checkpoint else None
+                is_checkpoint = backlog.header.is_checkpoint
+                directory = (backlog.directory or str(scratch)) if is_checkpoint else None
                 restore_from(self._machine, chain((first_chunk,), base), directory)
             else:  # as at a start without a snapshot, the working files stay
                 restore_from(self._machine, self._multiplexer.initial(self._name), str(scratch))

@@ -18,7 +18,19 @@ from comitia.system.signals import stopping_like_ctrl_c
 @click.option(
     "--only-confirmed", is_flag=True, help="Fail unless a majority has confirmed the copied data."
 )
-def command(file: Path, nodes: tuple[str, ...], output: str, only_confirmed: bool = False) -> None:
+@click.option(
+    "--without",
+    metavar="SERVICE",
+    multiple=True,
+    help="Leave this service out, for example because it is damaged at every member.",
+)
+def command(
+    file: Path,
+    nodes: tuple[str, ...],
+    output: str,
+    only_confirmed: bool = False,
+    without: tuple[str, ...] = (),
+) -> None:
     """Copy a running cluster's data to FILE.
 
     The backup is a consistent snapshot with all writes that were acknowledged before this command
@@ -31,5 +43,5 @@ def command(file: Path, nodes: tuple[str, ...], output: str, only_confirmed: boo
     from comitia.ops.backup import take_backup
 
     with stopping_like_ctrl_c():
-        summary = take_backup(nodes, file, only_confirmed)
+        summary = take_backup(nodes, file, only_confirmed, without)
     print_summary(summary, output)

@@ -7,7 +7,13 @@ import json
 import click
 
 from comitia.cli.support.confirm import confirm, yes_option
-from comitia.cli.support.node_options import address, node_id, node_option, output_option
+from comitia.cli.support.node_options import (
+    address,
+    node_id,
+    node_option,
+    output_option,
+    without_copies_option,
+)
 from comitia.cli.support.renamed_option import RenamedOption
 from comitia.kernel.placement import MAX_PRIORITY, Placement
 from comitia.ops import membership
@@ -114,14 +120,15 @@ def promote(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
 @click.argument("node")
 @yes_option
 @node_option
-def demote(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
+@without_copies_option
+def demote(node: str, yes: bool, nodes: tuple[str, ...], without: tuple[str, ...] = ()) -> None:
     """Make the voter NODE a learner.
 
     It goes on replicating the log and serving clients, but neither votes nor leads.  The command is
-    refused if too few of the remaining voters are up.
+    refused if too few of the remaining voters are up, or have a service intact.
     """
     id = node_id(node)
-    _execute(membership.plan_demotion(nodes, id), yes)
+    _execute(membership.plan_demotion(nodes, id, without), yes)
     click.echo(f"n{id} is a learner")
 
 
@@ -144,8 +151,14 @@ def demote(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
 )
 @yes_option
 @node_option
+@without_copies_option
 def replace(
-    node: str, successor: str | None, address: str | None, yes: bool, nodes: tuple[str, ...]
+    node: str,
+    successor: str | None,
+    address: str | None,
+    yes: bool,
+    nodes: tuple[str, ...],
+    without: tuple[str, ...] = (),
 ) -> None:
     """Replace NODE after it lost its disk.
 
@@ -160,7 +173,7 @@ def replace(
     if not found.done:
         click.echo(f"plan: {found.description}")
         confirm(yes)
-        found.execute(_print_progress)
+        found.execute(_print_progress, without)
     elif found.successor.status.instead_of != found.lost:  # nothing shows that it replaced NODE
         click.echo(f"nothing to do: n{found.new} is a voter, and n{found.lost} is not a member")
         return
@@ -186,13 +199,15 @@ def recover(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
 @click.argument("node")
 @yes_option
 @node_option
-def remove(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
+@without_copies_option
+def remove(node: str, yes: bool, nodes: tuple[str, ...], without: tuple[str, ...] = ()) -> None:
     """Remove NODE from the cluster.
 
-    Its data stay on its disk.  The command is refused if too few of the remaining members are up.
+    Its data stay on its disk.  The command is refused if too few of the remaining members are up,
+    or have a service intact.
     """
     id = node_id(node)
-    _execute(membership.plan_removal(nodes, id), yes)
+    _execute(membership.plan_removal(nodes, id, without), yes)
     click.echo(f"n{id} is no longer a member; stop it")
 
 

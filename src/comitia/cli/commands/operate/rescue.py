@@ -73,7 +73,7 @@ def command(
     check_empty(data)
     log_errors_only()
     scratch, load_class = data.absolute().parent, partial(replicated_class, object_class)
-    with read_surviving_data(folders, scratch, protocol_named, load_class) as surviving:
+    with read_surviving_data(folders, scratch, protocol_named, load_class, without) as surviving:
         click.echo("\n".join(surviving.lines()))
         old, size = surviving.identity.cluster, nodes or len(surviving.voters)
         new = new_cluster(cluster or old, surviving.protocol, size, data)._replace(without=without)

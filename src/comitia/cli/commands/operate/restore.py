@@ -96,7 +96,7 @@ def command(
             return
         size = nodes or len(header.voters)
         new = restore.new_cluster(cluster or header.cluster, chosen, size, data, store)
-        new = new._replace(without=without)
+        new = new._replace(without=tuple(sorted({*without, *summary.without})))
         click.echo("\n".join(summary.lines()), err=output == "json")
         print_plan(new, header.cluster, lost=lost, err=True)
         confirm(yes, err=True)

@@ -71,7 +71,8 @@ def command(
             report["faulty"] = {f"n{id}": reason for id, reason in sorted(health.faulty.items())}
             report["agreed"], report["notes"] = health.reference, health.notes
         else:
-            report["quorums"] = quorum_report(health.reference, health.troubles)
+            report["quorums"] = quorum_report(health.reference, health.failed)
+            report["copies"] = health.reference.member_copies
         click.echo(msgspec.json.encode(report))
     else:
         _table(health, found, failed)
@@ -100,7 +101,7 @@ def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int
     if health.byzantine is not None:
         tolerates = f", tolerates {Tolerance(spare, health.byzantine)}" if health.serves else ""
     click.echo(f"cluster {reference.cluster} · {reference.protocol} · {verdict}{tolerates}")
-    for line in quorum_lines(reference, health.troubles) + pin_lines(reference):
+    for line in quorum_lines(reference, health.failed) + pin_lines(reference):
         click.echo(line)
     nodes = health.by_zone({*found, *failed, *health.members})
     rows = [["", "NODE", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "RTT", "FSYNC p99", "VERSION"]]
