@@ -8,6 +8,7 @@ RUN COMITIA_EXTENSION=required pip wheel --no-deps -w /wheels /src
 
 FROM python:3.12-slim
 
+RUN apt-get update && apt-get install -y --no-install-recommends tini && rm -r /var/lib/apt/lists/*
 COPY --from=build /wheels /wheels
 RUN pip install --no-cache-dir "$(echo /wheels/*.whl)[fast,js,store]" && rm -r /wheels \
     && useradd --uid 10001 comitia \
@@ -20,5 +21,6 @@ ENV COMITIA_DATA=/data/node COMITIA_LOG=json
 # Redis, other nodes, operators, ZooKeeper, etcd, SQL, CouchDB.  The settings open them: see compose.yaml.
 EXPOSE 7001 7101 7201 7301 7401 7501 7601
 STOPSIGNAL SIGTERM
-ENTRYPOINT ["comitia"]
+# Process 1 must reap the orphans of an engine that was killed.
+ENTRYPOINT ["tini", "--", "comitia"]
 CMD ["serve"]

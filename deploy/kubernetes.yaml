@@ -86,8 +86,10 @@ spec:
       containers:
         - name: comitia
           image: comitia
-          # comitia-0 is n1, and so on.
+          # comitia-0 is n1, and so on.  As in the image, tini reaps orphaned processes.
           command:
+            - tini
+            - --
             - sh
             - -c
             - n=$((${HOSTNAME##*-} + 1)); exec comitia serve --id $n --tls /certs/n$n

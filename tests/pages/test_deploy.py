@@ -108,7 +108,16 @@ def test_every_file_carries_every_service() -> None:
 def test_the_image_runs_as_nobody_special() -> None:
     lines = (DEPLOY / "Dockerfile").read_text().splitlines()
     assert "USER comitia" in lines
-    assert lines.index("USER comitia") < lines.index('ENTRYPOINT ["comitia"]')
+    assert lines.index("USER comitia") < lines.index('ENTRYPOINT ["tini", "--", "comitia"]')
+
+
+def test_process_1_of_every_container_reaps_orphans() -> None:
+    image = (DEPLOY / "Dockerfile").read_text().rpartition("\nFROM ")[2]
+    assert re.search(r"apt-get install .* tini ", image) and 'ENTRYPOINT ["tini",' in image
+    assert "entrypoint" not in (DEPLOY / "compose.yaml").read_text()
+    *_, stateful = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
+    (container,) = stateful["spec"]["template"]["spec"]["containers"]
+    assert container["command"][:2] == ["tini", "--"]  # it replaces the entry point
 
 
 def test_the_image_has_all_that_is_installed_and_nothing_else() -> None:
