@@ -3,12 +3,17 @@
 import tracemalloc
 from contextlib import contextmanager
 
+import msgspec
 import pytest
 
 from comitia.machines import memory_check
+from comitia.machines.etcd import long_reads, requests
+from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.machine import Etcd, encode
+from comitia.machines.exactly_once import NOT_BUILT, Batch, SessionTable
 from comitia.machines.redis.machine import Redis
 from comitia.machines.redis.scripts import engine
+from comitia.machines.sliced_work import run_to_completion
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.wire_records import KeeperError
 from comitia.service.stalls.runaway import Runaway
@@ -33,11 +38,11 @@ def low_thresholds(monkeypatch):
 
 
 @contextmanager
-def interrupted():
+def lacking_memory():
     def refuse(size):
         raise Runaway
 
-    with little_memory(), memory_check.checking_memory(refuse), pytest.raises(Runaway):
+    with little_memory(), memory_check.checking_memory(refuse):
         yield
 
 
@@ -45,7 +50,6 @@ def interrupted():
 @pytest.mark.parametrize(
     "use",
     [
-        b"return t",
         b"return redis.call('EXISTS', unpack(t))",
         b"pcall(redis.pcall, 'EXISTS', unpack(t))",
         b"return struct.pack('s', unpack(t))",
@@ -56,26 +60,71 @@ def interrupted():
 def test_a_script_that_repeats_a_string_is_interrupted_only_if_memory_is_lacking(use, count):
     machine, command = Redis(4), [b"EVAL", REPEATED + use, b"0"]
     assert machine.apply([[*command, b"200"]]) == Redis(3).apply([[*command, b"200"]])
-    with interrupted():
+    with lacking_memory(), pytest.raises(Runaway):
         machine.apply([[*command, count]])
 
 
-RANGE = {"request_range": {"key": b"\0", "range_end": b"\0"}}
+def executed(machine, *commands):
+    """Return the replies to one batch, and the sessions with the machine."""
+    sessions, batch = SessionTable(machine), Batch(1, 1, 1, 1, 5, commands)
+    return sessions.apply(sessions.encode(batch))[2], sessions
 
 
-@pytest.mark.parametrize(
-    ("keys", "steps"),
-    [(40, [RANGE]), (1, [RANGE] * 20), (1, [{"request_txn": {"success": [RANGE] * 8}}])],
-    ids=["one range", "many ranges", "nested"],
-)
-def test_a_large_response_of_etcd_is_interrupted_only_if_memory_is_lacking(keys, steps):
-    machine, transaction = Etcd(), [b"TXN", b"", encode({"success": steps})]
+@pytest.mark.parametrize("count", [b"1000", b"5000"])
+def test_a_script_with_too_large_a_result_loses_only_that(count):
+    script = [b"EVAL", REPEATED + b"redis.call('INCR', 'n') return t", b"0"]
+    commands = [*script, count], [b"INCR", b"n"], [*script, b"1"]
+    (result, *rest), rich = executed(Redis(4), *commands)
+    assert len(result) == int(count)
+    with lacking_memory():
+        replies, poor = executed(Redis(4), *commands)
+    assert replies == [NOT_BUILT, *rest]
+    assert poor.digest() == rich.digest()
+
+
+ALL = {"key": b"\0", "range_end": b"\0"}
+RANGE, PUT = {"request_range": ALL}, {"request_put": {"key": b"written"}}
+
+
+def transaction(*steps):
+    return [b"TXN", b"", encode({"success": [*steps, PUT]})]
+
+
+def etcd_with(keys):
+    machine = Etcd()
     for key in range(keys):
         machine.apply([[b"PUT", b"", encode({"key": b"%d" % key, "value": bytes(100_000)})]])
-    ((_, response),) = machine.apply([transaction])
-    assert len(response) > 800_000
-    with interrupted():
-        machine.apply([transaction])
+    return machine
+
+
+REPLACEMENTS = [{"request_put": {"key": b"%d" % key, "prev_kv": True}} for key in range(40)]
+LARGE_RESPONSES = {
+    "one range": (40, [transaction(RANGE)]),
+    "many ranges": (1, [transaction(*[RANGE] * 20)]),
+    "nested": (1, [transaction({"request_txn": {"success": [RANGE] * 8}})]),
+    "many transactions": (1, [transaction(RANGE)] * 40),
+    "previous values": (40, [transaction(*REPLACEMENTS)]),
+    "deleted values": (40, [[b"DELETE", b"", encode({**ALL, "prev_kv": True})]]),
+}
+
+
+@pytest.mark.parametrize("name", LARGE_RESPONSES)
+def test_a_write_of_etcd_with_too_large_a_response_loses_only_that(name):
+    keys, commands = LARGE_RESPONSES[name]
+    commands = [*commands, [b"PUT", b"", encode({"key": b"written", "prev_kv": True})]]
+    expected, rich = executed(etcd_with(keys), *commands)
+    assert sum(len(response) for _, response in expected) > 800_000
+    machine = etcd_with(keys)
+    with lacking_memory():
+        replies, poor = executed(machine, *commands)
+    assert replies[-2:] == [NOT_BUILT, expected[-1]]
+    assert poor.digest() == rich.digest()
+
+
+def test_a_reading_transaction_with_too_large_a_response_is_refused():
+    machine, request = etcd_with(2), msgspec.convert({"success": [RANGE] * 50}, requests.Txn)
+    with lacking_memory(), pytest.raises(EtcdError, match="lacks the memory"):
+        run_to_completion(long_reads.transaction(machine, b"", request))
 
 
 def test_bitop_converts_one_source_at_a_time():

@@ -167,6 +167,10 @@ MAX_KEPT = 1 << 16
 """A snapshot omits the replies to a batch if they are longer than about this many bytes."""
 NOT_KEPT = Failure("UNKNOWN reply: the command was executed, but what it returned is not known")
 """Stands for each reply that a snapshot has omitted."""
+NOT_BUILT = Failure(
+    "UNKNOWN reply: the command was executed, but this member lacks the memory for its result"
+)
+"""Stands for a reply of more than `MAX_KEPT` bytes, which other members may have built."""
 DEFERRED = Failure("STALLED")
 """Stands for each reply of a stalled state machine, until it has caught up."""
 
@@ -182,6 +186,8 @@ def _kept(replies: Sequence[Reply]) -> Sequence[Reply]:
 def _weight(reply: Reply) -> int:
     if reply == DEFERRED:
         return 0  # a stalled member must omit no reply that the others keep
+    if reply == NOT_BUILT:
+        return MAX_KEPT + 1
     if isinstance(reply, bytes | str):
         return len(reply)
     if isinstance(reply, dict):

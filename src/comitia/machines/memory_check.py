@@ -5,17 +5,30 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from comitia.machines.file_owner import FileError
+
 HARMLESS_BYTES = 64 << 20
 """Every member can spare this much for one batch."""
+REPLY_COPIES = 4
+"""While a reply is built, it may need this multiple of its size."""
 
 _checks: list[Callable[[int], None]] = []
 
 
 def require_memory(size: int) -> None:
-    """Raise if this member cannot spare `size` bytes.  Members differ, so nobody may catch that."""
+    """Raise FileError, which stalls the service, if this member cannot spare `size` bytes."""
     if size > HARMLESS_BYTES:
         for check in _checks:
             check(size)
+
+
+def has_memory(size: int) -> bool:
+    """Return whether this member can spare `size` bytes.  Only a reply may depend on that."""
+    try:
+        require_memory(size)
+    except FileError:
+        return False
+    return True
 
 
 @contextmanager

@@ -68,6 +68,9 @@ NO_SPACE = _etcd(GrpcCode.RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
 RESPONSE_TOO_LARGE = GrpcStatus(
     GrpcCode.RESOURCE_EXHAUSTED, "grpc: the response exceeds 2 GiB: set a limit"
 )
+NO_MEMORY = GrpcStatus(
+    GrpcCode.RESOURCE_EXHAUSTED, "comitia: this member lacks the memory for the response"
+)
 TOO_MANY_REQUESTS = _etcd(GrpcCode.RESOURCE_EXHAUSTED, "too many requests")
 
 LEASE_NOT_FOUND = _etcd(GrpcCode.NOT_FOUND, "requested lease not found")

@@ -18,6 +18,7 @@ from comitia.machines.etcd.record_encoding import Record, is_deletion, numbers_o
 from comitia.machines.etcd.record_pages import bounded_pages_of, pages_of, sort_pages
 from comitia.machines.etcd.requests import LeaseRequest, Range, Txn
 from comitia.machines.etcd.users import READ
+from comitia.machines.memory_check import has_memory
 from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.varints import number, varint
 
@@ -85,7 +86,7 @@ def _delimited(field: int, pieces: list[bytes]) -> list[bytes]:
 def _listed(field: int, items: Iterable[bytes], room: int) -> SlicedWork[list[bytes]]:
     """Encode `items` as the repeated protobuf field `field`; return byte strings to join.
 
-    Raises EtcdError if the items take more than `room` bytes.
+    Raises EtcdError if the items take more than `room` bytes, or than this member can spare.
     """
     pages = []
     for page in bounded_pages_of(items):
@@ -93,6 +94,8 @@ def _listed(field: int, items: Iterable[bytes], room: int) -> SlicedWork[list[by
         if (room := room - sum(map(len, page))) < 0:
             raise EtcdError(errors.RESPONSE_TOO_LARGE)
         yield
+    if not has_memory(2 * (LONGEST_RESPONSE - room)):  # in pieces, and joined
+        raise EtcdError(errors.NO_MEMORY)
     pieces = []
     for page in _drained(pages):
         pieces.append(repeated_field(field, page))

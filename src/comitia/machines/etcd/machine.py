@@ -27,7 +27,9 @@ from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.leases import Lease, LeaseTable
 from comitia.machines.etcd.mvcc_store import PAGE, Event, MvccStore
 from comitia.machines.etcd.record_encoding import Record, key_of, repeated_field
+from comitia.machines.etcd.response_budget import ResponseBudget
 from comitia.machines.etcd.users import OPERATOR, READ, WRITE, AuthStore, PermittedRanges
+from comitia.machines.exactly_once import NOT_BUILT
 from comitia.machines.reply import Reply
 from comitia.machines.sliced_work import run_to_completion, sorted_in_runs
 from comitia.machines.snapshot_chunks import as_chunk
@@ -100,6 +102,7 @@ class Etcd:
         self._resuming = False
         self._on_changes: Callable[[Sequence[Change] | None], None] | None = None
         self._changes: list[Change] = []
+        self._budget = ResponseBudget()
 
     def apply(
         self,
@@ -134,6 +137,7 @@ class Etcd:
     def _execute(self, commands: Sequence[Command], writing: bool) -> list[Reply]:
         replies: list[Reply] = []
         known = _commands(writing)
+        budget = self._budget = ResponseBudget()
         while len(replies) < len(commands):
             if USED:
                 native.etcd_commands(commands, replies, self, writing)
@@ -164,7 +168,9 @@ class Etcd:
                 # bounds their number.
                 if len(events) > 1:
                     store.free(3 * min(len(events), len(encoded)))
-            if type(response) is bytes:
+            if budget.response_bytes and not budget.end_response():
+                replies.append(NOT_BUILT)
+            elif type(response) is bytes:
                 replies.append((store.revision, response))
             else:
                 replies.append((store.revision, *response))
@@ -223,14 +229,14 @@ class Etcd:
             self._require_space()
         if request.lease or request.ignore_value or request.ignore_lease:
             transactions.check_put(self.store, self.leases.held, request)
-        return transactions.put(self.store, request)
+        return transactions.put(self.store, request, self._budget)
 
     def _delete(self, credentials: bytes, request: requests.Delete) -> bytes:
         if not request.key:
             raise EtcdError(errors.EMPTY_KEY)
         if rights := self.rights(credentials):
             self._permit(rights, request)
-        return transactions.delete(self.store, request)
+        return transactions.delete(self.store, request, self._budget)
 
     def admit(self, credentials: bytes, request: requests.Txn) -> None:
         """Raise EtcdError if a transaction is invalid, or its client lacks a permission for it."""
@@ -249,7 +255,7 @@ class Etcd:
         if self.alarms and any(type(p) is requests.Put for p in transactions.parts(request)):
             self._require_space()
         plan = transactions.plan(self.store, self.leases.held, request)
-        return transactions.execute(self.store, plan)
+        return transactions.execute(self.store, plan, self._budget)
 
     def _reading_txn(self, credentials: bytes, request: requests.Txn) -> bytes:
         if any(isinstance(p, requests.Put | requests.Delete) for p in transactions.parts(request)):

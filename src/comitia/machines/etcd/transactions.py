@@ -21,7 +21,7 @@ from comitia.machines.etcd.record_encoding import (
     value_of,
 )
 from comitia.machines.etcd.requests import Compare, Delete, Put, Range, RequestOp, Txn
-from comitia.machines.memory_check import require_memory
+from comitia.machines.etcd.response_budget import ResponseBudget
 from comitia.machines.sliced_work import SlicedWork, run_to_completion
 from comitia.machines.varints import delimited, number, varint
 
@@ -228,22 +228,23 @@ def _check_key(store: MvccStore, request: Put) -> None:
 # -- changes; each function returns its response without the header --
 
 
-def put(store: MvccStore, request: Put) -> bytes:
+def put(store: MvccStore, request: Put, budget: ResponseBudget) -> bytes:
     """Execute a put that has passed its checks."""
     key = request.key
     value = value_of(store.live[key]) if request.ignore_value else request.value
     lease = lease_of(store.live[key]) if request.ignore_lease else request.lease
     before = store.put(key, value, lease)
-    return delimited(2, before) if request.prev_kv and before else b""
+    return delimited(2, before) if request.prev_kv and before and budget.admits([before]) else b""
 
 
-def delete(store: MvccStore, request: Delete) -> bytes:
+def delete(store: MvccStore, request: Delete, budget: ResponseBudget) -> bytes:
     """Delete the key range of `request`; return the encoded response without its header."""
     records = store.delete(store.keys(request.key, request.range_end))
-    return number(2, len(records)) + (repeated_field(3, records) if request.prev_kv else b"")
+    is_listed = request.prev_kv and budget.admits(records)
+    return number(2, len(records)) + (repeated_field(3, records) if is_listed else b"")
 
 
-def execute(store: MvccStore, made: Plan) -> bytes:
+def execute(store: MvccStore, made: Plan, budget: ResponseBudget) -> bytes:
     """Execute the steps chosen for a transaction, and return its encoded response.
 
     The C extension (`extension/etcd.h`) duplicates this logic for transactions that update one key.
@@ -251,21 +252,18 @@ def execute(store: MvccStore, made: Plan) -> bytes:
     response = [b"\x10\x01" if made[0] else b""]  # succeeded
     for step in made[1]:
         if isinstance(step, Put):
-            field, body = 2, put(store, step)
+            field, body = 2, put(store, step, budget)
         elif isinstance(step, Range):
             records, _, last = run_to_completion(
                 range_query.select(store, step, store.visible_revision)
             )
-            require_memory(2 * sum(map(len, records)))  # in pieces, and joined
-            field, body = 1, repeated_field(2, records) + last
+            field, body = 1, repeated_field(2, records) + last if budget.admits(records) else b""
         elif isinstance(step, Delete):
-            field, body = 3, delete(store, step)
+            field, body = 3, delete(store, step, budget)
         else:
-            field, body = 4, execute(store, step)
-            require_memory(2 * len(body))
+            field, body = 4, execute(store, step, budget)
         body = header(0 if field == 4 else store.visible_revision) + body
         response.append(delimited(3, delimited(field, body)))
-    require_memory(sum(map(len, response)))
     return b"".join(response)
 
 

@@ -15,7 +15,8 @@ from collections.abc import Callable, Sequence
 from pkgutil import get_data
 from typing import Any, NamedTuple
 
-from comitia.machines.memory_check import require_memory
+from comitia.machines.exactly_once import NOT_BUILT
+from comitia.machines.memory_check import REPLY_COPIES, has_memory, require_memory
 from comitia.machines.redis.acl import AclUser, check_permission
 from comitia.machines.redis.arguments import CommandError, database
 from comitia.machines.redis.command_spec import (
@@ -66,7 +67,7 @@ HARD_MEMORY_LIMIT = 4 * MEMORY
 LONGEST = 64 << 20
 """The greatest length of a string that one call may create, in bytes."""
 COPIED = 64 << 20
-"""A result, or a call's arguments, with more bytes than this must pass `require_memory`."""
+"""A result, or a call's arguments, with more bytes than this must pass `_has_memory`."""
 DEEPEST = 100
 """The deepest nesting of a result; redis-server allows some thousand levels."""
 ELEMENTS = 4_000_000
@@ -263,6 +264,7 @@ class LuaEngine:
 
     def _begin(self, db: Keyspace | None, reads: bool, allow_oom: bool = False) -> None:
         self._db, self._only_reads, self._budget, self._version = db, reads, CALLS, 2
+        self._result_lost = False
         self._level = 0 if db is None else db.databases.cluster.level
         if self._level > 1 and not self._at_level_2:
             self._enable_level_2()
@@ -288,6 +290,8 @@ class LuaEngine:
         """Clean up after a script, and convert the Lua value that it `returned` to a reply."""
         self._db = self._random = None
         self._raise_if_aborted()
+        if self._result_lost:
+            return NOT_BUILT
         if type(returned) is int or type(returned) is bytes:
             return returned
         parts, self._emitted = self._emitted, []
@@ -384,8 +388,11 @@ class LuaEngine:
             return False if self._version == 2 else None
         return (b"OK", STATUS) if reply is OK else self._convert_reply(reply)
 
-    def _has_memory(self, size: float) -> bool:
+    def _has_memory(self, size: float, is_result: bool) -> bool:
         """Return whether Python can copy `size` bytes; if not, the script gets no reply."""
+        if is_result:  # the script has ended, so the state is the same at all members
+            self._result_lost = not has_memory(REPLY_COPIES * int(size))
+            return not self._result_lost
         try:
             require_memory(int(size))
         except Exception as error:  # noqa: BLE001 - `_finish` raises it

@@ -879,25 +879,25 @@ end
 local function measure_copies()
   direct = 8 -- fewer values go straight to Python
 
-  local function is_too_large(values, count)
+  local function is_too_large(values, count, is_result)
     local size = 0
     for position = 1, count do
       local value = values[position]
       if type(value) == "string" then size = size + #value end
     end
-    return size > limits.copied and not python.has_memory(size)
+    return size > limits.copied and not python.has_memory(size, is_result)
   end
 
   local function measured(f)
     return function(...)
       local count = select("#", ...)
-      if count >= direct and is_too_large({...}, count) then shown(limits.too_large, STOPPED) end
+      if count >= direct and is_too_large({...}, count, false) then shown(limits.too_large, STOPPED) end
       return f(...)
     end
   end
 
   function check_result(out)
-    if #out >= direct and is_too_large(out, #out) then error(limits.too_large, 0) end
+    if #out >= direct and is_too_large(out, #out, true) then error(limits.too_large, 0) end
   end
 
   local in_table = invoke_many
