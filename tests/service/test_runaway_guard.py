@@ -6,6 +6,7 @@ import sys
 from itertools import count
 
 import pytest
+from stores import redis_on_disk
 
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.multiplexer import Multiplexer
@@ -13,6 +14,7 @@ from comitia.machines.redis.machine import Redis
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
 from comitia.machines.zookeeper.wire_records import CREATE, NO_MORE_STEPS, STEP, string
+from comitia.node.storage.compaction import CpuTimer
 from comitia.service.stalls import runaway
 from comitia.system import suspension
 
@@ -134,6 +136,24 @@ def test_a_suspended_batch_has_the_same_result(service, monkeypatch):
     assert asyncio.run(run()) == twin.apply([command])
     assert pauses and not any(pauses)
     assert machine.digest() == twin.digest()
+
+
+def test_a_replay_that_uses_only_the_cached_keys_of_a_store_is_interrupted(tmp_path, monkeypatch):
+    def work():
+        while guarded(multiplexer.apply, [b"INCR", b"cached"], guard):
+            pass
+
+    async def run():
+        nonlocal guard
+        guard = runaway.RunawayGuard()
+        await suspension.run_suspendable(work, budget.check, timer.measure)
+
+    guard, multiplexer = None, Multiplexer(redis_on_disk(1 << 20, tmp_path), {})
+    timer = CpuTimer()
+    budget = runaway.Budget(lambda: timer.spent_s)
+    monkeypatch.setattr(runaway, "LONGEST_S", 0.001)
+    with pytest.raises(runaway.TookTooLong):
+        asyncio.run(run())
 
 
 def test_cancelled_work_is_unwound():

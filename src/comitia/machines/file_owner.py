@@ -97,7 +97,7 @@ class FileOwner:
     def prefetches(self) -> bool:
         """Whether `apply` and `read` may wait for the disk; only the primary machine may.
 
-        The member then calls `prefetch` before them, and lets the machine catch up in a thread.
+        The member then calls `prefetch` before them, and suspends a replay while it waits.
         """
         return False
 

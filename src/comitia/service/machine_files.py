@@ -94,7 +94,7 @@ class MachineFiles(ApplicationFiles):
             owner.open_files(files)
 
     def _report_busy(self, service: str) -> None:
-        if service not in self._stalled:  # that one waits in a thread
+        if service not in self._stalled:  # that one blocks nobody
             self._controls.report_busy()
 
     def _report_damage(self, controls: HostControls, name: str, reason: str) -> None:

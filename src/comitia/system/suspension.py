@@ -7,6 +7,7 @@ pause with Lua or a signal handler on its stack.
 from __future__ import annotations
 
 import asyncio
+import operator
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -31,13 +32,18 @@ def suspend() -> None:
     getcurrent().parent.switch()
 
 
-async def run_suspendable(work: Callable[[], T], check: Callable[[], None]) -> T:
+async def run_suspendable(
+    work: Callable[[], T],
+    check: Callable[[], None],
+    run_slice: Callable[[Callable[[], T]], T] = operator.call,
+) -> T:
     """Return the result of `work`, and call `check` at the end of each pause.
 
     An exception of `check`, or a cancellation, is raised within the work, which must pass it on.
+    `run_slice` calls the work between two pauses, and may measure it.
     """
     running = _Work(work)
-    result: T = running.switch()
+    result = run_slice(running.switch)
     while not running.dead:
         try:
             await asyncio.sleep(PAUSE_S)
@@ -46,5 +52,5 @@ async def run_suspendable(work: Callable[[], T], check: Callable[[], None]) -> T
             while not running.dead:
                 running.throw(error)
             raise
-        result = running.switch()
+        result = run_slice(running.switch)
     return result

@@ -128,7 +128,7 @@ class Redis:
         cluster, on_users = self._databases.cluster, self._on_users or (lambda users: None)
         self.store_cluster_state(ClusterState())
         self._on_users = None
-        # A thread may replay the commands, and must call no front end.
+        # A replay repeats old commands, of which no front end must hear again.
         postponed: dict[str, Callable[[], None]] = {
             "listen": partial(self.listen, self._on_events),
             "subscribe": partial(self.subscribe, self._on_publish),

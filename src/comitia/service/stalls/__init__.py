@@ -2,7 +2,7 @@
 
 The rule is the same for every state machine of a multiplexer:
 
-1. A machine that fails is *stalled*.  Its clients are refused, and a stand-in takes its commands.
+1. A machine that fails is *stalled*.  Its clients are dismissed, and a stand-in takes its commands.
 2. Its state is then its *backlog*: its part of the last snapshot, and a journal of all its input
    since.  Snapshots contain the backlog, so the member still compacts its log and supplies peers.
 3. The member restores that part and replays the journal, again and again, until it succeeds.
@@ -13,7 +13,6 @@ The rule is the same for every state machine of a multiplexer:
 | `backlog` | reads and writes a backlog as a part of a snapshot |
 | `stand_in` | takes the place of a stalled machine |
 | `replay` | applies a journal, and finds or skips a command that always fails |
-| `replay_thread` | runs the replay of a machine that waits for its disk |
 | `catch_up` | the attempts of one stalled service |
 | `skipping` | lets an operator skip such a command, and tells what that loses |
 | `runaway` | interrupts a batch that would exhaust the member's memory or time |

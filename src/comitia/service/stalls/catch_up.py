@@ -25,8 +25,7 @@ from comitia.service.stalls.backlog import BASE, DATA, FILE, JOURNAL, LOCAL, Bac
 from comitia.service.stalls.crash_record import FatalBatch
 from comitia.service.stalls.journal import Entry, Event, Skip
 from comitia.service.stalls.replay import NO_SLOTS, Replay
-from comitia.service.stalls.replay_thread import run_slice
-from comitia.service.stalls.runaway import Budget, Runaway, TookTooLong
+from comitia.service.stalls.runaway import Budget, Runaway, TookTooLong, free_bytes
 from comitia.system import gc, time
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
@@ -42,7 +41,7 @@ SLICE_S, POLL_S = 0.01, 0.005
 LAST_STEP_EVENTS, LAST_STEP_BYTES = 500, 4 << 20
 """With this little left, the replay ends in one step, so that new batches cannot outrun it."""
 LAST_STEP_S = 0.25
-"""The delivery pauses at most this long for a last step in a thread."""
+"""The delivery pauses at most this long for a last step that may wait for the disk."""
 READ_BYTES = 4 << 20
 JOURNAL_BYTES = 256 << 20
 """A journal that exceeds both this and its base is replaced by the data of a majority.  Without
@@ -53,6 +52,9 @@ REST_FACTOR = 3
 GARBAGE_S = 0.25
 """The states that attempts have built are freed once building them has taken this long."""
 RUNAWAY_PAUSE_S = 3600.0
+"""After a batch has run away, the pause doubles up to this instead."""
+FREED_BYTES = 16 << 20
+"""That pause ends if the member has so much more free memory than any attempt had."""
 HOLD_S = 30.0
 """How long a member suspends its attempts, so that an operator can skip the failing command."""
 REASON_LENGTH = 2000
@@ -113,6 +115,7 @@ class StalledService:
         self._cpu_timer = CpuTimer()
         self._journal_too_long = False
         self._runaway: type[Runaway] | None = None
+        self._free_bytes = 0  # the most that an attempt has begun with
         self._searched_slot: Slot = 0  # the slot of the last runaway; it is searched only once
         self._hold_slot = 0  # the slot of the last request to `hold`
         self._hold_until_s = 0.0
@@ -199,11 +202,10 @@ class StalledService:
         cost_s = self._cpu_timer.spent_s
         self._cpu_timer = CpuTimer()
         self._garbage_s += cost_s
+        self.pause_s = (max if self._runaway else min)(self.pause_s, LONGEST_PAUSE_S)
         pause_s = FIRST_PAUSE_S if self._suspect_slots else max(self.pause_s, REST_FACTOR * cost_s)
-        if self._runaway and not self._suspect_slots:
-            pause_s = RUNAWAY_PAUSE_S
         self._retry_at_s = time.monotonic() + pause_s
-        self.pause_s = min(2 * self.pause_s, LONGEST_PAUSE_S)
+        self.pause_s = min(2 * self.pause_s, RUNAWAY_PAUSE_S)
         while (
             time.monotonic() < max(self._retry_at_s, self._hold_until_s)
             or host.compaction.reads_state
@@ -212,6 +214,8 @@ class StalledService:
         ):
             if self._runaway and not host.compaction.reads_state:
                 self._free_state()
+                if self._runaway is Runaway and free_bytes() > self._free_bytes + FREED_BYTES:
+                    self._retry_at_s = 0.0
             if time.monotonic() < self._hold_until_s and self.report.held_at != self._hold_slot:
                 self._update_report(held_at=self._hold_slot)
                 host.links.send_report()
@@ -222,6 +226,7 @@ class StalledService:
             await asyncio.sleep(FIRST_PAUSE_S)
         self._failure = None
         self._runaway = None
+        self._free_bytes = max(self._free_bytes, free_bytes())
         self._files_open = True
 
     def _note_failure(self, replay: Replay, error: Exception) -> None:
@@ -254,7 +259,7 @@ class StalledService:
             history_has_rest = supervisor.base <= slot  # unless a newer snapshot has taken a part
             fits_last_step = len(events) <= LAST_STEP_EVENTS and size <= LAST_STEP_BYTES
             if history_has_rest and fits_last_step:
-                if not (events and self._needs_thread):
+                if not (events and self._reads_disk):
                     break
                 slot = await self._replay_during_pause(replay, slot)
                 if supervisor.base <= slot and not supervisor.history.after(slot):
@@ -275,7 +280,7 @@ class StalledService:
             set_paused(False)
 
     @property
-    def _needs_thread(self) -> bool:
+    def _reads_disk(self) -> bool:
         return isinstance(self._machine, FileOwner) and self._machine.prefetches
 
     async def _replay_after(self, replay: Replay, slot: Slot | None) -> Slot:
@@ -334,30 +339,20 @@ class StalledService:
             while is_waiting or self._is_paused or time.monotonic() > slice_end_s:
                 await asyncio.sleep(POLL_S if is_waiting or self._is_paused else 0)
                 self._raise_if_interrupted()
-                if self._needs_thread and isinstance(self._machine, FileOwner):
+                if self._reads_disk and isinstance(self._machine, FileOwner):
                     self._machine.is_settled()  # it notices a disk that hangs during a pause
                 is_waiting = False
                 slice_end_s = time.monotonic() + SLICE_S
 
     async def _step(self, replay: Replay, steps: Iterator[bool]) -> bool | None:
         """Advance `steps`; return whether they wait for the machine, or None at their end."""
-        replay.in_thread = self._needs_thread
-        is_timed = partial(self._is_timed, replay)
-        if not replay.in_thread:
-            budget = Budget(is_timed)
+        budget = Budget(lambda: self._cpu_timer.spent_s)
 
-            def check() -> None:
-                self._raise_if_interrupted()
-                budget.check()
+        def check() -> None:
+            self._raise_if_interrupted()
+            budget.check(self._is_timed(replay))
 
-            step = partial(self._cpu_timer.measure, lambda: next(steps, None))
-            return await run_suspendable(step, check)
-        is_waiting = await run_slice(
-            self._thread, steps, self._cpu_timer, self._close_files, is_timed
-        )
-        self._raise_if_interrupted()
-        replay.store_replies()
-        return is_waiting
+        return await run_suspendable(lambda: next(steps, None), check, self._cpu_timer.measure)
 
     def _is_timed(self, replay: Replay) -> bool:
         """Return False for a long batch whose commands all end in time: no skip would pass it."""

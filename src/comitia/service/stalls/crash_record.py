@@ -100,7 +100,7 @@ class CrashRecord:
             if run.contains(crash) and crash.deaths >= FATAL_DEATHS:
                 raise FatalBatch("this member keeps dying in one batch, for lack of memory")
             if run.contains(crash) and not self._search_begun:
-                self._search_begun = True  # a second Runaway would pause the attempts for an hour
+                self._search_begun = True  # a second Runaway would keep the search from running
                 raise Runaway("this member has died in one batch of commands")
             if crash.contains(run):
                 run.deaths += crash.deaths

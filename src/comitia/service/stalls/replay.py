@@ -42,9 +42,6 @@ class Replay:
         self._multiplexer, self._name, self._sessions = multiplexer, name, sessions
         self._machine = multiplexer.machine(name)
         self._data, self._crashes = data, crashes
-        self.in_thread = False
-        """Whether `apply` runs beside the event loop, which must then call `store_replies`."""
-        self._replies: list[tuple[int, int, int, int, list[Reply]]] = []
         self.skipped: Collection[str] = ()
         self.suspects = NO_SLOTS
         """The slots in which to search for a failing command, by applying one command at a time.
@@ -95,9 +92,7 @@ class Replay:
                         yield from self._apply_singly(entry, first_index, commands)
                     else:
                         replies = self._apply_run(entry, first_index, commands)
-                        self._replies.append((*entry.batch, first_index, replies))
-                        if not self.in_thread:
-                            self.store_replies()
+                        self._sessions.complete(*entry.batch, first_index, replies)
                 is_secondary = bool(self._name)
                 if is_secondary and machine.due(entry.time_ms):
                     machine.apply((), entry.time_ms, entry.origin)
@@ -106,11 +101,6 @@ class Replay:
             elif isinstance(machine, CommandSkipper):
                 machine.end_skip(entry.command)
             yield False
-
-    def store_replies(self) -> None:
-        """Give the sessions the replies so far."""
-        while self._replies:
-            self._sessions.complete(*self._replies.pop())
 
     def settle(self) -> Iterator[bool]:
         """Wait until the machine has executed all that it was given."""

@@ -46,12 +46,6 @@ class TookTooLong(Runaway):
     """A faster member may have completed the batch."""
 
 
-def check_duration(processor_s: float) -> None:
-    """Raise TookTooLong if a batch must not go on after this much processor time."""
-    if processor_s > LONGEST_S:
-        raise TookTooLong(f"one batch of commands takes more than {LONGEST_S:.0f} s")
-
-
 class MemoryGuard:
     """Watches the memory that the process takes from now on."""
 
@@ -72,21 +66,26 @@ def check_allocation(size: int) -> None:
     MemoryGuard().check(size)
 
 
+def free_bytes() -> int:
+    """Return how many more bytes this member may allocate."""
+    return memory_left(memory_limit())
+
+
 class Budget:
     """The memory and processor time of one batch, from the first `check` on."""
 
-    def __init__(self, is_timed: Callable[[], bool] = lambda: True) -> None:
-        self._is_timed = is_timed
+    def __init__(self, processor_s: Callable[[], float]) -> None:
+        self._processor_s = processor_s
         self._memory: MemoryGuard | None = None
         self._began_s = 0.0
 
-    def check(self) -> None:
+    def check(self, is_timed: bool = True) -> None:
         """Raise Runaway if the batch has taken too much."""
         if self._memory is None:
-            self._memory, self._began_s = MemoryGuard(), time.thread_time()
+            self._memory, self._began_s = MemoryGuard(), self._processor_s()
         self._memory.check()
-        if self._is_timed():
-            check_duration(time.thread_time() - self._began_s)
+        if is_timed and self._processor_s() - self._began_s > LONGEST_S:
+            raise TookTooLong(f"one batch of commands takes more than {LONGEST_S:.0f} s")
 
 
 class RunawayGuard:
@@ -95,7 +94,7 @@ class RunawayGuard:
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._caller: FrameType | None = None
-        self._budget = Budget()
+        self._budget = Budget(time.thread_time)
 
     def check(self, frame: FrameType) -> None:
         """Suspend the interrupted `frame` or raise into it, if that is necessary and safe."""
@@ -107,7 +106,7 @@ class RunawayGuard:
             elif caller is self._caller:
                 self._budget.check()
             else:  # most batches end before the next signal
-                self._caller, self._budget = caller, Budget()
+                self._caller, self._budget = caller, Budget(time.thread_time)
                 self._loop.call_soon(self._forget)
         except BaseException as error:
             if frame.f_code.co_qualname not in _LUA_CALLBACKS:

@@ -2,7 +2,7 @@
 
 Later entries cannot pass a running batch, so the event loop waits for a read that nobody has
 foreseen.  If that delays other services noticeably, the store fails.  The member then stalls Redis,
-and repeats the command in a thread.
+and repeats the command in a replay, which is suspended while it waits.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from comitia.system.io_thread import IOJob
 
 NOTIFY_S: Final = 0.03
 """The peers are notified whenever the event loop has waited this long for the disk, in total."""
+SUSPEND_S: Final = 0.001
+"""A replay lets the event loop run whenever it has waited this long."""
 HUNG_S = 5.0
 """A read that takes this long ends the store."""
 BLOCKING_S = 0.5
@@ -82,6 +84,8 @@ class DiskWaiter:
 
     def wait(self, job: IOJob[Any], within_s: float) -> bool:
         """Wait up to `within_s` for `job`, and notify the peers; return whether it has ended."""
+        if suspension.can_suspend():
+            return _wait_suspended(job, within_s)
         # It counts rounds and not seconds, or a process that was suspended would blame its disk.
         for round in range(int(within_s / NOTIFY_S)):
             before_s = time.monotonic()
@@ -93,8 +97,6 @@ class DiskWaiter:
                 self._host.report_busy()
             if ended:
                 return True
-            if suspension.can_suspend():
-                suspension.suspend()
         return False
 
     def timed_out(self, seconds: float) -> StoreFailed:
@@ -103,3 +105,11 @@ class DiskWaiter:
         self._forget_s = time.monotonic() + FORGET_S
         self.retries = True
         return StoreFailed(f"{self._host.directory}: the disk has not answered for {seconds:g} s")
+
+
+def _wait_suspended(job: IOJob[Any], within_s: float) -> bool:
+    for _ in range(int(within_s / (SUSPEND_S + suspension.PAUSE_S))):
+        if job.wait(SUSPEND_S):
+            return True
+        suspension.suspend()
+    return False
