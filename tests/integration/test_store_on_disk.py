@@ -95,7 +95,8 @@ def test_kills_a_damaged_table_and_a_replaced_member_lose_nothing(tmp_path: Path
 
         cluster.start(3)
         wait(lambda: not cluster._loads(3), "the damaged member")
-        with contextlib.suppress(redis.ConnectionError):  # unless the replay has met the damage
+        # Unless the replay has met the damage.
+        with contextlib.suppress(redis.ConnectionError, redis.exceptions.TryAgainError):
             assert_filled(cluster.client(3))
         status_shows("n3 has repaired its data of redis", f"--node={cluster.http[1]}")
         cluster.wait_until_loaded()

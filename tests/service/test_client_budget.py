@@ -24,6 +24,8 @@ class Client:
     def abort(self):
         self.aborted, self.unread, self.unfinished = True, 0, 0
 
+    busy, shed_input = False, abort
+
 
 @pytest.fixture
 def member(monkeypatch):
@@ -64,6 +66,35 @@ def test_beyond_the_limit_the_client_that_stopped_reading_goes_and_a_larger_read
         member.wait(STALLED_S / 2)
     assert (reader.aborted, idle.aborted) == (False, True)
     assert (member.unread.size, member.unread.disconnected) == (reader.unread, 1)
+
+
+def test_a_client_that_waits_for_a_reply_has_not_stopped_sending(member):
+    waiting, idle = noted(member.unfinished, Client(60 * MB), Client(60 * MB))
+    waiting.busy = True
+    member.wait(2 * STALLED_S)
+    assert (waiting.aborted, idle.aborted) == (False, True)
+
+
+def test_a_client_whose_input_is_shed_still_gets_its_reply():
+    async def scenario():
+        transport, connection = Mock(), ClientConnection(Listener(FlowControl()))
+        transport.is_closing.return_value = False
+        connection.connection_made(transport)
+        connection.busy = True
+        connection.data_received(b"a later request")
+        connection.shed_input()
+        await asyncio.sleep(0)
+        assert not connection.unfinished
+        connection.write(b"the reply")
+        connection.busy = False
+        connection.proceed()
+        return [
+            name
+            for name, *_ in transport.method_calls
+            if name in ("write", "write_eof", "abort", "close")
+        ]
+
+    assert asyncio.run(scenario()) == ["write", "write_eof"]
 
 
 def test_a_single_reply_may_exceed_every_limit_while_its_client_reads(member):

@@ -155,29 +155,28 @@ def test_a_long_batch_of_short_commands_takes_effect_once(tmp_path, monkeypatch)
     monkeypatch.setenv("LONGEST_S", "0.3")
     scripts = [
         f"redis.call('INCR','n') {work}"
-        for work in ("for i=1,8000 do redis.call('GET',i) end", "for i=1,4e6 do end")
+        for work in ("for i=1,4000 do redis.call('GET',i) end", "for i=1,2e6 do end")
     ]
     with running(tmp_path, 1) as cluster:
         (address,) = cluster.addresses([1])
-        with redis.Redis(address.host, address.port, retry=None) as client:
+        with redis.Redis(address.host, address.port, socket_timeout=60) as client:  # it retries
             pipeline = client.pipeline(transaction=False)
             for script in scripts * 20:
                 pipeline.eval(script, 0)
-            with pytest.raises(redis.RedisError):
+            with pytest.raises(redis.ResponseError, match="UNKNOWN outcome"):
                 pipeline.execute()
         assert request_at(cluster, REDIS, [1], "get", b"n") == b"40"
 
 
-def test_a_transaction_that_would_end_every_member_stalls_only_etcd(tmp_path):
+def test_a_transaction_whose_response_would_end_every_member_fails_alone(tmp_path):
     everything = {"request_range": {"key": "AA==", "range_end": "AA=="}}
-    body = {"success": [{"request_put": {"key": "YQ=="}}, *[everything] * 120]}
     with running(tmp_path, 1) as cluster:
         for key in range(10):
             request_at(cluster, ETCD, [1], "put", b"%d" % key, bytes(900_000))
-        client = http.client.HTTPConnection("127.0.0.1", cluster.door("etcd", 1))
-        with contextlib.closing(client):
-            client.request("POST", "/v3/kv/txn", json.dumps(body))
-            wait(lambda: "comitia skip etcd" in str(cluster.status(1)), "the alarm")
+        steps = [{"request_put": {"key": "YQ=="}}, *[everything] * 120]
+        assert "lacks the memory" in etcd_call(cluster, "kv/txn", success=steps)["message"]
+        assert etcd_call(cluster, "kv/range", key="YQ==")["count"] == "1"
+        assert "service stalled" not in cluster.log(1).read_text()
         assert request_at(cluster, REDIS, [1], "get", KEY) == RIGHT
 
 

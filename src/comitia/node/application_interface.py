@@ -250,6 +250,10 @@ class Application:
         should refuse clients' new writes with `reason`, and keep serving reads.
         """
 
+    def disk_fails(self, reason: str) -> None:
+        """Like `write_refused`, if the cause is no lack of space: deleting data would not help."""
+        self.write_refused(reason)
+
     def may_use_reserve(self, value: bytes) -> bool:
         """Return whether `value` may be written to the write-ahead log although the disk is full.
 

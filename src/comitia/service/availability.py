@@ -22,9 +22,9 @@ def refuse_later(commands: Sequence[Command], done: ReplyCallback, refusal: NotE
 class ServiceGate:
     """Knows which services are unavailable at this member, and why.
 
-    The listener of such a service disconnects its clients, so that they go to another member and
-    get no reply or event that is in flight.  The gate itself refuses the service's background work,
-    such as the expiry of leases.  The member still applies the commands of the other members.
+    The gate refuses new commands of such a service, and gives its writes in flight an unknown
+    outcome.  The service's listener dismisses its clients once they have these answers, so that
+    they go to another member.  The member still applies the commands of the other members.
     """
 
     def __init__(self, machine: StateMachine) -> None:
@@ -43,10 +43,6 @@ class ServiceGate:
             self.closed = closed
             for callback in self.on_change:
                 callback()
-
-    def add(self, cause: str, service: str, reason: str) -> None:
-        """Declare one more service that `cause` makes unavailable."""
-        self.set(cause, {**self._causes.get(cause, {}), service: reason})
 
     def service_of(self, command: Command) -> str:
         """Return the service that executes `command`."""
@@ -69,5 +65,5 @@ class ServiceGate:
         """Return the error for `commands` if any of them is for an unavailable service."""
         for command in commands:
             if reason := self.closed.get(self.service_of(command)):
-                return NotExecuted(Reason.LOADING, reason)
+                return NotExecuted(Reason.UNAVAILABLE, reason)
         return None

@@ -123,7 +123,7 @@ class BaseService(Application):
         self.stats = CommandStats()
         """Counts the clients' commands and measures their durations."""
         self.no_writes: NotExecuted | None = None
-        """The error for writes while the disk is full; None otherwise."""
+        """The error for writes while the disk is full or fails; None otherwise."""
         self.idle: Callable[[], None] = lambda: None
         """Called after each turn of the host, even an empty one, to free a little memory."""
 
@@ -158,6 +158,9 @@ class BaseService(Application):
 
     def write_refused(self, reason: str | None) -> None:
         self.no_writes = None if reason is None else NotExecuted(Reason.DISK_FULL, reason)
+
+    def disk_fails(self, reason: str) -> None:
+        self.no_writes = NotExecuted(Reason.DISK_FAILS, reason)
 
     def tick(self, now_ms: int) -> None:
         """Time out the commands that have waited too long."""

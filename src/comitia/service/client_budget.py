@@ -47,6 +47,7 @@ class BufferHolder(Protocol):
     """
 
     address: str
+    busy: bool
 
     @property
     def stranger(self) -> bool:
@@ -54,6 +55,9 @@ class BufferHolder(Protocol):
 
     def abort(self) -> None:
         """Close the connection at once."""
+
+    def shed_input(self) -> None:
+        """Free the buffered input and close, but first answer the commands in flight."""
 
 
 @dataclass(slots=True)
@@ -72,15 +76,18 @@ class BufferPool:
         limit: int,
         measure: Callable[[BufferHolder], int],
         is_progress: Callable[[int, int], bool],
+        holds_input: bool = False,
     ) -> None:
         """Create a pool of `limit` bytes for the connections' buffers; `description` names their
         contents in log messages.
 
         `measure` returns the size of a connection's buffer.  `is_progress` gets the previous and
-        the current size, and returns whether that change shows that the client is active.
+        the current size, and returns whether that change shows that the client is active.  If the
+        pool `holds_input`, a client that waits for a reply is active too, and gets that reply.
         """
         self.description, self.limit = description, limit
         self._measure, self._is_progress = measure, is_progress
+        self._holds_input = holds_input
         self.size = 0
         """The bytes that all connections hold, as last measured."""
         self.disconnected = 0
@@ -123,7 +130,8 @@ class BufferPool:
         previous, size = self._usage.get(holder), self._measure(holder)
         self.forget(holder)
         if size:
-            if previous is not None and not self._is_progress(previous.size, size):
+            waits = self._holds_input and holder.busy
+            if previous is not None and not (waits or self._is_progress(previous.size, size)):
                 now_s = previous.progress_s
             usage = self._usage[holder] = _BufferUsage(size, now_s, holder.stranger)
             self.size += size
@@ -172,7 +180,10 @@ class BufferPool:
                 log.warning("client disconnected", client=holder.address, reason=reason)
                 self.disconnected += 1
                 self.forget(holder)
-                holder.abort()
+                if self._holds_input and not usage.stranger:
+                    holder.shed_input()
+                else:
+                    holder.abort()
 
 
 class ClientBudget:
@@ -184,7 +195,7 @@ class ClientBudget:
         self.scheduler = InputScheduler()
         self.sliced_reads = SlicedReads()
         self.unfinished = BufferPool(
-            "unfinished requests", limit, attrgetter("unfinished"), is_progress=int.__ne__
+            "unfinished requests", limit, attrgetter("unfinished"), int.__ne__, holds_input=True
         )
         """Input that was received from clients, but not yet passed to the backend."""
         self.unread = BufferPool(

@@ -390,6 +390,25 @@ class ClientConnection(asyncio.Protocol):
         self._input_dropped = True
         self.finish()
 
+    def dismiss(self, reason: str) -> None:
+        """Like `finish`, because the service is unavailable; this may be called during a batch.
+
+        A library that only sees its connection end may repeat a write that takes effect.
+        """
+        asyncio.get_running_loop().call_soon(self.finish_after_input)
+
+    def shed_input(self) -> None:
+        """Free the buffered input and close, but first answer the commands in flight."""
+
+        def close() -> None:
+            self._backlog.clear()
+            self._backlog_bytes = 0
+            self.finish_after_input()
+            if not self.busy:
+                self.abort()
+
+        asyncio.get_running_loop().call_soon(close)  # the caller may be within `take`
+
     def _flush_and_close(self) -> None:
         """Send any buffered replies and close the connection.  Call this only when no command of
         the client is still waiting for its reply.

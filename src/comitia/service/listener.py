@@ -7,6 +7,7 @@ import resource
 import socket
 import ssl
 from collections.abc import Callable, Mapping
+from itertools import chain
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from comitia.node.flow_control import FlowControl
@@ -214,13 +215,12 @@ class Listener(Reporter, Generic[C]):
     def set_unavailable(self, reason: str | None) -> None:
         """Give clients their protocol's temporary error, until the `reason` is None.
 
-        Connected clients are disconnected first: their writes in flight may still take effect, and
-        their watches would miss events.
+        Connected clients are dismissed, because their watches would miss events.
         """
         previous_reason, self.unavailable = self.unavailable, reason
         if reason is not None and previous_reason is None:
             for connection in list(self.connections.values()):
-                connection.abort()
+                connection.dismiss(reason)
 
     def unready(self) -> str | None:
         return self.unavailable or (self._cluster.not_applying if self._cluster else None)
@@ -263,7 +263,8 @@ class Listener(Reporter, Generic[C]):
         listeners = [self] if at_max_clients else self.budget.files.ports
         if not (candidates := max((each.strangers for each in listeners), key=len)):
             return False
-        oldest = next(iter(candidates.values()))
+        idle = (each for each in candidates.values() if not each.busy)  # a write may be in flight
+        oldest = next(chain(idle, candidates.values()))
         oldest.port.goodbye(oldest)
         oldest.abort()
         return True

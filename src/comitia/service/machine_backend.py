@@ -186,7 +186,7 @@ class MachineBackend:
         except Exception as error:
             if self.service.stalls is None:
                 raise
-            self.service.stalls.reply_failed([[self._name]], error)
+            self.service.stalls.reply_failed([[self._name]], error, done)
 
     @property
     def unavailable(self) -> NotExecuted | None:

@@ -25,7 +25,9 @@ class Reason(Enum):
     BUSY = "the protocol has no room for it now"
     NOT_A_MEMBER = "this node belongs to no cluster"
     LOADING = "this member is still restoring its state"
+    UNAVAILABLE = "the service is stalled or damaged"
     DISK_FULL = "the disk takes no more writes"
+    DISK_FAILS = "the disk hangs, or has lost a file"
     ELSEWHERE = "this member serves no writes: a gateway does"
     OUTDATED = "some member runs an older version that does not know this command"
 

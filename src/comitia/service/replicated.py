@@ -300,7 +300,7 @@ class ReplicatedService(BaseService):
         for command in commands:
             reason = self._overgrown.get(self.gate.service_of(command))
             if reason and not self.stalls.multiplexer.renews(command):
-                return NotExecuted(Reason.DISK_FULL, reason)
+                return NotExecuted(Reason.UNAVAILABLE, reason)
         return None
 
     def resumed(self) -> None:
@@ -572,7 +572,8 @@ class ReplicatedService(BaseService):
         except for deletions.
         """
         refusal = self.no_writes
-        if self._is_renewal is not None and (refusal is None or refusal.reason is Reason.DISK_FULL):
+        may_log = refusal is None or refusal.reason in (Reason.DISK_FULL, Reason.DISK_FAILS)
+        if self._is_renewal is not None and may_log:
             renewals = PendingBatch(self.host.now_ms())
             for pending in self._writes:
                 if refusal is None:

@@ -34,7 +34,7 @@ from comitia.machines.redis.databases import with_database
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.service import connection
 from comitia.service.backend import RefusingBackend
-from comitia.service.outcome import FailedOutcomes, NotExecuted
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason
 from comitia.service.replicated import ReplicatedService
 from comitia.system import time
 from comitia.wire.redis.encoder import ENCODERS, EncodedReply, join
@@ -59,6 +59,7 @@ class RedisConnection(ClientState):
         "_batch",
         "_begun",
         "_commands",
+        "_dismissal",
         "_due",
         "_held",
         "_packed",
@@ -83,6 +84,7 @@ class RedisConnection(ClientState):
         self._held = 0  # bytes of push messages in `_replies`
         self._batch = CommandBatch()  # the current batch, unless it took the fast path
         self._refused_s = 0.0  # since when its commands are refused
+        self._dismissal: NotExecuted | None = None  # refuses them until the connection ends
 
     # -- see `comitia.service.connection` --
 
@@ -101,6 +103,8 @@ class RedisConnection(ClientState):
             self.server.blocked.leave(self.waiter)
 
     def resume(self) -> bool:
+        if self._dismissal is not None and self._refusing is None:
+            self._refuse((), self._dismissal)
         if self._commands:
             self._submit_batch()
         elif self._requests.error is not None:
@@ -247,7 +251,7 @@ class RedisConnection(ClientState):
             return
         if type(replies) is FailedOutcomes:
             self._refuse(replies_of(replies), replies.behind)
-        elif self._write_blocked or len(replies) > REPLIES_PER_CHUNK:
+        elif self._write_blocked or self._replies or len(replies) > REPLIES_PER_CHUNK:
             self._write(replies)
         elif USED and (joined := native.join(replies, self.version)) is not None:
             self._transport.write(joined)
@@ -257,7 +261,13 @@ class RedisConnection(ClientState):
         else:
             self._write(replies)
         unfinished = not self._packed and (self._commands or self._requests.error)
-        if unfinished or self._backlog_bytes or self._input_ended or self.closing:
+        if (
+            unfinished
+            or self._backlog_bytes
+            or self._input_ended
+            or self.closing
+            or self._dismissal
+        ):
             self.proceed()
 
     def _write(self, replies: Sequence[Reply]) -> None:
@@ -368,7 +378,7 @@ class RedisConnection(ClientState):
             self._refusing = RefusingBackend(behind)
             self.intake = self._refusing.intake
             self._refused_s = time.monotonic()
-            if self._backlog:
+            if self._backlog or self._dismissal:
                 self.last_s = self._refused_s  # it may have more to send, which was not read
             asyncio.get_running_loop().call_soon(self._send_refusals)
         self._write(replies)
@@ -384,6 +394,9 @@ class RedisConnection(ClientState):
         now_s = time.monotonic()
         sending = self.busy or self._backlog or self._requests.pending
         if not sending and now_s - self.last_s >= silence_s(self._transport):
+            if self._dismissal is not None:
+                self.finish_after_input()
+                return
             self._end_refusing()
             self.flush()
             if not self.busy:
@@ -398,6 +411,17 @@ class RedisConnection(ClientState):
         self._refusing, self.intake = None, self.server.intake
 
     # -- the end --
+
+    def dismiss(self, reason: str) -> None:
+        """Refuse the rest of the client's pipeline before the end, or it may repeat all of it."""
+        refusal = self._dismissal = NotExecuted(Reason.UNAVAILABLE, reason)
+
+        def begin() -> None:
+            if self.waiter is not None:
+                self.server.blocked.cancel(self.waiter, FailedOutcomes([refusal], refusal))
+            self.proceed()
+
+        asyncio.get_running_loop().call_soon(begin)
 
     def finish(self) -> None:
         """Take no more commands, and close once those in flight are answered."""

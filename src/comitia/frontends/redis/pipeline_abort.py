@@ -62,7 +62,9 @@ CODES = {
     Reason.NOT_A_MEMBER: "CLUSTERDOWN",
     Reason.BUSY: "TRYAGAIN",
     Reason.LOADING: "LOADING",
+    Reason.UNAVAILABLE: "TRYAGAIN",  # at LOADING, redis-py would repeat a whole pipeline
     Reason.DISK_FULL: "MISCONF",
+    Reason.DISK_FAILS: "MISCONF",
     Reason.ELSEWHERE: "MISCONF",
     Reason.OUTDATED: "ERR",
 }

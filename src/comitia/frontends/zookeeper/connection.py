@@ -316,6 +316,10 @@ class ZooKeeperConnection(ClientSession):
         if not self._leaving:
             self.close()
 
+    def dismiss(self, reason: str) -> None:
+        """Close at once: ConnectionLoss is ZooKeeper's error for an unknown outcome."""
+        self.abort()
+
     def _disconnect(self, reason: str) -> None:
         log.warning("ZooKeeper client disconnected", client=self.address, reason=reason)
         self._input_dropped = True

@@ -63,8 +63,8 @@ class PendingBatch:
         """The feature level to which a command of this batch raises the cluster; 0 if none does."""
         self.pipelined = False
         """Whether a client has commands here that must not succeed if its earlier ones fail."""
-        self.on_error: Callable[[Sequence[Command], Exception], None] | None = None
-        """Gets the commands of a callback that has raised; the other calls are still answered."""
+        self.on_error: Callable[[Sequence[Command], Exception, ReplyCallback], None] | None = None
+        """Gets a callback that has raised, with its commands; other calls are still answered."""
         self.asked_ms = 0
         """For reads: when their read index was last requested."""
 
@@ -173,7 +173,7 @@ class PendingBatch:
                 if self.on_error is None:
                     raise
                 first_command = sum(earlier for earlier, _ in self._calls[:answered_calls])
-                self.on_error([*self.commands][first_command : first_command + count], error)
+                self.on_error([*self.commands][first_command : first_command + count], error, done)
             answered_calls += 1
             begin = end
         self._answered_calls = answered_calls

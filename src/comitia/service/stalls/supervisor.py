@@ -27,8 +27,10 @@ from comitia.node.storage import datadir
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.quorums.witnesses import enough_witnesses
 from comitia.service.availability import ServiceGate
+from comitia.service.connection import ClientConnection
 from comitia.service.contents.tasks import Tasks
 from comitia.service.machine_files import MachineFiles
+from comitia.service.outcome import ReplyCallback
 from comitia.service.prefetching import ColdEntries
 from comitia.service.stalls.backlog import MAGIC, Backlog
 from comitia.service.stalls.catch_up import StalledService, describe, log_failure
@@ -168,14 +170,15 @@ class Supervisor(Supervision):
         """Stall `service` between two batches.  Any thread may call this."""
         self._call_soon(lambda: self._stall(self._machine_names[service], error))
 
-    def reply_failed(self, commands: Sequence[Command], error: Exception) -> None:
-        """Stall the service whose front end has failed to handle the replies to `commands`."""
+    def reply_failed(
+        self, commands: Sequence[Command], error: Exception, done: ReplyCallback
+    ) -> None:
+        """Stall the service whose callback `done` has failed on the replies to `commands`."""
         if not commands:
             raise error
-        service = self._service.gate.service_of(commands[0])
-        # At once, or the client would take the next reply for this one.
-        self._service.gate.add("stall", service, UNAVAILABLE.format(service))
-        self.stall_soon(service, error)
+        if isinstance(client := getattr(done, "__self__", None), ClientConnection):
+            client.abort()  # or it would take the next reply for this one
+        self.stall_soon(self._service.gate.service_of(commands[0]), error)
 
     def _stall(
         self, name: bytes, error: BaseException, sound_at: Slot | None = None
