@@ -4,7 +4,8 @@ Meanwhile a lease of etcd and a session of ZooKeeper live on, abandoned ones exp
 services answer at the troubled member, and no acknowledged write is lost.
 
 A service in memory has no process, files or library of its own, and so has only two troubles.  The
-full disk of a whole member is the last test.
+second tier gives each trouble to SQL once, in one cluster; the other rows are campaigns.  A long
+command and the full disk of a whole member are the last tests.
 """
 
 import asyncio
@@ -14,11 +15,13 @@ import os
 import re
 import subprocess
 import sys
+import time
 from functools import partial
 from pathlib import Path
 from random import Random
 
 import pytest
+import redis
 from changed_data import CASES, KEY, RIGHT, WRONG, change_files, request
 from timeouts import steady_variables
 
@@ -47,7 +50,13 @@ CAUSES = {
     "out of files": "Too many open files|unable to open",
     "missing library": "apsw|rocksdict",
 }
-SECOND_TIER = {("sql", "hung", "leader"), ("sql", "out of disk", "all")}
+SECOND_TIER = {
+    ("sql", "hung", "leader"),
+    ("sql", "damaged", "leader"),
+    ("sql", "out of disk", "all"),
+}
+BRIEF = [("sql", each, "briefly") for each in ("killed", "out of files", "missing library")]
+"""These leave out the restart, and the expiry of abandoned leases."""
 TABLE = [
     pytest.param(*row, marks=[pytest.mark.campaign] * (row not in SECOND_TIER))
     for victim, troubles in TROUBLES.items()
@@ -166,6 +175,40 @@ class Session:
         return await self.client.stat(other.key) is not None
 
 
+class LockSession:
+    """The same for the locks of the Redis port; a renewal fails once the session has expired."""
+
+    def __init__(self, targets, ttl_s):
+        self.key, self.ttl_s, self.client = next(keys), ttl_s, CASES["locks"].client(targets)
+
+    async def begin(self):
+        ttl_ms = b"%d" % (1000 * self.ttl_s)
+        await self.client.execute(b"COORDINATION.DO", b"OPEN", self.key, ttl_ms, b"")
+
+    async def renew(self):
+        return await self.client.execute(b"COORDINATION.DO", b"RENEW", self.key)
+
+    async def sees(self, other):
+        return await other.renew()
+
+
+class WriteLock:
+    """An open transaction of SQL, whose member holds the write lock under a lease."""
+
+    def __init__(self, targets):
+        self.client = CASES["sql"].client(targets)
+
+    async def begin(self):
+        await self.client.execute("BEGIN IMMEDIATE")
+
+    async def renew(self):
+        await self.client.execute("UPDATE accounts SET v = v")
+
+    async def sees(self, other):
+        await other.client.execute("COMMIT")
+        return True
+
+
 def holders(cluster, ttl_s):
     kinds = {"etcd": Lease, "zookeeper": Session}
     kinds.pop(cluster.case.service, None)
@@ -173,9 +216,9 @@ def holders(cluster, ttl_s):
 
 
 @contextlib.asynccontextmanager
-async def clients(cluster, services):
+async def clients(cluster, services, kept=None):
     """Keep a lease and a session, and write to `services`; at the end, nothing may be lost."""
-    written, ended, kept = [], asyncio.Event(), holders(cluster, TTL_S)
+    written, ended, kept = [], asyncio.Event(), kept or holders(cluster, TTL_S)
 
     async def keep(holder):
         while not ended.is_set():
@@ -248,6 +291,13 @@ async def lasting(cluster, ids, trouble):
     await cluster.set_trouble(ids, "")
 
 
+async def brief(cluster, ids, trouble):
+    await cluster.set_trouble(ids, trouble)
+    await until(partial(cluster.names_cause, ids[0], trouble), "the cause in the alarm")
+    await cluster.call("etcd", ids, "put", next(keys), b"7")
+    await cluster.set_trouble(ids, "")
+
+
 async def hung(cluster, ids, trouble):
     """The members replace a suspended process by themselves."""
 
@@ -295,16 +345,8 @@ def idle():
         cluster.stop()
 
 
-@pytest.mark.parametrize(("victim", "trouble", "where"), TABLE)
-def test_a_service_fails_alone(victim, trouble, where, idle, tmp_path_factory, monkeypatch):
-    async def scenario():
-        await until(cluster.is_healthy, "a healthy cluster")
-        for id in cluster.ids:
-            assert await cluster.call(cluster.case.service, [id], "get", KEY) == RIGHT
-        ids = cluster.ids if where == "all" else [cluster.leader()]
-        async with clients(cluster, [cluster.case.service]):
-            await {"hung": hung, "damaged": damaged}.get(trouble, lasting)(cluster, ids, trouble)
-
+@contextlib.contextmanager
+def cluster_for(victim, idle, tmp_path_factory, monkeypatch):
     monkeypatch.setenv("COMITIA_COMPARE_MS", "5000")
     if idle and idle[0].victim != victim:
         idle.pop().stop()
@@ -314,9 +356,61 @@ def test_a_service_fails_alone(victim, trouble, where, idle, tmp_path_factory, m
         print("logs in", cluster.data)
         if not cluster.processes:
             cluster.open()
-        asyncio.run(scenario())
+        yield cluster
         on_failure.pop_all()
     idle.append(cluster)
+
+
+@pytest.mark.parametrize(("victim", "trouble", "where"), BRIEF + TABLE)
+def test_a_service_fails_alone(victim, trouble, where, idle, tmp_path_factory, monkeypatch):
+    async def scenario():
+        await until(cluster.is_healthy, "a healthy cluster")
+        for id in cluster.ids:
+            assert await cluster.call(cluster.case.service, [id], "get", KEY) == RIGHT
+        ids = cluster.ids if where == "all" else [cluster.leader()]
+        strike = {"hung": hung, "damaged": damaged}.get(trouble, lasting)
+        async with clients(cluster, [cluster.case.service]):
+            await (brief if where == "briefly" else strike)(cluster, ids, trouble)
+
+    with cluster_for(victim, idle, tmp_path_factory, monkeypatch) as cluster:
+        asyncio.run(scenario())
+
+
+LONG_SCRIPT = "for i = 1, ARGV[1] do redis.call('KEYS', 'x*') end return redis.call('INCR', 'runs')"
+SHORT_TTL_S = 4
+
+
+def test_all_leases_and_sessions_survive_a_longer_command(idle, tmp_path_factory, monkeypatch):
+    def run_scripts():
+        """Run longer and longer scripts, until one outlasts the time to live with its margin."""
+        (address,) = cluster.addresses([1])
+        with redis.Redis(address.host, address.port, socket_timeout=120) as client:
+            client.mset({f"user:{n}": n for n in range(20_000)})
+            rounds = 30
+            for run in itertools.count(1):
+                began_s = time.monotonic()
+                assert client.eval(LONG_SCRIPT, 0, rounds) == run
+                if (took_s := time.monotonic() - began_s) > 1.2 * SHORT_TTL_S:
+                    return
+                rounds = int(rounds * 1.5 * SHORT_TTL_S / took_s)
+
+    def stalls():
+        return [cluster.log(id).read_text().count("service stalled") for id in cluster.ids]
+
+    async def scenario():
+        await until(cluster.is_healthy, "a healthy cluster")
+        kept = [
+            *holders(cluster, SHORT_TTL_S),
+            LockSession(cluster.targets("redis", cluster.ids), SHORT_TTL_S),
+            WriteLock(cluster.targets("sql", [2])),
+        ]
+        before = stalls()
+        async with clients(cluster, ["couchdb"], kept):
+            await asyncio.to_thread(run_scripts)
+        assert stalls() == before
+
+    with cluster_for("sql", idle, tmp_path_factory, monkeypatch) as cluster:
+        asyncio.run(scenario())
 
 
 @pytest.mark.campaign
