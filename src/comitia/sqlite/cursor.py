@@ -5,9 +5,10 @@ from __future__ import annotations
 import itertools
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
-from comitia.clients.sql.statements import classify
+from comitia.clients.sql.statements import Kind, classify
+from comitia.sqlite.many import ManyCall
 from comitia.sqlite.result import BufferedResult
 from comitia.sqlite.row import Description, Row
 from comitia.sqlite.values import Converter, Parameters, bind, column_name, convert, converter_for
@@ -20,8 +21,6 @@ if TYPE_CHECKING:
 
 RowFactory: TypeAlias = Callable[[Any, tuple[Any, ...]], Any]
 
-BATCH_BYTES: Final = 256 << 10
-"""`executemany` sends its rows in requests of about this size."""
 _DML = frozenset(("INSERT", "UPDATE", "DELETE", "REPLACE"))
 _NO_ROWS: Iterator[tuple[Value, ...]] = iter(())
 
@@ -79,15 +78,15 @@ class Cursor:
     def executemany(self, sql: str, seq_of_parameters: Iterable[Parameters], /) -> Self:
         """Execute the write `sql` once for each item of `seq_of_parameters`."""
         changes_rows = self._prepare(sql := _plain_text(sql, sqlite3.ProgrammingError))
-        if classify(sql).keyword in ("SELECT", "VALUES", "EXPLAIN"):
+        if classify(sql).kind is not Kind.WRITE:
             raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
-        if changes_rows:
-            with self._connection._session as session:
+        call = ManyCall(self._connection._session, sql, seq_of_parameters)
+        with self._connection._session as session:
+            if call.is_resumable:  # a wrong statement must not cost the iterator a row
+                session.client.prepare(sql)
+            if changes_rows:
                 session.begin_implicitly()
-        changes = 0
-        for rows in _batches(sql, iter(seq_of_parameters)):
-            with self._connection._session as session:
-                changes += session.execute_many(sql, rows)
+        changes = call.run()
         if changes_rows:
             self._rowcount = changes
         return self
@@ -179,26 +178,3 @@ def _plain_text(sql: object, null_error: type[Exception]) -> str:
     if "\0" in sql:
         raise null_error("the query contains a null character")
     return str.__str__(sql)
-
-
-def _batches(sql: str, parameters: Iterator[Parameters]) -> Iterator[list[list[Value]]]:
-    """Bind `parameters`, and yield them in lists of about BATCH_BYTES.
-
-    If an item fails, those before it are still yielded, since `sqlite3` would have executed them.
-    """
-    rows: list[list[Value]] = []
-    size = 0
-    while True:
-        try:
-            row = bind(sql, next(parameters))
-        except Exception as end:
-            if rows:
-                yield rows
-            if isinstance(end, StopIteration):
-                return
-            raise
-        rows.append(row)
-        size += 8 + sum(len(value) if type(value) in (str, bytes) else 8 for value in row)
-        if size >= BATCH_BYTES:
-            yield rows
-            rows, size = [], 0

@@ -89,9 +89,11 @@ class Error(_Record):
 class HranaError(Exception):
     """A request has failed with `error`."""
 
-    def __init__(self, error: Error) -> None:
+    def __init__(self, error: Error, row: int | None = None) -> None:
         super().__init__(error.message)
         self.error = error
+        self.row = row
+        """The index of the row at which `ExecuteMany` has stopped, if the member knows it."""
 
 
 class DescribeResult(_Tagged):
@@ -342,6 +344,10 @@ class Response(_Tagged):
     """Whether the stream has no open transaction now."""
     leader: bool = True
     """Whether the member leads the cluster."""
+    failed_row: int | None = None
+    """See `HranaError.row`."""
+    counters: tuple[int, int, int] | None = None
+    """Those of `Hello` after an error, since the request may have changed some rows."""
 
 
 class Call(_Tagged):

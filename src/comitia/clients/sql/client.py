@@ -148,6 +148,11 @@ class SqlClient:
         self._handled_locally(statement, sql)
         return self._retry(lambda: self._statement(ExecuteMany(sql, rows, self._begin), statement))
 
+    def prepare(self, sql: str) -> None:
+        """Raise HranaError if SQLite finds a mistake in `sql`, without executing it."""
+        self._handled_locally(Statement("", Kind.READ), sql)
+        self._retry(lambda: self._request(hrana.Describe(sql)))
+
     def _handled_locally(self, statement: Statement, sql: str) -> bool:
         """Begin or end a transaction that no member knows, and return whether `sql` did that.
 
@@ -272,7 +277,9 @@ class SqlClient:
 
     def _result(self, response: Response) -> hrana.Result:
         if response.error is not None:
-            raise HranaError(response.error)
+            if response.counters is not None:
+                self.last_insert_rowid, self.changes, self.total_changes = response.counters
+            raise HranaError(response.error, response.failed_row)
         return response.result
 
     def _exchange(self, frame: bytes, commits: bool) -> Response:

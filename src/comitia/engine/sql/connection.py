@@ -23,7 +23,7 @@ from comitia.engine.sql import functions, messages
 from comitia.engine.sql.authorizer import Authorizer, Mode
 from comitia.engine.sql.clock import statement_time
 from comitia.engine.sql.counters import ClientCounters
-from comitia.engine.sql.errors import failure, lock_lost
+from comitia.engine.sql.errors import failure, foreign_key_violation, lock_lost
 from comitia.engine.sql.messages import MAX_RESULT, Profile, Statement, encode
 from comitia.wire.hrana import (
     UNAVAILABLE,
@@ -68,6 +68,8 @@ class Connection:
         self.caller: functions.Caller | None = None
         self.should_stop: Callable[[], bool] | None = None
         """Interrupts the running statement by returning true."""
+        self.failed_row: int | None = None
+        """The index of the row at which the last statement with `many` rows has failed."""
         self._authorizer, self._counters = Authorizer(), ClientCounters(db)
         self._settings = self._time_ms = 0
         self._pragmas: list[str] = []  # those of the profile
@@ -174,12 +176,14 @@ class Connection:
         self._counters.adopt(statement.counters)
         self._authorizer.refusal, self._authorizer.has_analyzed = None, False
         statement_time.ms = self._time_ms = statement.time_ms
+        self.failed_row = None
 
     def execute(self, statement: Statement, most_bytes: int = MAX_RESULT) -> StmtResult:
         """Execute a write to its end; it may return `most_bytes`.  Raises `REQUEST_ERRORS`."""
         self._set_context(statement)
         # SQLite has made all changes when it returns the first row, which may yet be unfit to send.
-        guarded = statement.dml and self.db.in_transaction and _RETURNING.search(statement.sql)
+        returns = statement.dml and not statement.many and _RETURNING.search(statement.sql)
+        guarded = returns and self.db.in_transaction
         if guarded:
             self.db.execute("SAVEPOINT statement")
             self._counters.adopt(None)  # a savepoint makes full-text indexes write
@@ -203,7 +207,8 @@ class Connection:
         db, sql, result, size = self.db, statement.sql, StmtResult(), 0
         # VACUUM attaches a scratch database, which no statement of a client may do.
         self._authorizer.mode = mode = Mode.INTERNAL if sql == "VACUUM" else Mode.WRITE
-        cursor = db.cursor()
+        checks_keys = statement.autocommit and statement.settings & messages.FOREIGN_KEYS
+        cursor, index = db.cursor(), 0
         try:
             for args in statement.args if statement.many else (statement.args,):
                 for row in cursor.execute(sql, args, prepare_flags=mode):
@@ -216,6 +221,12 @@ class Connection:
                 if statement.dml:
                     result.affected_row_count += db.changes()
                     self._counters.in_sqlite = True
+                if checks_keys and self.violates_foreign_keys:
+                    raise foreign_key_violation()
+                index += 1
+        except STATEMENT_ERRORS:
+            self.failed_row = index if statement.many else None
+            raise
         finally:
             self._authorizer.mode = Mode.INTERNAL
             cursor.close(force=True)
@@ -240,8 +251,8 @@ class Connection:
         self.db.execute("SAVEPOINT flush; RELEASE flush")
 
     def failed_counts(self, statement: Statement) -> StmtResult | None:
-        """Return what `statement` has done to the counters before it violated a constraint."""
-        if statement.many or not statement.dml:
+        """Return what `statement` has done to the counters before it failed."""
+        if statement.autocommit or not statement.dml:
             return None
         result = StmtResult(affected_row_count=self.db.changes())
         self._counters.count(result, dml=True)
@@ -274,6 +285,12 @@ class Connection:
     def resume(self) -> None:
         """Give the calling thread the time of the last statement, whose rows it will fetch."""
         statement_time.ms = self._time_ms
+
+    def prepare(self, statement: Statement) -> DescribeResult:
+        """Describe `statement` under its client's settings and the newest schema."""
+        self._set_context(statement)
+        self.db.execute("SELECT 1 FROM sqlite_schema LIMIT 0")
+        return self.describe(statement.sql, fresh=True)
 
     def describe(self, sql: str, mode: Mode = Mode.READ, fresh: bool = False) -> DescribeResult:
         """Prepare `sql` without executing it.

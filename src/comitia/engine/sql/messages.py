@@ -58,6 +58,8 @@ class Statement(_Record):
     """None continues with those that the statement before it has left."""
     time_ms: int = 0
     """The time of `'now'`."""
+    autocommit: bool = False
+    """Whether no transaction is open, so that each of `many` rows must satisfy deferred keys."""
 
 
 class Profile(_Record):
@@ -95,6 +97,8 @@ class Outcome(_Record):
     """Whether the write has changed the file in a commit that it shares with no other."""
     failed_counts: StmtResult | None = None
     """See `Connection.failed_counts`."""
+    failed_row: int | None = None
+    """See `Connection.failed_row`."""
 
 
 class Receipt(_Record):
@@ -172,7 +176,7 @@ class NextPage(_Operation):
 class Prepare(_Operation):
     """Describe a statement."""
 
-    sql: str
+    statement: Statement
 
 
 class Change(_Operation):
@@ -284,6 +288,8 @@ class Reply(_Record):
     functions: list[Function] = []
     failed_counts: StmtResult | None = None
     """See `Connection.failed_counts`."""
+    failed_row: int | None = None
+    """See `Connection.failed_row`."""
     has_temporary: bool = False
     """Whether the session may have temporary objects."""
     growth: Growth | None = None

@@ -18,7 +18,14 @@ from comitia.engine.executor import Call as EngineCall
 from comitia.engine.pages.connection import PageConnection
 from comitia.engine.pages.errors import PageError
 from comitia.engine.sql import copies, functions, messages
-from comitia.engine.sql.connection import OUT_OF_MEMORY, REQUEST_ERRORS, Connection, Rows, explain
+from comitia.engine.sql.connection import (
+    OUT_OF_MEMORY,
+    REQUEST_ERRORS,
+    STATEMENT_ERRORS,
+    Connection,
+    Rows,
+    explain,
+)
 from comitia.engine.sql.database import SqlDatabase
 from comitia.engine.sql.errors import failure, lock_lost, reads_changed, time_is_up
 from comitia.engine.sql.groups import Groups
@@ -148,9 +155,8 @@ class Session:
                 self._publish(connection, request.tenure, commit, reply)
             case messages.NextPage():
                 reply.result = self._fetch(paged=True)
-            case messages.Prepare(sql):
-                connection.db.execute("SELECT 1 FROM sqlite_schema LIMIT 0")  # loads the schema
-                reply.result = connection.describe(sql, fresh=True)
+            case messages.Prepare(statement):
+                reply.result = connection.prepare(statement)
             case messages.CountCommits():
                 if self._reads is not None:
                     self._reads.note_everything()
@@ -208,14 +214,15 @@ class Session:
             connection.reusable, self._has_temporary = False, True
         try:
             result = connection.execute(change.statement)
-        except apsw.ConstraintError:
-            self._committed = change.implicit  # OR FAIL keeps the rows before the conflict
-            reply.failed_counts = connection.failed_counts(change.statement)
-            raise
-        except HranaError as error:
+        except STATEMENT_ERRORS as error:
+            reply.failed_row = connection.failed_row
+            if (violates := isinstance(error, apsw.ConstraintError)) or reply.failed_row:
+                reply.failed_counts = connection.failed_counts(change.statement)
+            if violates:
+                self._committed = change.implicit  # OR FAIL keeps the rows before the conflict
             # SQLite does so after its own interrupts.  It has not noticed one in a collation, and
             # has completed the statement with wrong comparisons.
-            if error.error.errno == apsw.SQLITE_INTERRUPT:
+            if isinstance(error, HranaError) and error.error.errno == apsw.SQLITE_INTERRUPT:
                 connection.release()
             raise
         self._committed = change.implicit

@@ -108,7 +108,7 @@ class BatchRunner:
             if write.atomic:
                 connection.db.execute("COMMIT")
         except STATEMENT_ERRORS as error:
-            outcome.error = connection.explain(error)
+            outcome.error, outcome.failed_row = connection.explain(error), connection.failed_row
             stays = isinstance(error, apsw.ConstraintError) and not write.atomic  # for OR FAIL
             if stays:
                 outcome.failed_counts = connection.failed_counts(write.statements[0])

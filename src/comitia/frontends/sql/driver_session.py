@@ -123,7 +123,9 @@ class DriverSession:
         except StopIteration as end:
             response = Response(end.value)
         except HranaError as error:
-            response = Response(error=error.error)
+            assert self._stream is not None
+            counters = self._stream.counters
+            response = Response(error=error.error, failed_row=error.row, counters=counters)
         except BaseException:
             self._running = None
             self._connection.abort()

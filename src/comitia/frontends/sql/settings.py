@@ -54,7 +54,7 @@ class StreamSettings:
         self._session = session
         self.flags = 0
         """The value of `Statement.settings`."""
-        self._counters: Counters = (0, 0, 0)
+        self.counters: Counters = (0, 0, 0)
         self._profile = Profile()
         self._own_functions: list[Function] = []
         self._remembered: dict[str, Value] = {}
@@ -70,19 +70,19 @@ class StreamSettings:
         for row in args if many else (args,):
             _check_values(row)
         now_ms = self._session.databases.now_ms()
-        return Statement(text.sql, args, many, text.dml, self.flags, self._counters, now_ms)
+        return Statement(text.sql, args, many, text.dml, self.flags, self.counters, now_ms)
 
     def set_counters(self, counters: Counters) -> None:
         """Replace the counters by values from the client.  Raises HranaError."""
         rowid, *counts = counters
         if not (-(2**63) <= rowid < 2**63 and all(0 <= each < 2**62 for each in counts)):
             raise failure("SQLITE_MISMATCH", "a counter of changes is out of range")
-        self._counters = counters
+        self.counters = counters
 
     def count(self, text: Classification, result: StmtResult) -> None:
         """Update the counters after a write."""
-        rowid, changes, total = self._counters
-        self._counters = (
+        rowid, changes, total = self.counters
+        self.counters = (
             rowid if result.last_insert_rowid is None else result.last_insert_rowid,
             result.affected_row_count if text.dml else changes,
             total + result.total_changes,

@@ -162,7 +162,7 @@ class StatementRunner:
         if outcome.failed_counts is not None:
             self.settings.count(text, outcome.failed_counts)
         if outcome.error is not None:
-            raise HranaError(outcome.error)
+            raise HranaError(outcome.error, outcome.failed_row)
         self.settings.count(text, outcome.results[0])
         return outcome.results[0]
 
@@ -347,4 +347,6 @@ def _result(reply: Reply) -> StmtResult:
 
 def _outcome(reply: Reply) -> Outcome:
     results = [] if reply.error else [_result(reply)]
-    return Outcome(results, reply.error, failed_counts=reply.failed_counts)
+    return Outcome(
+        results, reply.error, failed_counts=reply.failed_counts, failed_row=reply.failed_row
+    )

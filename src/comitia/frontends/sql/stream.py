@@ -45,6 +45,11 @@ class Stream:
         """Whether no transaction is open."""
         return self._runner.transaction is None
 
+    @property
+    def counters(self) -> messages.Counters:
+        """The stream's `last_insert_rowid()`, `changes()` and `total_changes()`."""
+        return self._runner.settings.counters
+
     def set_counters(self, last_insert_rowid: int, changes: int, total_changes: int) -> None:
         """Continue the counters of the client's last stream.  Raises HranaError."""
         self._runner.settings.set_counters((last_insert_rowid, changes, total_changes))
@@ -162,11 +167,13 @@ class Stream:
         statement = self._runner.settings.statement(text, rows, many=True)
         if request.begin is not None:
             await self._begin(request.begin)
+        statement.autocommit = self.autocommit
         return await self._runner.write(text, statement)
 
     async def _describe(self, text: Classification) -> hrana.Result:
         if text.kind in (Kind.READ, Kind.WRITE):
-            described = (await self._runner.ask(messages.Prepare(text.sql))).result
+            prepare = messages.Prepare(self._runner.settings.statement(text, ()))
+            described = (await self._runner.ask(prepare)).result
             assert isinstance(described, hrana.DescribeResult)
             described.params = list(sql_text.parameter_names(text.sql))  # apsw omits the prefixes
             return described

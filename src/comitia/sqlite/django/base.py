@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
-from itertools import chain
 from types import TracebackType
 from typing import Any, Final, Self
 
@@ -22,6 +22,7 @@ from comitia.sqlite.values import Parameters
 
 MIGRATION_IDLE_S: Final = 600.0
 """How long a migration may compute between two statements."""
+_NAMED_PLACEHOLDER: Final = re.compile(r"%%|%\(([^)]*)\)s")
 _EMBEDDED: Final = ("name", "members", "node", "peer", "advertise", "http", "tls", "unprotected")
 
 
@@ -33,17 +34,14 @@ class CursorWrapper(comitia.sqlite.Cursor):
     def execute(self, sql: str, parameters: Parameters | None = None, /) -> Self:
         if parameters is None:
             return super().execute(sql)
-        return super().execute(self._converted(sql, parameters), parameters)
+        names = list(parameters) if isinstance(parameters, Mapping) else None
+        return super().execute(str(self.convert_query(sql, param_names=names)), parameters)
 
     def executemany(self, sql: str, seq_of_parameters: Iterable[Parameters], /) -> Self:
-        rows: Iterator[Parameters] = iter(seq_of_parameters)
-        if (first := next(rows, None)) is None:
-            return super().executemany(self._converted(sql, ()), ())
-        return super().executemany(self._converted(sql, first), chain([first], rows))
-
-    def _converted(self, sql: str, parameters: Parameters) -> str:
-        names = list(parameters) if isinstance(parameters, Mapping) else None
-        return str(self.convert_query(sql, param_names=names))
+        # A look at the first row would hide the program's iterator from the driver.
+        names = [name for name in _NAMED_PLACEHOLDER.findall(sql) if name]
+        converted = str(self.convert_query(sql, param_names=names or None))
+        return super().executemany(converted, seq_of_parameters)
 
 
 class DatabaseClient(BaseDatabaseClient):
