@@ -91,7 +91,7 @@ def pair(url: str) -> Iterator[Callable]:
 
 def test_the_module_has_the_public_names_of_sqlite3() -> None:
     absent = {"Blob", "collections", "datetime", "dbapi2", "dump", "time", "enable_shared_cache"}
-    names = {name for name in dir(sqlite3) if name[0] != "_" and not name.startswith("version")}
+    names = {name for name in dir(sqlite3) if name[0] != "_"}
     assert {name for name in names - absent if not hasattr(comitia.sqlite, name)} == set()
     for kind in ("Connection", "Cursor", "Row"):
         names = {name for name in dir(getattr(sqlite3, kind)) if name[0] != "_"}
@@ -199,10 +199,15 @@ def test_the_functions_of_the_program_give_the_same_results(pair) -> None:
     compare(lambda db: db.create_aggregate("total_of", 1, Sum))
     compare(lambda db: db.create_window_function("running", 1, Sum))
     compare(lambda db: db.create_collation("reversed", lambda a, b: (a < b) - (a > b)))
+    compare(lambda db: db.create_function("huge", 0, lambda: 2**63))
+    compare(lambda db: db.create_aggregate("stepless", 1, object))
+    compare(lambda db: db.create_window_function("endless", 1, type("S", (Sum,), {"finalize": 0})))
     compare("INSERT INTO parent VALUES (1, 'a', halve(2)), (2, 'b', HALVE(5)), (3, 'c', 1)")
     for sql in (
         *("SELECT halve(0)", "SELECT odd(1, 2)", "SELECT total_of(size) FROM parent"),
         *("SELECT total_of(name) FROM parent", "SELECT total_of(entry) FROM log"),
+        *("SELECT huge()", "SELECT stepless(size) FROM parent", "SELECT endless(1) FROM parent"),
+        "SELECT endless(size) OVER (ORDER BY id ROWS 1 PRECEDING) FROM parent",
         "SELECT running(size) OVER (ORDER BY id ROWS 1 PRECEDING) FROM parent",
         "SELECT name FROM parent ORDER BY name COLLATE reversed",
     ):

@@ -97,6 +97,17 @@ def test_another_thread_interrupts_an_endless_query(db) -> None:
     assert db.execute("SELECT 1").fetchall() == [(1,)]
 
 
+@pytest.mark.parametrize("columns", ["count(*)", "i"], ids=["silent", "in pages"])
+def test_a_progress_handler_ends_an_endless_query(db, columns: str) -> None:
+    calls = []
+    db.set_progress_handler(lambda: calls.append(1) or len(calls) == 2, 1000)
+    with pytest.raises(sqlite3.OperationalError, match="interrupted"):
+        db.execute(f"{ENDLESS} SELECT {columns} FROM n")
+    assert len(calls) == 2
+    db.set_progress_handler(None, 1000)
+    assert db.execute("SELECT 1").fetchall() == [(1,)]
+
+
 def test_a_function_cannot_use_the_connection_that_calls_it(db) -> None:
     db.create_function("nested", 0, lambda: db.execute("SELECT 1").fetchone()[0])
     with pytest.raises(sqlite3.OperationalError, match="user-defined function raised"):

@@ -121,6 +121,6 @@ def __getattr__(name: str) -> Any:
 
         version = apsw.sqlite_lib_version()
         return version if name == "sqlite_version" else tuple(map(int, version.split(".")))
-    if name.startswith("SQLITE_") and hasattr(sqlite3, name):
+    if name.startswith(("SQLITE_", "version")) and hasattr(sqlite3, name):
         return getattr(sqlite3, name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

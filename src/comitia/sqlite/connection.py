@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 import os
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -15,6 +16,7 @@ from comitia.clients.sql.url import LONGEST_S, SqlTarget
 from comitia.sqlite import copies
 from comitia.sqlite.cursor import Cursor, RowFactory
 from comitia.sqlite.errors import OutcomeUnknown
+from comitia.sqlite.functions import ProgressHandler
 from comitia.sqlite.location import locate
 from comitia.sqlite.session import LEGACY_TRANSACTION_CONTROL, Session
 from comitia.sqlite.values import Converter, Parameters
@@ -183,7 +185,7 @@ class Connection:
                 session.commit_implicitly()
         elif not isinstance(level, str):
             raise TypeError("isolation_level must be str or None")
-        elif not level.isascii() or (level := level.upper()) not in _ISOLATION_LEVELS:
+        elif not level.isascii() or (level := str.upper(level)) not in _ISOLATION_LEVELS:
             raise ValueError(
                 "isolation_level string must be '', 'DEFERRED', 'IMMEDIATE', or 'EXCLUSIVE'"
             )
@@ -288,6 +290,18 @@ class Connection:
         self._session.check()
         self._session.trace = trace_callback
 
+    def set_progress_handler(self, progress_handler: Callable[[], object] | None, n: int) -> None:
+        """Call `progress_handler` while a statement runs, and interrupt that if it returns true.
+
+        The calls come about ten times a second, or less often if `n` instructions take longer.
+        """
+        n = operator.index(n)
+        with self._session as session:
+            if progress_handler is None or n < 1:
+                session.progress = None
+            else:
+                session.progress = ProgressHandler(progress_handler, n)
+
     # -- copies of the database --
 
     def iterdump(self, *, filter: str | None = None) -> Iterator[str]:
@@ -300,7 +314,7 @@ class Connection:
         target: Connection | sqlite3.Connection,
         *,
         pages: int = -1,
-        progress: Callable[[int, int, int], object] | None = None,
+        progress: copies.Progress | None = None,
         name: str = "main",
         sleep: float = 0.25,
     ) -> None:
@@ -309,13 +323,15 @@ class Connection:
             raise TypeError(f"the target must be a Connection, not {type(target).__name__}")
         if target is self:
             raise ValueError("target cannot be the same connection instance")
+        if progress is not None and not callable(progress):
+            raise TypeError("progress argument must be a callable")
         _check_main(name)
         with copies.downloaded(self._session) as path:
             if isinstance(target, sqlite3.Connection):
                 copies.copy_file(path, target, pages=pages, progress=progress, sleep=sleep)
             else:
                 with path.open("rb") as file:
-                    copies.upload(target, file)
+                    copies.upload(target, file, progress=progress)
 
     def serialize(self, *, name: str = "main") -> bytes:
         """Return the committed state of the database as the bytes of a SQLite file."""
@@ -325,7 +341,7 @@ class Connection:
 
     def deserialize(self, data: bytes, /, *, name: str = "main") -> NoReturn:
         """Raise NotSupportedError: `sqlite3` would switch this connection to a private copy."""
-        _unsupported("deserialize", "`comitia import --replace` replaces a cluster's database")
+        self._unsupported("deserialize", "`comitia import --replace` replaces a cluster's database")
 
     # -- what only a local file can offer --
 
@@ -338,30 +354,26 @@ class Connection:
 
     def setlimit(self, category: int, limit: int, /) -> NoReturn:
         """Raise NotSupportedError."""
-        _unsupported("setlimit", "clients share the connections of a member")
+        self._unsupported("setlimit", "clients share the connections of a member")
 
     def set_authorizer(self, authorizer_callback: object) -> None:
         """Raise NotSupportedError, unless the callback is None."""
+        self._session.check()
         if authorizer_callback is not None:
-            _unsupported("set_authorizer", "?mode=ro in the URL makes a connection read-only")
-
-    def set_progress_handler(self, progress_handler: object, n: int) -> None:
-        """Raise NotSupportedError, unless the handler is None."""
-        if progress_handler is not None:
-            _unsupported("set_progress_handler", "use interrupt(), or ?time_limit= in the URL")
+            self._unsupported("set_authorizer", "?mode=ro in the URL makes a connection read-only")
 
     def blobopen(self, table: str, column: str, row: int, /, **options: object) -> NoReturn:
         """Raise NotSupportedError."""
-        _unsupported("blobopen", "read a part of a blob with substr()")
+        self._unsupported("blobopen", "read a part of a blob with substr()")
 
     def enable_load_extension(self, enable: bool, /) -> None:
         """Raise NotSupportedError, unless `enable` is false."""
         if enable:
-            _unsupported("enable_load_extension", "members load no extensions")
+            self._unsupported("enable_load_extension", "members load no extensions")
 
-
-def _unsupported(method: str, advice: str) -> NoReturn:
-    raise sqlite3.NotSupportedError(f"a replicated database has no {method}(): {advice}")
+    def _unsupported(self, method: str, advice: str) -> NoReturn:
+        self._session.check()
+        raise sqlite3.NotSupportedError(f"a replicated database has no {method}(): {advice}")
 
 
 def _check_main(name: str) -> None:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import sqlite3
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, TypeAlias
 
 from comitia.clients.sql.client import SqlClient
 from comitia.sqlite.cursor import Cursor
@@ -17,6 +17,12 @@ from comitia.sqlite.values import Parameters
 
 if TYPE_CHECKING:
     from comitia.sqlite.connection import Connection
+
+Progress: TypeAlias = Callable[[int, int, int], object]
+"""Gets SQLite's status, the pages that remain, and those in all."""
+
+_PAGE_SIZE_OFFSET: Final = 16
+_sqlite3_dump = import_module("sqlite3.dump")  # before a program puts us in the place of `sqlite3`
 
 
 class _DumpSource:
@@ -37,7 +43,7 @@ class _DumpSource:
 
 def dump(connection: Connection, pattern: str | None) -> Iterator[str]:
     """Yield the statements of `iterdump`, exactly as this Python's `sqlite3` writes them."""
-    yield from import_module("sqlite3.dump")._iterdump(_DumpSource(connection, pattern))
+    yield from _sqlite3_dump._iterdump(_DumpSource(connection, pattern))
 
 
 @contextmanager
@@ -57,9 +63,19 @@ def copy_file(path: Path, target: sqlite3.Connection, **options: Any) -> None:
         source.backup(target, **options)
 
 
-def upload(connection: Connection, file: BinaryIO, replace: bool = True) -> None:
+def upload(
+    connection: Connection, file: BinaryIO, replace: bool = True, progress: Progress | None = None
+) -> None:
     """Make the SQLite file `file` the database, which must be empty unless `replace` is set."""
+    file.seek(_PAGE_SIZE_OFFSET)
+    page_bytes = int.from_bytes(file.read(2), "little") << 8  # 1 stands for 65,536
+
+    def report(done: int, size: int) -> None:
+        if progress is not None:
+            status = sqlite3.SQLITE_OK if done < size else sqlite3.SQLITE_DONE
+            progress(status, (size - done) // page_bytes, size // page_bytes)
+
     with connection._session as session:
         if session.client.in_transaction:
             raise sqlite3.OperationalError("target is in transaction")
-        session.client.upload(file, replace, lambda done, size: None)
+        session.client.upload(file, replace, report)

@@ -29,6 +29,8 @@ class Cursor:
     """Executes statements on a connection, and iterates over the rows of the last one."""
 
     def __init__(self, connection: Connection, /) -> None:
+        if not hasattr(connection, "_session"):
+            raise TypeError(f"a cursor needs a Connection of this module, not {type(connection)}")
         self._connection = connection
         self.arraysize = 1
         """How many rows `fetchmany` returns by default."""

@@ -43,10 +43,18 @@ _SERVICE_CLASSES: dict[str, type[sqlite3.Error]] = {
     hrana.UNAUTHORIZED: sqlite3.OperationalError,
     hrana.PROTOCOL_ERROR: sqlite3.InterfaceError,
 }
+NO_MEMORY, TOO_BIG = "out of memory", "string or blob too big"
+_OF_FUNCTIONS = {
+    NO_MEMORY: hrana.Error(NO_MEMORY, "SQLITE_NOMEM", sqlite3.SQLITE_NOMEM),
+    TOO_BIG: hrana.Error(TOO_BIG, "SQLITE_TOOBIG", sqlite3.SQLITE_TOOBIG),
+}
+"""A function of the program can return only a message, which comes back as SQLITE_ERROR."""
 
 
 def exception_for(error: hrana.Error) -> sqlite3.Error:
     """Return the exception that `sqlite3` would raise for `error`."""
+    if error.code == "SQLITE_ERROR":
+        error = _OF_FUNCTIONS.get(error.message, error)
     kind = _SERVICE_CLASSES.get(error.code) or _CLASSES.get(error.errno & 0xFF)
     exception = (kind or sqlite3.OperationalError)(error.message)
     exception.sqlite_errorcode, exception.sqlite_errorname = error.errno, error.code

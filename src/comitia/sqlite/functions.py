@@ -1,31 +1,71 @@
-"""Runs the functions, aggregates and collations of a program when a member calls them."""
+"""Runs a program's code during its statements: functions, collations, the progress handler."""
 
 from __future__ import annotations
 
+import functools
 import operator
 import sqlite3
-import traceback
+import weakref
 from collections.abc import Callable
 from typing import Any
 
+from comitia.sqlite.errors import NO_MEMORY, TOO_BIG
 from comitia.sqlite.values import to_value
+from comitia.system import time
 from comitia.wire.hrana import Call, Function, Return, Value
 
 MAX_ARGUMENTS = 127
+INSTRUCTION_S = 1e-7
+"""SQLite rarely needs longer for one instruction of its virtual machine."""
+PROGRESS_PAUSE_S = 0.05
+"""The round trip of a short statement must not count as progress."""
+FEWEST_INSTRUCTIONS = 3
+"""Every statement takes this many."""
 
 _print_tracebacks = False
 
 
 def enable_callback_tracebacks(flag: bool, /) -> None:
-    """Choose whether exceptions in user-defined functions are printed to standard error."""
+    """Choose whether exceptions in user-defined functions go to `sys.unraisablehook`."""
     global _print_tracebacks
     _print_tracebacks = flag
 
 
-def report_exception() -> None:
-    """Print the exception of a user's callback that is being handled, if that is enabled."""
+def report_exception(error: Exception, callback: Callable[..., Any]) -> None:
+    """Pass the `error` of a program's `callback` to `sys.unraisablehook`, if that is enabled."""
     if _print_tracebacks:
-        traceback.print_exc()
+
+        @functools.wraps(callback, updated=())
+        def raise_again(reference: object) -> None:
+            raise error
+
+        # Only the interpreter can make the hook's argument, as it does for a failing finalizer.
+        weakref.ref(set[object](), raise_again)
+
+
+class ProgressHandler:
+    """A program's progress handler.  The driver cannot count instructions, and goes by the time."""
+
+    def __init__(self, handler: Callable[[], object], instructions: int) -> None:
+        self._handler, self._is_always_due = handler, instructions <= FEWEST_INSTRUCTIONS
+        self._pause_s = max(instructions * INSTRUCTION_S, PROGRESS_PAUSE_S)
+        self._due_s, self._stops = 0.0, False
+
+    def begin(self) -> None:
+        """Begin a statement."""
+        self._due_s = time.monotonic() + (0 if self._is_always_due else self._pause_s)
+        self._stops = False
+
+    def should_stop(self) -> bool:
+        """Call the handler if that is due, and return whether it has stopped the statement."""
+        if not self._stops and time.monotonic() >= self._due_s:
+            try:
+                self._stops = bool(self._handler())
+            except Exception as error:  # noqa: BLE001 - the statement fails, as in sqlite3
+                report_exception(error, self._handler)
+                self._stops = True
+            self._due_s = time.monotonic() + self._pause_s
+        return self._stops
 
 
 class FunctionTable:
@@ -34,6 +74,7 @@ class FunctionTable:
     def __init__(self) -> None:
         self._entries: dict[tuple[str, int | None], tuple[Function, Callable[..., Any]]] = {}
         self._aggregates: dict[int, Any] = {}  # the running instances, by context
+        self._windows: set[int] = set()  # the contexts whose `value` was called
 
     @property
     def declarations(self) -> list[Function]:
@@ -49,7 +90,10 @@ class FunctionTable:
         if "\0" in function.name:
             raise ValueError("embedded null character")
         if not (-1 <= function.narg <= MAX_ARGUMENTS and 0 < len(function.name.encode()) < 256):
-            raise sqlite3.OperationalError("Error creating function")
+            kind = (
+                sqlite3.ProgrammingError if function.kind == "window" else sqlite3.OperationalError
+            )
+            raise kind("Error creating function")
         key = function.name.lower(), None if function.kind == "collation" else function.narg
         if code is None:
             self._entries.pop(key, None)
@@ -59,12 +103,17 @@ class FunctionTable:
     def forget_aggregates(self) -> None:
         """Drop the instances that a failed statement has left behind."""
         self._aggregates.clear()
+        self._windows.clear()
 
     def answer(self, call: Call) -> Return:
         """Execute `call`, and return its value or the message that `sqlite3` would give."""
         method = {"final": "finalize"}.get(call.method, call.method)
+        key = call.name.lower(), None if method == "compare" else call.narg
+        if key not in self._entries:
+            return Return(error=f"no such function: {call.name}")
+        code = self._entries[key][1]
+        problem = "user-defined function raised exception"
         try:
-            code = self._entries[call.name.lower(), None if method == "compare" else call.narg][1]
             if method == "call":
                 return Return(_encodable(code(*call.args)))
             if method == "compare":
@@ -73,21 +122,26 @@ class FunctionTable:
             if call.context not in self._aggregates:
                 if method == "finalize":  # of no rows
                     return Return(None)
-                method, wanted = "__init__", method
+                problem = "user-defined aggregate's '__init__' method raised error"
                 self._aggregates[call.context] = code()
-                method = wanted
             instance = self._aggregates[call.context]
             if method == "finalize":
                 del self._aggregates[call.context]
-            value = getattr(instance, method)(*call.args)
+            elif method == "value":
+                self._windows.add(call.context)
+            problem = f"user-defined aggregate's '{method}' method not defined"
+            bound = getattr(instance, method)
+            problem = f"user-defined aggregate's '{method}' method raised error"
+            value = bound(*call.args)
             return Return(_encodable(value) if method in ("value", "finalize") else None)
-        except Exception:  # noqa: BLE001 - the statement fails, as in sqlite3
-            report_exception()
-            if method == "compare":  # a collation cannot fail: sqlite3 takes the texts as equal
+        except Exception as error:  # noqa: BLE001 - the statement fails, as in sqlite3
+            report_exception(error, code)
+            # SQLite ignores the failure of a collation, and that at the end of a window.
+            if method == "compare" or (method == "finalize" and call.context in self._windows):
                 return Return(0)
-            if method == "call":
-                return Return(error="user-defined function raised exception")
-            return Return(error=f"user-defined aggregate's '{method}' method raised error")
+            if isinstance(error, MemoryError | OverflowError):
+                problem = NO_MEMORY if isinstance(error, MemoryError) else TOO_BIG
+            return Return(error=problem)
 
 
 def _encodable(result: object) -> Value:

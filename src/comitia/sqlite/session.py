@@ -10,11 +10,12 @@ from types import TracebackType
 from typing import Any, Final, Self
 
 from comitia.clients.sql.client import SqlClient
+from comitia.clients.sql.statements import Kind, classify
 from comitia.sqlite.errors import exception_for
-from comitia.sqlite.functions import FunctionTable, report_exception
+from comitia.sqlite.functions import FunctionTable, ProgressHandler, report_exception
 from comitia.sqlite.many import Backlog
 from comitia.sqlite.result import BufferedResult
-from comitia.wire.hrana import Function, HranaError, Value
+from comitia.wire.hrana import Error, Function, HranaError, Value
 
 LEGACY_TRANSACTION_CONTROL: Final = -1
 """The value of `autocommit` with which `isolation_level` decides when transactions begin."""
@@ -34,6 +35,7 @@ class Session:
         self.isolation_level: str | None = ""
         self.autocommit: int = LEGACY_TRANSACTION_CONTROL
         self.trace: Callable[[str], object] | None = None
+        self.progress: ProgressHandler | None = None
         self.closed = False
         self.before_use: list[Callable[[], None]] = []
         """With these, running calls of `executemany` send their rows before other statements."""
@@ -82,7 +84,7 @@ class Session:
         self, kind: object, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self._functions.forget_aggregates()
-        self._running = False
+        self._running, self.client.should_stop = False, None
         self._locks[os.getpid()].release()
         if isinstance(error, HranaError):
             raise exception_for(error.error) from None
@@ -96,12 +98,12 @@ class Session:
         """Execute `sql`; if it `changes_rows`, begin a transaction first where `sqlite3` would."""
         if changes_rows:
             self.begin_implicitly()
-        self._trace(sql)
+        self._announce(sql)
         return self.client.execute(sql, values, BufferedResult)
 
     def execute_many(self, sql: str, rows: list[list[Value]]) -> int:
         """Execute `sql` with each of `rows`, and return the number of changed rows."""
-        self._trace(sql)
+        self._announce(sql)
         if len(rows) == 1 and not self.client.in_transaction:  # OR FAIL may keep a part of it
             return self.client.execute(sql, rows[0], BufferedResult).changes
         return self.client.execute_many(sql, [*rows]).affected_row_count
@@ -138,9 +140,15 @@ class Session:
             if self.autocommit is False and not self.client.in_transaction:
                 self.execute("BEGIN", [])
 
-    def _trace(self, sql: str) -> None:
+    def _announce(self, sql: str) -> None:
+        """Tell the program's callbacks that `sql` begins.  Raises HranaError if one stops it."""
         if self.trace is not None:
             try:
                 self.trace(sql)
-            except Exception:  # noqa: BLE001 - as in sqlite3, tracing cannot fail a statement
-                report_exception()
+            except Exception as error:  # noqa: BLE001 - tracing cannot fail a statement
+                report_exception(error, self.trace)
+        if self.progress is not None and classify(sql).kind in (Kind.READ, Kind.WRITE):
+            self.progress.begin()
+            if self.progress.should_stop():
+                raise HranaError(Error("interrupted", "SQLITE_INTERRUPT", sqlite3.SQLITE_INTERRUPT))
+            self.client.should_stop = self.progress.should_stop

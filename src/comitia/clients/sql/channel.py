@@ -46,6 +46,8 @@ class Channel:
         self.address, self._target, self._hello = address, target, hello
         self.interrupted = False
         """Any thread or signal handler may set this to make the running request fail."""
+        self.should_stop: Callable[[], bool] | None = None
+        """Has the same effect by returning true.  The channel asks it while a request runs."""
         self._process = os.getpid()
         self._buffer = bytearray()
         self._socket = _connect(target, address)
@@ -78,6 +80,7 @@ class Channel:
         """Send the frame `request` and return its response; `answer` runs the member's calls."""
         self.interrupted = False
         self._send(request)
+        self._send_interrupt()
         while True:
             message = self._receive()
             if type(message) is Response:
@@ -136,7 +139,7 @@ class Channel:
 
     def _send_interrupt(self) -> None:
         # Only the waiting thread writes, because two threads may not share a TLS socket.
-        if self.interrupted:
+        if self.interrupted or (self.should_stop is not None and self.should_stop()):
             self.interrupted = False
             self._send(_INTERRUPT)
 

@@ -61,6 +61,8 @@ class SqlClient:
         self.target = target
         self.last_insert_rowid = self.changes = self.total_changes = 0
         """What the SQL functions of these names return."""
+        self.should_stop: Callable[[], bool] | None = None
+        """See `Channel.should_stop`."""
         self._discovery = discovery_for(target.addresses)
         self._channel: Channel | None = None
         self._process = os.getpid()
@@ -286,6 +288,7 @@ class SqlClient:
         """Send `frame` on the current channel.  If the stream is lost, disconnect and raise."""
         channel = self._channel
         assert channel is not None
+        channel.should_stop = self.should_stop
         try:
             response = channel.exchange(frame, self._answer)
         except OSError as problem:
