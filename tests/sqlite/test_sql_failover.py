@@ -119,10 +119,14 @@ def test_reads_and_the_first_statement_of_a_transaction_are_repeated(far, proxy)
 
 def test_settings_and_counters_outlast_a_connection(far, proxy) -> None:
     far.executescript("PRAGMA foreign_keys = ON; BEGIN; PRAGMA foreign_keys = OFF; END")
+    far.executescript("PRAGMA secure_delete = 0; PRAGMA main.secure_delete = 0")
+    far.executescript("PRAGMA secure_delete = 1; PRAGMA defer_foreign_keys = ON")
     far.execute("INSERT INTO t VALUES (6, 6), (7, 7)")
     proxy.trigger = b"SELECT"
     counters = far.execute("SELECT last_insert_rowid(), changes(), total_changes()").fetchone()
     assert counters == (7, 2, 2)
+    settings = "SELECT * FROM pragma_secure_delete, pragma_defer_foreign_keys"
+    assert far.execute(settings).fetchall() == [(1, 0)]
     with pytest.raises(sqlite3.IntegrityError):
         far.execute("INSERT INTO t VALUES (1, 99)")
 
