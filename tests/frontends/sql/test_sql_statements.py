@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sqlite3
 import time
 from pathlib import Path
@@ -340,6 +341,16 @@ async def test_a_file_moves_in_and_out_with_its_rowids(
     assert plain.execute("PRAGMA user_version").fetchone() == (3,)
     plain.close()
     assert not list(cluster.data.glob("*/sql/*scratch*"))
+
+
+async def test_a_file_whose_schema_no_client_could_load_is_refused(cluster: SqlCluster) -> None:
+    with contextlib.closing(sqlite3.connect(":memory:")) as plain:
+        plain.executescript("""
+            CREATE VIRTUAL TABLE f USING fts5 (x);
+            CREATE TRIGGER counts AFTER INSERT ON f_data BEGIN SELECT 1; END
+        """)
+        with pytest.raises(HranaError, match=r"cannot be imported.*counts.*shadow tables"):
+            await send_file(cluster.client(), plain.serialize())
 
 
 async def test_names_and_options_are_checked(cluster: SqlCluster) -> None:

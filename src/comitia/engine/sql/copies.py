@@ -108,7 +108,8 @@ class Import:
             raise unusable("SQLite cannot write files of its format")
         try:
             with self._plain.connect() as db:
-                db.pragma("ignore_check_constraints", True)
+                db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)  # as for the statements of clients
+                db.execute("PRAGMA writable_schema = RESET; PRAGMA ignore_check_constraints = ON")
                 if (damage := first_damage(db)) is not None:
                     raise unusable(f"it is damaged: {damage}")
             pages = self._plain.finish(int.from_bytes(view.read(tip, CHANGE_COUNTER, 4)) + 1)
