@@ -52,6 +52,7 @@ def test_a_server_that_is_slower_than_the_measurement_has_a_rate_all_the_same(po
     assert load.per_second(measured) == pytest.approx(16 / measured.seconds)
 
 
+@pytest.mark.heavy
 def test_a_recorded_history_holds_every_call(port: int, tmp_path: Path) -> None:
     file = tmp_path / "run.jsonl"
     said = bench(
@@ -67,6 +68,7 @@ def test_a_recorded_history_holds_every_call(port: int, tmp_path: Path) -> None:
     assert len(set(reads)) > 1
 
 
+@pytest.mark.heavy
 def test_a_recorded_history_is_judged_right_whatever_an_earlier_run_left(
     port: int, tmp_path: Path
 ) -> None:

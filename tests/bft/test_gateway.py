@@ -178,6 +178,7 @@ def test_long_replies_have_the_time_to_arrive_and_are_sent_once() -> None:
     run(play())
 
 
+@pytest.mark.heavy
 def test_keys_whose_time_is_over_go_although_nobody_asks_for_them() -> None:
     async def play() -> None:
         replicas = Replicas()

@@ -104,6 +104,7 @@ def test_a_client_that_fills_its_quotas_keeps_nobody_else_from_locking(small_quo
     assert send(machine, "INCR new", "DO HOLD c1/a 20 x 1 -") == [1, 0]
 
 
+@pytest.mark.heavy
 def test_a_restored_replica_refuses_the_same_commands(small_quotas):
     lines = [
         "SET # x PX 5", "1 INCRBY # 99999", "MSET # a #b b", "RPUSH l# a b", "LPOP l#",
@@ -133,6 +134,7 @@ def test_a_vote_with_a_nested_extra_field_is_no_vote():
     assert decode_vote(vote) is not None and decode_vote(longer) is None
 
 
+@pytest.mark.heavy
 def test_malformed_commands_neither_stop_nor_split_replicas():
     words = [*INTERNAL, *with_database(1, [b"SET"]), b"GET", b"BLPOP", b"XREAD", b"EVAL", b"KEA"]
     words += [b"COORDINATION.DO", b"", b"0", b"1", b"2", b"-1", b"9" * 30, b"\xff"]

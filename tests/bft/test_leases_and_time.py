@@ -356,6 +356,7 @@ def play(scenario):
             raise RuntimeError(errors[0]["message"]) from errors[0].get("exception")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_scenario_passes_and_catches_its_mutant(name):
     scenario, mutation = MUTANTS[name]
@@ -364,6 +365,7 @@ def test_a_scenario_passes_and_catches_its_mutant(name):
         play(scenario)
 
 
+@pytest.mark.heavy
 def test_a_busy_gateway_does_not_keep_a_dead_programs_lease_alive():
     play(other_requests_of_its_gateway_do_not_keep_a_lease_alive)
 

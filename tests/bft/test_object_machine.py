@@ -79,6 +79,7 @@ def test_a_value_comes_back_and_a_restored_replica_stays_equal(value):
     assert list(one.snapshot()) == list(other.snapshot())
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("library", "header"),
     [
@@ -191,6 +192,7 @@ def test_hostile_bytes_are_refused_and_import_nothing(name):
     assert set(sys.modules) == modules and len(machine.object.kept) == 2
 
 
+@pytest.mark.heavy
 def test_mutated_calls_neither_stop_nor_split_replicas():
     rng, one, other = random.Random(1), started(), started()
     for _ in range(1500):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from test_replica_service import CLIENT, Host
 
 from comitia.bft.messages import ReplicaQuery, timestamp
@@ -64,6 +65,7 @@ def test_a_reply_that_a_snapshot_has_omitted_is_no_false_reply() -> None:
     assert accused_after(hosts) == []
 
 
+@pytest.mark.heavy
 def test_neither_reads_nor_restores_change_what_a_replica_attests() -> None:
     writes = (
         "HSET h a 1 b 2,SADD s x y z 1 2,ZADD z 1.5 a 2 b,RPUSH l a b,XADD x * a b,PFADD p a b,"

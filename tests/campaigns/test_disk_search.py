@@ -83,6 +83,7 @@ def test_a_system_gives_the_report_of_one_process(name, divided, tmp_path):
     assert facts(report) == facts(breadth_first(SPACES[name]()))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("line", "jobs"),
     [
@@ -205,6 +206,7 @@ def unsteady():
     return space_of(System([0], lambda n: [(step, (n * 2 + step) % 500) for step in steps]))
 
 
+@pytest.mark.heavy
 def test_a_model_that_differs_between_processes_is_refused(divided, tmp_path):
     with pytest.raises(CampaignError, match="takes them in another order, in another process"):
         campaigns.search(unsteady, tmp_path, on=Inline(), jobs=1)
@@ -256,6 +258,7 @@ def idlers():
     return World(Model(nodes, ends=lambda up: False, dead={Idler: lambda node: {"mood": 0}}))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("load", "broken"), [(echoes, "Deadlock"), (idlers, "")])
 def test_a_search_on_disk_gives_up_a_shortcut_that_changes_the_ends(
     load, broken, divided, tmp_path
@@ -273,11 +276,13 @@ def unsteady_world():
     return space_of(Model({id: partial(Greeter, id, word) for id in (1, 2, 3)}))
 
 
+@pytest.mark.heavy
 def test_nodes_that_differ_between_processes_are_refused(divided, tmp_path):
     with pytest.raises(CampaignError, match="takes them in another order, in another process"):
         campaigns.search(unsteady_world, tmp_path, on=Inline(), jobs=1)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("line", ["commit three_phase_splits", "paxos quorums_that_miss"])
 def test_a_replica_expands_like_its_leader_without_finding_any_seat(line, tmp_path):
     leader, replica = (
@@ -297,6 +302,7 @@ def test_a_replica_expands_like_its_leader_without_finding_any_seat(line, tmp_pa
         leader.confirmed()
 
 
+@pytest.mark.heavy
 def test_a_damaged_lesson_is_refused(tmp_path):
     campaigns.search(partial(grid, 3), tmp_path, Limits(depth=3))
     path = tmp_path / "lessons" / "1.lesson"
@@ -317,12 +323,14 @@ def test_pieces_cover_the_work_and_shrink_towards_its_end(total, slots):
     assert sizes[-1] <= max(20, sizes[0] // 4)
 
 
+@pytest.mark.heavy
 def test_a_search_does_not_hold_while_a_dead_end_is_undecided(tmp_path, monkeypatch):
     monkeypatch.setattr(disk_backed_search, "MAX_TERMINATION_STATES", 10)
     report = campaigns.search(partial(grid, 3), tmp_path)
     assert (report.outcome, "needs `ends`" in report.cut) == ("cut", True)
 
 
+@pytest.mark.heavy
 def test_a_folder_with_a_damaged_level_or_another_model_is_refused(tmp_path):
     campaigns.search(partial(grid, 3), tmp_path, Limits(depth=3))
     with pytest.raises(CampaignError, match="belongs to another campaign"):

@@ -111,6 +111,7 @@ def test_a_change_of_code_that_is_not_shipped_is_noticed(module, place, tmp_path
             sys.modules.pop(name, None)
 
 
+@pytest.mark.heavy
 def test_a_child_refuses_a_file_that_was_edited_after_the_start(tokens, tmp_path):
     def edit(results, line):
         (tmp_path / "tokens_rules.py").write_text("HOPS = 6\n")
@@ -209,6 +210,7 @@ def test_a_lost_worker_halves_its_range_and_a_task_that_ran_twice_counts_once(to
     assert engine.most <= 3, "two tasks a slot, and one that asks whether the engine works"
 
 
+@pytest.mark.heavy
 def test_no_seed_is_blamed_when_the_whole_engine_fails(tokens, tmp_path):
     class Fails(ThreadPoolExecutor):
         tasks = 0
@@ -239,6 +241,7 @@ def test_the_driver_does_not_wait_for_an_engine_that_is_gone(monkeypatch):
             waits()
 
 
+@pytest.mark.heavy
 def test_a_worker_with_another_version_is_refused(tokens, monkeypatch):
     monkeypatch.setattr(worker_pool, "versions", lambda: "Comitia 9 on Python 4")
     with (
@@ -362,6 +365,7 @@ def test_a_campaign_goes_on_after_a_signal(tokens, tmp_path, number):
     assert seeds_in(tmp_path / "out") == list(range(60))
 
 
+@pytest.mark.heavy
 def test_progress_estimates_the_remaining_time_and_a_failure_is_shrunk(tokens, monkeypatch):
     monkeypatch.setattr("comitia.cli.support.progress.REPORT_S", 0)
     line = "tokens:FAILS --seeds 20 --faults delay --jobs 1 --trace traces"

@@ -166,6 +166,7 @@ def test_searches_in_many_processes_explore_the_same_choices(tmp_path: Path) -> 
         assert (report.outcome, report.states) == (alone.outcome, alone.states)
 
 
+@pytest.mark.heavy
 def test_a_seed_gives_one_run_of_ben_or_and_seeds_decide_both_values() -> None:
     decided = set()
     for seed in range(8):

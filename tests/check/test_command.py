@@ -96,6 +96,7 @@ CHOSEN = replace(PROTOCOL, models=(partial(agreement, proposers=1), agreement))
 NO_FUNCTIONS = replace(PROTOCOL, models=(agreement(),))
 
 
+@pytest.mark.heavy
 def test_bounds_of_a_model_may_be_chosen_where_it_is_named() -> None:
     small = check(f"{__name__}:SMALL", "--proposers", "1", "--ballots", "1")
     assert small[0] == 0 and "everything holds" in small[1]

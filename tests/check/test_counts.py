@@ -39,6 +39,7 @@ def test_a_register_on_2_servers_that_do_not_talk_is_not_linearizable() -> None:
     assert (report.property, report.depth) == ("RegisterIsLinearizable", 5)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("specification", "states"),
     [

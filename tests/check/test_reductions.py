@@ -77,6 +77,7 @@ def test_symmetry_of_3_acceptors_leaves_a_sixth_of_the_states() -> None:
     assert breadth_first(World(synod(symmetric=True), drop_stale=False)).states == 5_489
 
 
+@pytest.mark.heavy
 def test_stale_messages_are_more_than_half_of_the_states() -> None:
     assert breadth_first(World(synod())).states == 12_807
 

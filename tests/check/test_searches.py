@@ -73,6 +73,7 @@ def test_an_interrupted_search_still_tells_how_far_it_came() -> None:
     assert (report.outcome, report.cut, report.states) == (Outcome.CUT, "interrupted", 1)
 
 
+@pytest.mark.heavy
 def test_a_model_that_never_does_what_it_must_sometimes_do_fails() -> None:
     model = replace(synod(), sometimes={"pigs fly": lambda up: False})
     report = breadth_first(World(model))

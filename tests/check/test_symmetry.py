@@ -57,6 +57,7 @@ class FirstNeverVotes(Invariant):
             raise Broken("n1 votes")
 
 
+@pytest.mark.heavy
 def test_a_promise_that_knows_nodes_apart_is_noticed_late_in_a_run() -> None:
     ids = frozenset({1, 2, 3})
     model = Model({id: partial(Candidate, id) for id in ids}, invariants=(FirstNeverVotes,))

@@ -6,6 +6,8 @@ import re
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from comitia.check import Outcome, World, breadth_first
 
 PAGE = Path(__file__).parents[2] / "docs" / "tutorial-check.md"
@@ -18,12 +20,14 @@ def tutorial() -> dict[str, Any]:
     return scope
 
 
+@pytest.mark.heavy
 def test_the_wrong_paxos_holds_where_nothing_arrives_twice() -> None:
     report = breadth_first(World(tutorial()["paxos"]()))
     assert report.outcome == Outcome.HOLDS
     assert f"{report.states:,} states, {report.generated:,} generated" in PAGE.read_text()
 
 
+@pytest.mark.heavy
 def test_the_search_finds_the_vote_that_is_counted_twice() -> None:
     report = breadth_first(World(tutorial()["paxos"](network="duplicating")))
     assert report.property == "Agreement"
@@ -34,6 +38,7 @@ def test_the_search_finds_the_vote_that_is_counted_twice() -> None:
     assert twice[0] in PAGE.read_text()
 
 
+@pytest.mark.heavy
 def test_the_repaired_paxos_holds() -> None:
     scope = tutorial()
     scope["Proposer"] = scope["Repaired"]

@@ -80,6 +80,7 @@ def test_one_seed_gives_one_run_with_all_libraries_under_all_faults(simulated) -
     replace(simulated, twice=True)(scenario, seeds=3, seconds=3, faults="crash", app_faults="all")
 
 
+@pytest.mark.heavy
 def test_httpx_keeps_its_connection_to_an_aiohttp_server_until_that_is_killed(simulated) -> None:
     async def client_port(request):
         return web.json_response(request.transport.get_extra_info("peername")[1])
@@ -103,6 +104,7 @@ def test_httpx_keeps_its_connection_to_an_aiohttp_server_until_that_is_killed(si
     simulated(scenario, seeds=1, nodes=1)
 
 
+@pytest.mark.heavy
 def test_an_isolated_server_is_also_cut_off_from_later_machines(simulated) -> None:
     async def serve() -> None:
         async with await asyncio.start_server(lambda _, out: out.close(), port=7) as server:
@@ -123,6 +125,7 @@ def test_an_isolated_server_is_also_cut_off_from_later_machines(simulated) -> No
     simulated(scenario, seeds=1, nodes=1)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("fault", "on_lost", "expected"),
     [
@@ -161,6 +164,7 @@ def test_a_holder_keeps_its_lock_until_a_fault(simulated, fault, on_lost, expect
     simulated(scenario, seeds=1, nodes=1)
 
 
+@pytest.mark.heavy
 def test_a_program_that_returns_releases_its_locks(simulated) -> None:
     async def main(url) -> int:
         return (await comitia.connect(url).lock("x").acquire.aio(0)).token
@@ -172,6 +176,7 @@ def test_a_program_that_returns_releases_its_locks(simulated) -> None:
     simulated(scenario, seeds=1, nodes=1)
 
 
+@pytest.mark.heavy
 def test_two_processes_cannot_share_a_session(simulated) -> None:
     async def scenario(cluster) -> None:
         await (session := comitia.connect(cluster.url)).places.aio()
@@ -181,11 +186,13 @@ def test_two_processes_cannot_share_a_session(simulated) -> None:
         simulated(scenario, nodes=1)
 
 
+@pytest.mark.heavy
 def test_faults_without_an_application_fail_the_test(simulated) -> None:
     with pytest.raises(Failed, match="no victim"):
         simulated(lambda cluster: asyncio.sleep(0), nodes=1, seconds=1, app_faults="pause")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("call", "text"),
     [
@@ -226,6 +233,7 @@ def real_server():
         assert not select.select([server], [], [], 0)[0]
 
 
+@pytest.mark.heavy
 def test_asyncio_clients_do_not_reach_a_real_server(simulated, real_server) -> None:
     address = "{}:{}".format(*real_server.getsockname())
 
@@ -241,6 +249,7 @@ def test_asyncio_clients_do_not_reach_a_real_server(simulated, real_server) -> N
     run_alone(simulated, main)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "call", [lambda at: socket.socket().connect_ex(at), lambda at: socket.getaddrinfo(*at)]
 )
@@ -255,6 +264,7 @@ def test_a_real_socket_fails_the_test_even_if_its_error_is_hidden(simulated, rea
         run_alone(simulated, main)
 
 
+@pytest.mark.heavy
 def test_an_inherited_connection_works_only_outside_the_run(simulated, real_server) -> None:
     async def main() -> None:
         with pytest.raises(OSError, match=r"Broken pipe|not connected"):
@@ -267,6 +277,7 @@ def test_an_inherited_connection_works_only_outside_the_run(simulated, real_serv
         assert far.recv(100) == b"outside"
 
 
+@pytest.mark.heavy
 @pytest.mark.skipif(sys.platform != "linux", reason="seccomp is part of Linux")
 def test_c_code_does_not_reach_a_real_server(simulated, real_server) -> None:
     host, port = real_server.getsockname()

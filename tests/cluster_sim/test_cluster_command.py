@@ -93,6 +93,7 @@ def test_an_impossible_simulation_is_refused(words: str, said: str) -> None:
     assert said in result.output
 
 
+@pytest.mark.heavy
 def test_a_failed_assertion_of_a_scenario_fails_the_test(simulated) -> None:
     async def scenario(cluster) -> None:
         assert len(cluster.ids) == 4, f"{len(cluster.ids)} members"
@@ -101,6 +102,7 @@ def test_a_failed_assertion_of_a_scenario_fails_the_test(simulated) -> None:
         simulated(scenario)
 
 
+@pytest.mark.heavy
 def test_a_scenario_that_needs_a_real_socket_fails_at_that_line(simulated) -> None:
     async def scenario(cluster) -> None:
         with socket.socket() as real:
@@ -110,6 +112,7 @@ def test_a_scenario_that_needs_a_real_socket_fails_at_that_line(simulated) -> No
         simulated(scenario)
 
 
+@pytest.mark.heavy
 def test_a_blocking_client_fails_before_it_reaches_the_real_network(simulated) -> None:
     async def scenario(cluster) -> None:
         socket.create_connection(real.getsockname()).close()
@@ -121,6 +124,7 @@ def test_a_blocking_client_fails_before_it_reaches_the_real_network(simulated) -
         simulated(scenario)
 
 
+@pytest.mark.heavy
 def test_a_failed_task_that_the_scenario_never_awaits_fails_the_test(simulated) -> None:
     async def worker() -> None:
         raise ValueError("two holders")
@@ -134,6 +138,7 @@ def test_a_failed_task_that_the_scenario_never_awaits_fails_the_test(simulated) 
         simulated(scenario, seconds=1)
 
 
+@pytest.mark.heavy
 def test_a_cancelled_scenario_is_explained(simulated) -> None:
     async def scenario(cluster) -> None:
         (future := asyncio.Future()).cancel()
@@ -160,6 +165,7 @@ def test_a_run_removes_only_the_directories_that_killed_runs_have_left(
     assert {*tmp_path.iterdir()} == {used, new}
 
 
+@pytest.mark.heavy
 def test_a_setting_that_members_do_not_have_is_named(simulated) -> None:
     with pytest.raises(pytest.fail.Exception, match="colour: there is no such setting"):
         simulated(service="locks", colour="blue")

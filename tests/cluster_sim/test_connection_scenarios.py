@@ -19,6 +19,7 @@ from comitia.torture.templates import expand
 TOO_LARGE = b"POST /db/execute HTTP/1.1\r\nHost: localhost\r\nContent-Length: 999999999\r\n\r\n"
 
 
+@pytest.mark.heavy
 def test_a_slow_client_can_finish_a_refused_request_but_cannot_send_for_ever(simulated):
     async def scenario(cluster):
         reader, writer = await open_stream(cluster.address("sql", 1), None)
@@ -39,6 +40,7 @@ def test_a_slow_client_can_finish_a_refused_request_but_cannot_send_for_ever(sim
     simulated(scenario, seeds=1)
 
 
+@pytest.mark.heavy
 def test_a_member_reads_on_after_it_refuses_a_request_in_the_first_slice_of_its_input(simulated):
     async def scenario(cluster):
         cluster.hosts()[1].application.intake.limit = MIN_IN_FLIGHT_BYTES
@@ -90,6 +92,7 @@ def test_a_member_that_is_still_loading_answers_every_server_command(simulated, 
     simulated(scenario, seeds=1)
 
 
+@pytest.mark.heavy
 def test_a_member_that_is_still_starting_refuses_a_new_memory_limit(simulated) -> None:
     async def scenario(cluster) -> None:
         for id in cluster.ids:
@@ -103,6 +106,7 @@ def test_a_member_that_is_still_starting_refuses_a_new_memory_limit(simulated) -
     simulated(scenario, seeds=1)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("wait", [b"SUBSCRIBE k", b"BLPOP k 0"])
 def test_a_revocation_reaches_a_command_that_waits_for_its_member_to_catch_up(simulated, wait):
     async def scenario(cluster):

@@ -75,6 +75,7 @@ def test_no_threshold_is_read_on_import():
     ] == []
 
 
+@pytest.mark.heavy
 def test_each_member_has_its_own_thresholds_and_settings_and_no_real_address():
     async def imported_constant():
         return replicated.MAX_BATCH
@@ -94,6 +95,7 @@ def test_each_member_has_its_own_thresholds_and_settings_and_no_real_address():
     assert run(protocols.load("raft"), plan, scenario).violation is None
 
 
+@pytest.mark.heavy
 def test_a_campaign_counts_marks_and_names_the_required_ones_that_it_has_missed(capsys):
     assert {*declared_marks()} >= RARE
     first, *others = (name for name in declared_marks() if name not in RARE)

@@ -164,6 +164,7 @@ def test_the_lock_is_kept_until_all_that_was_terminated_has_ended(
     assert (tmp_path / "work.tidy").exists()
 
 
+@pytest.mark.heavy
 @pytest.mark.peer("ps")
 def test_nothing_that_a_command_has_started_goes_on_when_the_holder_is_killed(
     member: str, tmp_path: Path

@@ -430,6 +430,7 @@ def test_a_child_process_does_not_wait_for_a_thread_of_its_parent() -> None:
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("url", ["comitia://", "redis://a,b,c", "etcd://", "zookeeper://"])
 def test_nothing_is_imported_when_a_session_is_first_used(url: str) -> None:
     """A child that was forked meanwhile would wait for the import for ever."""

@@ -38,6 +38,7 @@ def test_a_master_that_removes_keys_when_it_is_full_keeps_no_lock(
         assert [client.exists("lock:x") for client in masters.clients()] == [0, 1, 1]
 
 
+@pytest.mark.heavy
 def test_most_masters_must_not_remove_keys(
     masters: Any, evicting: Callable[[int], None], connect: Callable[..., LockSession]
 ) -> None:

@@ -65,7 +65,7 @@ def test_no_thread_works_on_when_its_lock_is_given_back(member: str, connect: Co
     work = """
 def work():
     with session.lock('x'):
-        print('held', flush=True)
+        os.write(1, b'held\\n%d ' % time.monotonic_ns())
         while True:
             os.write(1, b'%d ' % time.monotonic_ns())
 threading.Thread(target=work).start()
@@ -94,6 +94,7 @@ def test_a_programs_own_handler_stays(member: str, connect: Connect, where: str)
         pass
 
 
+@pytest.mark.heavy
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells of such handlers")
 def test_a_handler_of_which_python_does_not_know_stays(member: str) -> None:
     """uWSGI has such ones."""
@@ -135,6 +136,7 @@ time.sleep(60)
 """
 
 
+@pytest.mark.heavy
 def test_a_child_of_multiprocessing_frees_what_it_held(member: str, connect: Connect) -> None:
     with start(member, CHILD) as process:
         with connect(member).lock("x", wait=20):
@@ -143,6 +145,7 @@ def test_a_child_of_multiprocessing_frees_what_it_held(member: str, connect: Con
         process.kill()
 
 
+@pytest.mark.heavy
 def test_a_process_whose_servers_are_silent_ends_soon(connect: Connect) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"comitia://127.0.0.1:{silent.getsockname()[1]}"

@@ -22,6 +22,7 @@ from comitia.coordination.session import LockSession
 Connect = Callable[..., LockSession]
 
 
+@pytest.mark.heavy
 def test_what_one_function_acquires_another_releases(url: str, connect: Connect) -> None:
     lock, other = connect(url).lock("x"), connect(url).lock("x", wait=0)
     held = lock.acquire()
@@ -41,6 +42,7 @@ def test_what_one_function_acquires_another_releases(url: str, connect: Connect)
         lock.release()
 
 
+@pytest.mark.heavy
 def test_a_task_acquires_and_another_releases(url: str, connect: Connect) -> None:
     lock = connect(url).lock("x")
 
@@ -58,12 +60,14 @@ def test_a_task_acquires_and_another_releases(url: str, connect: Connect) -> Non
         pass
 
 
+@pytest.mark.heavy
 def test_nobody_releases_what_is_not_held(url: str, connect: Connect) -> None:
     session = connect(url)
     with session.lock("x"), pytest.raises(RuntimeError, match="is not held by this object"):
         session.lock("x").release()
 
 
+@pytest.mark.heavy
 @pytest.mark.usefixtures("attentive")
 def test_a_release_says_that_the_lock_was_lost(url: str, connect: Connect) -> None:
     called = threading.Event()

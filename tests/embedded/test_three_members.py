@@ -68,6 +68,7 @@ def test_what_a_command_raises_leaves_the_members_equal_and_at_work(stocks):
     assert [each.of("stool") for each in stocks] == [9, 9, 9]
 
 
+@pytest.mark.heavy
 def test_who_leads_knows_at_once_what_was_done_before(stocks):
     sessions = [comitia.connect(stock) for stock in stocks]
     for count in range(9):

@@ -52,6 +52,7 @@ def test_other_contents_are_refused_and_not_cached(registry: Path, given: bool) 
     assert not runtime.cache_directory().exists()
 
 
+@pytest.mark.heavy
 def test_a_failed_download_names_both_files_and_writes_no_site(registry: Path) -> None:
     (registry / "MSGSPEC").unlink()
     result = CliRunner().invoke(main, ["explore", "--export", str(registry / "site")])

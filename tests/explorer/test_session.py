@@ -66,6 +66,7 @@ def test_the_past_can_be_changed_and_both_ways_stay() -> None:
     assert session.at(400).hosts[1].node is not None
 
 
+@pytest.mark.heavy
 def test_a_leader_that_is_cut_off_is_replaced_and_steps_down_when_links_work_again() -> None:
     old = leader(play("raft", moments=100))
     others = ",".join(str(id) for id in (1, 2, 3) if id != old)
@@ -137,6 +138,7 @@ def test_a_message_is_dropped_delayed_repeated_or_delivered_by_hand() -> None:
     assert [(event.node, event.t) for event in received] == [(second.node, 0)]
 
 
+@pytest.mark.heavy
 def test_whoever_is_paused_hears_everything_later() -> None:
     lead = leader(play("raft", moments=100))
     paused = play("raft", moments=300, actions=f"100 pause {lead}")

@@ -26,6 +26,7 @@ def check(mariadb, **bounds):
     assert report.outcome == "holds", f"{report}\n{report.counterexample}"
 
 
+@pytest.mark.heavy
 @KINDS
 def test_no_order_of_a_write_and_a_fault_loses_the_write(mariadb):
     check(mariadb, faults=1)
@@ -53,6 +54,7 @@ def test_no_order_of_more_writes_faults_and_requests_loses_a_write(mariadb, boun
     check(mariadb, **{"faults": 1} | bounds)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "seeds",
     [

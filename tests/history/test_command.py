@@ -239,6 +239,7 @@ def test_record_says_when_no_client_noted_anything(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.heavy
 def test_what_never_looks_at_the_clock_is_stopped_when_the_time_is_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -314,6 +315,7 @@ class Forgetful(Model):
     assert done.output.count("IMPOSSIBLE") == 0
 
 
+@pytest.mark.heavy
 def test_a_verdict_is_told_though_its_explanation_takes_too_long(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -155,6 +155,7 @@ def test_a_removal_that_never_returned_may_take_its_item_after_later_ones_of_its
     assert check([*put, lost, first, third], Queue())
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("model", "unique"), [(Queue(), False), (UnorderedQueue(), True)], ids=["few", "unordered"]
 )

@@ -128,6 +128,7 @@ def test_what_was_cancelled_or_never_awaited_has_an_unknown_outcome() -> None:
     assert seen.end is not None
 
 
+@pytest.mark.heavy
 @pytest.mark.filterwarnings("ignore:coroutine")
 def test_an_answer_that_nobody_awaited_is_unknown_and_its_process_goes_on() -> None:
     recorder, store = Recorder(), Slow()

@@ -50,6 +50,7 @@ def _explains(order: tuple[Operation, ...], model: Model) -> bool:
     return True
 
 
+@pytest.mark.heavy
 @settings(max_examples=200, deadline=None)
 @given(
     seed=st.integers(0, 2**32),
@@ -68,6 +69,7 @@ def test_sequential_consistency_agrees_with_its_definition(**shape: Any) -> None
         assert verdict.ok, "linearizable is stronger"
 
 
+@pytest.mark.heavy
 @settings(max_examples=200, deadline=None)
 @given(seed=st.integers(0, 2**32), length=st.integers(0, 6), spoiled=st.booleans())
 def test_a_process_that_goes_on_after_an_unknown_outcome_is_held_to_what_it_saw(
@@ -151,6 +153,7 @@ def test_each_session_guarantee_is_missed_where_it_is_broken(
     assert told(made) == broken
 
 
+@pytest.mark.heavy
 @settings(max_examples=200, deadline=None)
 @given(seed=st.integers(0, 2**32), clients=st.integers(1, 5), length=st.integers(0, 40))
 def test_a_linearizable_register_gives_every_session_guarantee(**shape: Any) -> None:

@@ -202,6 +202,7 @@ def test_no_half_backup_and_no_half_cluster_is_left_by_a_full_disk(
     assert not data.exists()
 
 
+@pytest.mark.heavy
 def test_a_backup_is_not_written_where_nobody_may_and_not_without_a_cluster(
     tmp_path: Path,
 ) -> None:

@@ -26,6 +26,7 @@ def assert_holds(map: Map, plain: dict) -> None:
     assert map == Map(plain) and hash(map) == hash(Map(plain))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("size", [3, SMALL + 2, 8 * SMALL])
 @pytest.mark.parametrize("seed", range(3))
 def test_every_version_keeps_what_it_held_while_a_map_grows_and_shrinks(size, seed) -> None:
@@ -84,6 +85,7 @@ def test_a_change_of_a_large_map_copies_a_small_part_of_it() -> None:
     assert used / len(versions) < 15_000  # a dictionary of all keys takes 300,000 bytes
 
 
+@pytest.mark.heavy
 def test_a_node_may_hold_the_maps_of_the_library_immutables_instead(monkeypatch) -> None:
     immutables = pytest.importorskip(
         "immutables", reason="immutables has no wheels for this Python"

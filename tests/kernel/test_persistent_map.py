@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -47,6 +48,7 @@ def grow(steps: list[tuple[int, bytes, int | None]]) -> list[tuple[Table[bytes, 
     return versions
 
 
+@pytest.mark.heavy
 @given(STEPS, st.booleans())
 def test_every_version_keeps_what_it_held(steps, hashed_early) -> None:
     versions = grow(steps)
@@ -61,6 +63,7 @@ def test_every_version_keeps_what_it_held(steps, hashed_early) -> None:
         assert (b"b" in table) == (b"b" in plain)
 
 
+@pytest.mark.heavy
 @given(STEPS, st.data())
 def test_equality_and_hash_follow_the_items_however_they_came_to_be(steps, data) -> None:
     versions = grow(steps)
@@ -82,6 +85,7 @@ def test_the_hash_is_carried_along_changes() -> None:
     assert hash(after) == before and after == Table({b"a": 1})
 
 
+@pytest.mark.heavy
 @given(STEPS, st.data())
 def test_the_difference_of_any_two_versions_leads_from_one_to_the_other(steps, data) -> None:
     versions = grow(steps)
@@ -111,6 +115,7 @@ def test_a_difference_costs_what_changed_and_not_what_is_there() -> None:
     assert Counting.asked < 10
 
 
+@pytest.mark.heavy
 @given(STEPS, st.data())
 def test_replaying_the_differences_on_disk_gives_every_table_back(steps, data) -> None:
     node = Keeper()

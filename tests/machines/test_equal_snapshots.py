@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 from comitia.machines.exactly_once import Batch, SessionTable, encode_batch
 from comitia.machines.redis import Redis
 
@@ -26,6 +28,7 @@ def commands(random: Random) -> list[list[bytes]]:
     ]
 
 
+@pytest.mark.heavy
 def test_a_replica_that_began_with_a_snapshot_writes_the_same_ones_as_the_others() -> None:
     random, one, other = Random(1), SessionTable(Redis()), SessionTable(Redis())
     for sequence in range(1, 200):

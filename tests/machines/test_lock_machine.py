@@ -188,6 +188,7 @@ _lines = st.one_of(
 )
 
 
+@pytest.mark.heavy
 @given(st.lists(_lines, max_size=60), st.integers(0, 60))
 def test_whatever_comes_nobody_holds_too_much_and_nobody_waits_in_vain(
     lines: list[str], cut: int

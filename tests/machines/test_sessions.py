@@ -89,6 +89,7 @@ def test_who_proposed_a_batch_executes_it_as_the_others_do_and_need_not_decode_i
     assert proposer.digest() == other.digest()
 
 
+@pytest.mark.heavy
 @given(st.lists(st.lists(st.binary(max_size=9), min_size=1, max_size=4), max_size=9))
 def test_a_batch_is_what_its_bytes_say(commands: list[list[bytes]]) -> None:
     made = Batch(1, 2, 3, 3, 1000, commands)
@@ -201,6 +202,7 @@ def test_what_is_no_snapshot_is_refused_and_changes_nothing(chunks: list[bytes])
     assert at.digest() == before
 
 
+@pytest.mark.heavy
 @given(st.binary(max_size=40).filter(lambda value: value != RESTORED))
 def test_bytes_that_are_no_batch_are_ignored(value: bytes) -> None:
     at = sessions()
@@ -215,6 +217,7 @@ def test_an_empty_command_makes_a_batch_malformed() -> None:
     assert sessions().apply(encode_batch(Batch(1, 1, 1, 1, 0, [[]])))[1] is BatchStatus.MALFORMED
 
 
+@pytest.mark.heavy
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(1, 8), st.integers(1, 8)), max_size=60))
 def test_no_order_of_arrival_executes_a_batch_twice_or_two_in_the_wrong_order(
     arrivals: list[tuple[int, int, int]],

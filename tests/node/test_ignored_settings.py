@@ -43,6 +43,7 @@ def test_the_variables_of_kubernetes_services_get_no_warning():
     assert variable_warnings(["COMITIA_PORT"], SETTINGS)
 
 
+@pytest.mark.heavy
 def test_every_variable_of_the_code_the_manual_and_the_scripts_is_known():
     root = Path(__file__).parents[2]
     patterns = "src/**/*.py", "docs/*.md", "CONTRIBUTING.md", "deploy/*", ".ci/*"

@@ -116,6 +116,7 @@ LIES = {
 }
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("keys", [False, True])
 @pytest.mark.parametrize("lie", LIES)
 def test_one_replica_changes_no_report(replicas, lie, keys):

@@ -102,6 +102,7 @@ def test_a_member_recovers_although_its_log_lacks_values_that_it_had_applied(nam
     pytest.fail("no member has lost a value that it had applied")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", PROTOCOLS)
 def test_the_simulator_catches_a_single_member_that_delivers_ahead_of_its_disk(name):
     kill(PROTOCOLS[name], counts_its_own_copy_early(name), 200, replace(CRASHES, nodes=1))

@@ -96,6 +96,7 @@ class World(HandWorld):
         return self.time_ms - start_ms
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("own", "lease_ms"),
     [
@@ -141,6 +142,7 @@ def test_a_promise_outlasts_restarts_with_a_shorter_timeout(log):
     assert world.failover_ms() >= LONG - 400
 
 
+@pytest.mark.heavy
 def test_a_shorter_timeout_applies_once_the_longer_one_has_passed(log):
     world = World(log, {})
     world.own |= {2: {}, 3: {}}

@@ -108,6 +108,7 @@ def test_steps_in_the_simulator_are_allowed_by_the_specification(protocol, setti
     conform(protocol, range(4), replace(settings, steps=400))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("name", "seed"),
     [

@@ -134,6 +134,7 @@ def test_capacities_are_told_in_full() -> None:
     assert " 1,500,000 " in run("analyze", "majority(a, b, c)", *capacities).output
 
 
+@pytest.mark.heavy
 def test_a_large_byzantine_system_is_checked() -> None:
     members = ", ".join(f"n{i}" for i in range(1, 101))
     assert run("analyze", f"choose(67, {members})", "--dissemination", "33").exit_code == 0

@@ -85,6 +85,7 @@ def on_a_raster(system: ExpressedSystem, workload: Workload, steps: int) -> Frac
     return Fraction(min(loads))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "text", ["a*b + c", "choose(2, a, b, c)", "a*b + b*c", "weighted(2, a=2, b=1, c=1)"]
 )
@@ -289,6 +290,7 @@ def test_workloads_that_mean_nothing_are_refused(build: type[Workload]) -> None:
         build()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("unit", [Fraction(1, 10**9), Fraction(1), Fraction(10**9)])
 @pytest.mark.parametrize("members", [5, 25], ids=["listed", "too large to list"])
 def test_the_best_strategy_does_not_depend_on_units(members: int, unit: Fraction) -> None:

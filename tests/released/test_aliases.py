@@ -24,6 +24,7 @@ from comitia.service.replicated import ReplicatedService
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
 
+@pytest.mark.heavy
 def test_a_moved_module_has_all_its_members_under_its_old_name() -> None:
     for old, new in MODULES.items():
         alias, module = import_module(f"comitia.{old}"), import_module(f"comitia.{new}")
@@ -50,6 +51,7 @@ def test_a_patch_under_the_old_name_reaches_the_module(monkeypatch: pytest.Monke
     assert module.identity_in is not None
 
 
+@pytest.mark.heavy
 def test_every_form_of_import_works_and_warns_at_its_own_line(tmp_path) -> None:
     program = tmp_path / "program.py"
     program.write_text("""\

@@ -47,6 +47,7 @@ def test_an_old_module_does_not_replace_the_function_of_its_name(old: str) -> No
     assert pickle.loads(pickle.dumps(sys.modules[package])) is sys.modules[package]  # noqa: S301
 
 
+@pytest.mark.heavy
 def test_an_old_submodule_is_an_attribute_of_its_package_without_an_import() -> None:
     run("import comitia.check; assert comitia.check.space.Space is comitia.check.Space")
 
@@ -62,6 +63,7 @@ def test_an_old_package_does_not_load_a_current_module_a_second_time() -> None:
         import_module("comitia.net.effect_queue")
 
 
+@pytest.mark.heavy
 def test_comitia_is_imported_again_after_its_modules_were_unloaded() -> None:
     run("""
 import sys, comitia.kernel

@@ -83,6 +83,7 @@ def cluster_of(data: Path) -> str:
     return identity.cluster
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", DATA)
 def test_data_of_a_released_version_open_whole(released: Path, name: str) -> None:
     offered = serve(name, released / name)
@@ -91,6 +92,7 @@ def test_data_of_a_released_version_open_whole(released: Path, name: str) -> Non
     shutil.rmtree(released / name)
 
 
+@pytest.mark.heavy
 def test_a_backup_of_a_released_version_is_restored(released: Path, tmp_path: Path) -> None:
     words = ["restore", str(released / "raft.backup"), "--data", str(tmp_path / "new"), "--yes"]
     done = subprocess.run([sys.executable, "-m", "comitia", *words], capture_output=True, text=True)
@@ -98,6 +100,7 @@ def test_a_backup_of_a_released_version_is_restored(released: Path, tmp_path: Pa
     serve("backup", tmp_path / "new")
 
 
+@pytest.mark.heavy
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_programs_written_against_a_released_version_find_all_they_used(released: Path) -> None:
     now, then = surface(), set((released / "surface.txt").read_text().splitlines())

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 SOURCE = Path(__file__).parents[2] / "src"
 IMPORT = re.compile(r"\n *from (comitia\.[\w.]+) import (\([^)]*\)|.*)")  # parsing takes seconds
 
@@ -41,6 +43,7 @@ def large_cycles(graph: Graph) -> set[frozenset[str]]:
     return {cycle for cycle in cycles if len(cycle) > 3}
 
 
+@pytest.mark.heavy
 def test_no_import_cycle_has_more_than_three_files() -> None:
     graph = import_graph()
     assert "comitia.ops.errors" in graph["comitia.cli"]

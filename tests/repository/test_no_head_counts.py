@@ -32,6 +32,7 @@ def counts_heads(line: str) -> bool:
     return bool(MAJORITY.search(code) or (HALVES.search(code) and HEADS.search(code)))
 
 
+@pytest.mark.heavy
 def test_no_new_code_counts_heads() -> None:
     found = {}
     for path in SOURCE.rglob("*.py"):

@@ -164,6 +164,7 @@ def connect(port, count, strangers=False):
         port.note_stranger(connection.id, strangers)
 
 
+@pytest.mark.heavy
 def test_all_ports_together_leave_the_reserved_files_and_each_keeps_a_share(monkeypatch):
     flooded = ports(monkeypatch, 3, 1024)
     for port in flooded:
@@ -172,6 +173,7 @@ def test_all_ports_together_leave_the_reserved_files_and_each_keeps_a_share(monk
     assert flooded[0].budget.files.used == 1024 - file_descriptors.RESERVED
 
 
+@pytest.mark.heavy
 def test_a_client_takes_the_file_of_a_stranger_at_another_port(monkeypatch):
     flooded, other = ports(monkeypatch, 2, 1024)
     connect(flooded, 1000, strangers=True)

@@ -61,6 +61,7 @@ def test_select_in_a_transaction_counts_from_there_on_and_stays(
     assert [client.reply() for _ in range(4)][2:] == [b"*-1\r\n", b"$1\r\n2\r\n"]
 
 
+@pytest.mark.heavy
 def test_what_there_is_keeps_its_level_when_the_next_version_has_another(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -56,6 +56,7 @@ def signs_of_life(*turns, until_noticed=None):
     return counts
 
 
+@pytest.mark.heavy
 def test_only_a_long_turn_makes_the_peers_wait(monkeypatch):
     monkeypatch.setattr(heartbeat_watchdog, "LONG_S", 0.3)
     *short, long = signs_of_life(*[lambda: MACHINE(0.01)] * 40, until_noticed=MACHINE)
@@ -74,6 +75,7 @@ def test_nothing_is_sent_while_the_links_or_the_protocol_are_in_use(outer, inner
     assert signs_of_life(lambda: outer(0.15, inner)) == [0]
 
 
+@pytest.mark.heavy
 def test_a_member_that_hangs_falls_silent(monkeypatch):
     monkeypatch.setattr(heartbeat_watchdog, "HUNG_S", 0.08)
     assert signs_of_life(lambda: MACHINE(0.3))[0] <= 0.08 / heartbeat_watchdog.TICK_S

@@ -99,6 +99,7 @@ PERMISSION_CHECK = b"return {pcall(redis.acl_check_cmd, 'XREAD', 'STREAMS', 's',
 SLOW_LIBRARY = b"#!lua name=a\nfor i = 1, 3e5 do end redis.register_function('f', function() end)"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "command",
     [[b"AS", b"user", b"EVAL", PERMISSION_CHECK, b"0"], [b"FUNCTION", b"LOAD", SLOW_LIBRARY]],

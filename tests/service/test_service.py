@@ -44,6 +44,7 @@ def test_all_commands_of_all_connections_of_one_turn_are_one_value() -> None:
     assert len(cluster.log) == 1
 
 
+@pytest.mark.heavy
 @given(st.lists(st.integers(1, 5), min_size=1), st.lists(st.integers(0, 9)))
 def test_every_client_is_told_its_own_replies_however_they_come(
     counts: list[int], pieces: list[int]
@@ -652,6 +653,7 @@ WORDS = "write write write run lose keep refuse accept lead1 lead2 lead3 none ti
 STEPS = st.lists(st.sampled_from(WORDS.split()), max_size=60)
 
 
+@pytest.mark.heavy
 @given(STEPS)
 def test_whatever_happens_each_command_takes_effect_once_or_not_at_all_as_was_said(
     steps: list[str],

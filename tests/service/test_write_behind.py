@@ -69,6 +69,7 @@ def test_no_write_joins_one_that_is_already_late():
     in_a_loop(scene)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("member", [1, 2], ids=["leader", "follower"])
 def test_under_random_faults_a_prefix_of_the_writes_is_executed_and_replies_are_true(member):
     def scene(cluster):

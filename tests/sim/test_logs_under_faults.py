@@ -25,6 +25,7 @@ def test_a_log_keeps_its_promises_and_recovers_under_all_faults(protocol: str) -
     assert served > 20 * 10, "clients were served, so something was tested"
 
 
+@pytest.mark.heavy
 @every_log
 def test_the_same_seed_gives_the_same_run(protocol: str) -> None:
     log = protocols.load(protocol)
@@ -39,6 +40,7 @@ def test_a_log_keeps_its_promises_over_many_seeds(protocol: str) -> None:
         assert outcome.failure is None, str(outcome.failure)
 
 
+@pytest.mark.heavy
 @every_log
 def test_a_log_that_is_cut_whoever_needs_it_is_noticed(
     protocol: str, monkeypatch: pytest.MonkeyPatch

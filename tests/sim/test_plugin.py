@@ -25,6 +25,7 @@ def story_of(lines: list[str]) -> list[str]:
     return [line.rstrip() for line in lines[start : end + 1]]
 
 
+@pytest.mark.heavy
 def test_the_tutorials_first_protocol_fails_with_the_story_shown(
     tutorial: pytest.Pytester,
 ) -> None:
@@ -103,6 +104,7 @@ def test_a_history_without_operations_fails_the_fixture(pytester: pytest.Pyteste
     )
 
 
+@pytest.mark.heavy
 def test_a_history_without_a_verdict_in_time_is_unknown_and_never_right(
     pytester: pytest.Pytester,
 ) -> None:
@@ -124,6 +126,7 @@ def test_a_history_without_a_verdict_in_time_is_unknown_and_never_right(
     result.stdout.fnmatch_lines(["unknown: out of time (13 operations), after 0 s; timeout_s=1 *"])
 
 
+@pytest.mark.heavy
 def test_a_test_that_simulates_nothing_fails(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

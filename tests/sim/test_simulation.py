@@ -203,6 +203,7 @@ def test_promises_are_asked_of_honest_nodes_only() -> None:
     assert sim.hosts[1].applied > 0 and sim.hosts[3].applied == 0
 
 
+@pytest.mark.heavy
 def test_a_mutant_is_killed_and_a_harmless_one_survives() -> None:
     mutant = replaced("nothing is stable", stable=())
     assert kill(DURABLE, mutant, 50, Settings(faults=CALM)).invariant in ("Agreement", "Validity")

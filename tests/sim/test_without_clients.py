@@ -95,6 +95,7 @@ def test_faults_of_operators_do_not_reach_who_serves_nobody() -> None:
     assert {failure.invariant for failure in found if failure is not None} <= {"Exclusion"}
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("arguments", "code", "said"),
     [

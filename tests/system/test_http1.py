@@ -65,6 +65,7 @@ def served_by_codec(data: bytes, piece_bytes: int) -> list:
     return served
 
 
+@pytest.mark.heavy
 def test_damaged_pipelines_in_any_pieces_are_served_as_by_h11():
     rng = Random(0)
     for _ in range(1000):

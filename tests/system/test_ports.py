@@ -15,6 +15,7 @@ from comitia.system.ports import free_block, free_ports
 ASK = "from comitia.system.ports import free_ports; print(*free_ports(400))"
 
 
+@pytest.mark.heavy
 def test_nobody_else_is_given_them_and_no_connection_takes_them() -> None:
     mine = free_ports(40)
     asked = [subprocess.run([sys.executable, "-c", ASK], capture_output=True) for _ in range(3)]

@@ -128,6 +128,7 @@ def test_the_real_numbers_are_not_the_integers(spec):
     assert found.value("V") is True
 
 
+@pytest.mark.heavy
 def test_remembered_shapes_give_the_answers_of_the_definition():
     dice = Random(1)
 

@@ -164,6 +164,7 @@ def compared(actions, path: Path, crashes: int = 0):
     return breadth_first(World(model, refined.invariants))
 
 
+@pytest.mark.heavy
 def test_a_mapping_sees_the_messages_and_the_restarts_of_a_step(write) -> None:
     seen = set()
 

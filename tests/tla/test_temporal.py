@@ -131,6 +131,7 @@ def test_the_tableau_finds_a_run_exactly_if_the_formula_has_one(count):
     assert 0.1 < sum(answers) / len(answers) < 0.9
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("count", [12, pytest.param(200, marks=pytest.mark.slow)])
 def test_any_formula_may_be_a_property_or_the_fairness_of_a_specification(spec, count):
     dice = Random(count)

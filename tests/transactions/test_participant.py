@@ -193,6 +193,7 @@ def test_a_wrong_time_is_refused_before_anything_starts(tmp_path: Path, wrong: o
     assert not any(tmp_path.iterdir())
 
 
+@pytest.mark.heavy
 def test_participants_with_certificates_commit_together_and_ignore_one_without(
     tmp_path: Path,
 ) -> None:

@@ -46,6 +46,7 @@ def test_the_library_decodes_our_blocks_and_its_table_stays_empty(headers):
     assert not decoder.header_table.dynamic_entries
 
 
+@pytest.mark.heavy
 @settings(suppress_health_check=[HealthCheck.too_slow], max_examples=300)
 @given(st.binary(max_size=12))
 def test_any_bytes_mean_the_same_to_both_or_are_refused(block):

@@ -81,6 +81,7 @@ class Pair:
         return [event for event in self.events if isinstance(event, kind)]
 
 
+@pytest.mark.heavy
 @settings(suppress_health_check=[HealthCheck.too_slow], max_examples=30)
 @given(
     st.lists(st.tuples(st.sampled_from([0, 1, 16_384, 70_000]), st.none() | st.integers(0, 255))),

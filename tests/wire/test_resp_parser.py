@@ -32,6 +32,7 @@ def fed(*pieces: bytes) -> tuple[list[list[bytes]], str | None]:
     return commands, None if requests.error is None else str(requests.error)
 
 
+@pytest.mark.heavy
 @given(COMMANDS, st.lists(st.integers(0, 400), max_size=5))
 def test_commands_survive_any_cuts(commands: list[list[bytes]], cuts: list[int]) -> None:
     data = b"".join(map(bulk_command, commands))
@@ -40,6 +41,7 @@ def test_commands_survive_any_cuts(commands: list[list[bytes]], cuts: list[int])
     assert fed(*pieces) == (commands, None)
 
 
+@pytest.mark.heavy
 @given(
     st.lists(st.binary(max_size=12) | st.sampled_from([b"*1\r\n$4\r\nPING\r\n", b"*2\r\n$1\r\na"]))
 )
@@ -58,6 +60,7 @@ def test_the_quick_way_reads_what_the_strict_way_reads(pieces: list[bytes]) -> N
     assert fed(*pieces) == (want, error)
 
 
+@pytest.mark.heavy
 @given(
     st.lists(st.binary(max_size=3), min_size=MANY, max_size=2 * MANY),
     st.lists(st.sampled_from([b"+a\r\n", b":1\r\n", b"$-1\r\n", b"*0\r\n", b"$03\r\nabc\r\n"])),
@@ -122,6 +125,7 @@ def test_what_is_no_request_is_refused(data: bytes, text: str) -> None:
     assert fed(ping, data, ping) == ([[b"PING"]], f"Protocol error: {text}")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "command",
     [
@@ -141,6 +145,7 @@ def test_a_command_that_is_too_long_is_thrown_away_and_the_next_is_read(
     assert type(commands[1]) is OversizedCommand
 
 
+@pytest.mark.heavy
 def test_others_do_not_wait_while_many_arguments_are_read() -> None:
     data = bulk_command([b"MSET", *[b"k", b"v"] * 100_000])
     pieces = [data[n : n + 100_000] for n in range(0, len(data), 100_000)]

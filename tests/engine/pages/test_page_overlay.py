@@ -57,6 +57,7 @@ def random_statement(rng: Random) -> str:
     ])  # fmt: skip
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "page_size",
     [512, *(pytest.param(size, marks=pytest.mark.slow) for size in (2048, 4096, 65536))],

@@ -197,6 +197,7 @@ def test_a_reader_whose_old_images_do_not_fit_fails_alone(
     assert len(reader.db.execute(ROWS).fetchall()) == 300 and not replica.reports
 
 
+@pytest.mark.heavy
 def test_readers_see_whole_versions_while_other_threads_apply_and_write_back(
     replica: Replica,
 ) -> None:

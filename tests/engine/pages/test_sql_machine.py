@@ -222,6 +222,7 @@ def open_files(directory: Path) -> SqlDatabase:
     return SqlDatabase(DatabaseHost("main", path, {}, Position(2), lambda job: job(), pytest.fail))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in (1, 2, 3))])
 def test_a_conversion_survives_a_power_failure_at_any_sync_and_keeps_differing_rows(
     opened: Opener, tmp_path: Path, seed: int

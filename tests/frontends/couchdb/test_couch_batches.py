@@ -145,6 +145,7 @@ def test_each_conflict_is_validated_once(
     assert (validated, len(db.leaves("d"))) == (sizes, 12)
 
 
+@pytest.mark.heavy
 def test_all_conflicts_are_validated_again_after_a_concurrent_write(
     db: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

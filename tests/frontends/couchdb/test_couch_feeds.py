@@ -19,6 +19,7 @@ from comitia.frontends.couchdb.hub import Hub
 from comitia.wire.couchdb.errors import unavailable
 
 
+@pytest.mark.heavy
 def test_a_filter_that_drops_every_change_advances_and_keeps_a_long_poll_waiting(
     db: Client,
 ) -> None:

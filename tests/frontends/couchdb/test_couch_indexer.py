@@ -70,6 +70,7 @@ class StoredView:
             index_store.cache_block(self.transaction, self.number, block)
 
 
+@pytest.mark.heavy
 def test_counts_and_sums_depend_neither_on_the_history_nor_on_the_cache(
     transaction: Transaction, monkeypatch: pytest.MonkeyPatch
 ) -> None:

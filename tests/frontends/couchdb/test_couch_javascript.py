@@ -182,6 +182,7 @@ def test_a_stored_revision_is_not_refused_and_cannot_smuggle_a_history(db: Clien
     assert db.leaves("d") == ["1-a", "2-z"]
 
 
+@pytest.mark.heavy
 def test_a_filter_sees_conflicts_and_the_request_but_no_password(db: Client) -> None:
     db.merge("d", 1, "a")
     db.merge("d", 1, "b")

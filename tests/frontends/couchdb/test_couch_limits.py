@@ -48,6 +48,7 @@ def test_json_is_measured_alike_wherever_its_slices_end(
         list(json_text.count_values(b"[%b]" % text, 100))
 
 
+@pytest.mark.heavy
 def test_json_with_too_many_values_is_refused_before_it_is_decoded(
     db: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -66,6 +67,7 @@ def test_json_with_too_many_values_is_refused_before_it_is_decoded(
     db.ok("POST", "/_bulk_docs", {"docs": [{"a": [None] * 35_000}] * 2})
 
 
+@pytest.mark.heavy
 def test_what_cannot_travel_in_pieces_is_limited(db: Client) -> None:
     empty = {"data": ""}
     for attachments in ({"n" * 9_000_000: empty}, dict.fromkeys(map(str, range(10_001)), empty)):

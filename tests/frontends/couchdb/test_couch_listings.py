@@ -20,6 +20,7 @@ from comitia.wire.couchdb.documents import parse_document
 IDS = [f"{prefix}{n}" for prefix in ("A", "_design/", "a", "é", "\uffee", "😀") for n in range(6)]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("journal_bytes", [2000, ranks.JOURNAL_BYTES])
 def test_ranks_equal_a_count_in_old_snapshots_and_after_rollbacks(
     monkeypatch: pytest.MonkeyPatch, journal_bytes: int

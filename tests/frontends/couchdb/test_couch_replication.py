@@ -22,6 +22,7 @@ def counts(server: Client, body: dict[str, Any]) -> tuple[int, int, int]:
     return run["missing_checked"], run["docs_written"], run["doc_write_failures"]
 
 
+@pytest.mark.heavy
 def test_all_leaves_arrive_and_the_next_run_continues(
     server: Client, db: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

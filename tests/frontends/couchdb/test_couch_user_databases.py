@@ -24,6 +24,7 @@ def delete(server: Client, login: tuple[str, str]) -> None:
     server.ok("DELETE", f"{path}?rev={server.get(path)['_rev']}")
 
 
+@pytest.mark.heavy
 def test_earlier_and_later_users_have_a_private_database_at_once(
     server: Client, configure: Callable, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -80,6 +80,7 @@ def test_the_settings_mean_what_the_flags_of_etcd_mean(mode, given, meant):
         assert load(None, {}, settings).etcd_retention() == meant
 
 
+@pytest.mark.heavy
 def test_the_default_leaves_room_in_the_quota_once_all_members_know_policies(tmp_path, monkeypatch):
     with Stage(tmp_path, options=QUICK, etcd_quota_bytes=1 << 20) as stage:
         door, client = stage.door(), stage.client()

@@ -271,6 +271,7 @@ def trusting(certificates, shown=None):
     return context
 
 
+@pytest.mark.heavy
 def test_a_member_with_a_password_wants_that_or_a_certificate(guarded, certificates, tmp_path):
     stranger = guarded.client(tls=trusting(certificates))
     assert stranger.socket.selected_alpn_protocol() == "h2"
@@ -313,6 +314,7 @@ def acl(stage, words):
         client.execute_command("ACL", *words.split())
 
 
+@pytest.mark.heavy
 def test_a_token_outlives_the_password_on_its_connection(guarded, certificates):
     root = guarded.client(tls=trusting(certificates))
     root.token = root.call("Authenticate", name="root", password="sesame")["token"]

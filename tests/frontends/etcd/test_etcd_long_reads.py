@@ -43,6 +43,7 @@ def sliced(machine, word, request):
         return refusal.status.failure()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", range(3))
 def test_a_read_in_slices_shows_its_first_moment_whatever_is_written_and_compacted(
     seed, monkeypatch
@@ -111,6 +112,7 @@ def test_readers_that_overlap_keep_only_what_they_may_read():
     assert len(machine.store._older[b"a"]) <= 3
 
 
+@pytest.mark.heavy
 def test_freeing_keeps_up_with_nested_transactions_of_many_puts(monkeypatch):
     monkeypatch.setattr("comitia.machines.etcd.machine.PAGE", 10)
     machine = Etcd()

@@ -228,6 +228,7 @@ def test_memory_is_told_with_the_keys_it_is_for(client: redis.Redis) -> None:
     assert b"USAGE key [SAMPLES count]" in client.execute_command("MEMORY", "HELP")
 
 
+@pytest.mark.heavy
 def test_the_rate_is_that_of_the_last_moment() -> None:
     measures = CommandStats()
     until_s = time.monotonic() + 0.3

@@ -132,6 +132,7 @@ def conversation(connection: Peer, data: bytes, cuts: list[int]) -> bytes:
     return said
 
 
+@pytest.mark.heavy
 @pytest.mark.peer("redis-server")
 @given(calls=CALLS.filter(sense), cuts=st.lists(st.integers(1, 500), max_size=4))
 @settings(
@@ -223,6 +224,7 @@ def test_client_reply_off_and_on(connect: Callable[[], Peer]) -> None:
     assert client.call(b"GET a\r\n") == b"$1\r\n2\r\n"
 
 
+@pytest.mark.heavy
 def test_a_deep_pipeline_is_answered_in_order(connect: Callable[[], Peer]) -> None:
     client = connect()
     calls = [[b"SET", b"k", b"%d" % n] if n % 3 else [b"GET", b"k"] for n in range(20_000)]
@@ -337,6 +339,7 @@ def test_half_a_command_waits_and_hinders_nobody(connect: Callable[[], Peer]) ->
     assert half.call(b"\n") == b"+OK\r\n"
 
 
+@pytest.mark.heavy
 def test_a_slow_reader_holds_neither_memory_nor_others(connect: Callable[[], Peer]) -> None:
     slow, other = connect(), connect()
     slow.call(bulk_command([b"SET", b"big", bytes(1 << 20)]))
@@ -442,6 +445,7 @@ def test_clients_learn_from_command_info_where_keys_are(
             assert told(ours, command.name) == wanted, command.name
 
 
+@pytest.mark.heavy
 def test_a_long_transaction_is_executed_as_one(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
     client = redis.Redis(port=port, socket_timeout=60)
     client.set("before", 1)

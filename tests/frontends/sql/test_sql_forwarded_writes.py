@@ -45,6 +45,7 @@ async def route(cluster: SqlCluster, monkeypatch: pytest.MonkeyPatch) -> Route:
     return found
 
 
+@pytest.mark.heavy
 async def test_a_message_that_arrives_twice_is_executed_once(
     cluster: SqlCluster, route: Route
 ) -> None:

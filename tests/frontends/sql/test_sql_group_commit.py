@@ -85,6 +85,7 @@ async def log(cluster: SqlCluster, monkeypatch: pytest.MonkeyPatch) -> AsyncIter
         stream.close()
 
 
+@pytest.mark.heavy
 async def test_independent_transactions_share_an_entry(cluster: SqlCluster, log: SlowLog) -> None:
     groups = log.databases.totals["groups"]
     for n in range(6):
@@ -313,6 +314,7 @@ async def test_a_group_waits_for_queued_transactions_but_not_for_long(
     assert log.databases.totals["groups"] == groups + 1 or not last_commits
 
 
+@pytest.mark.heavy
 async def test_single_writers_that_begin_apart_end_in_one_batch(
     cluster: SqlCluster, log: SlowLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:

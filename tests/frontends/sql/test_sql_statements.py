@@ -30,6 +30,7 @@ async def in_one_batch(*work: tuple[Client, str]) -> list[str]:
     return [each.error.code if isinstance(each, Exception) else "ok" for each in outcomes]
 
 
+@pytest.mark.heavy
 async def test_a_write_at_one_member_is_read_at_every_other(cluster: SqlCluster) -> None:
     one = cluster.client(1)
     await one.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, x TEXT)")

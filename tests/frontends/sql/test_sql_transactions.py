@@ -31,6 +31,7 @@ async def numbers(client: Client) -> list[int]:
     return [n for (n,) in await client.rows("SELECT n FROM t")]
 
 
+@pytest.mark.heavy
 async def test_others_see_a_transaction_only_after_its_commit(
     cluster: SqlCluster, db: Client
 ) -> None:
@@ -58,6 +59,7 @@ async def test_a_transaction_is_refused_only_if_its_reads_have_changed(
     assert await numbers(db) == [1, 7, 3]
 
 
+@pytest.mark.heavy
 async def test_transactions_and_single_writes_of_all_members_take_turns(
     cluster: SqlCluster, db: Client
 ) -> None:

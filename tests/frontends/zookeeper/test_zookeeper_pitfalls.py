@@ -216,6 +216,7 @@ def test_sequence_numbers_wrap_as_in_java(alone: Alone, client: Raw, top: str) -
     assert numbers == ["2147483647", "-2147483648", "-2147483647"]
 
 
+@pytest.mark.heavy
 def test_a_lone_client_gets_all_replies_to_syncs_and_reads_sent_ahead(
     client: Raw, top: str
 ) -> None:

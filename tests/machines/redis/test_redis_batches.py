@@ -27,6 +27,7 @@ def some(rng: random.Random) -> list[list[bytes]]:
     return [(other if rng.random() < 0.1 else kind)() for _ in range(rng.randrange(1, 40))]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("heard", [False, True])
 @pytest.mark.parametrize("seed", range(20))
 def test_a_batch_does_what_its_commands_do_one_by_one(seed: int, heard: bool) -> None:

@@ -80,6 +80,7 @@ def test_each_command_is_told_alike(peer: Callable[[], Peer]) -> None:
     assert not differences, "\n".join(map(str, differences))
 
 
+@pytest.mark.heavy
 @pytest.mark.peer("redis-server")
 @pytest.mark.parametrize("kind", CALLS)
 def test_whatever_is_drawn_at_random_is_told_alike(kind: str, peer: Callable[[], Peer]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -34,6 +35,7 @@ def by_table(a: bytes, b: bytes) -> tuple[int, list[list[int]]]:
 words = st.text("abc", max_size=20).map(str.encode)
 
 
+@pytest.mark.heavy
 @given(words, words)
 def test_length_and_matches_are_those_of_redis(a: bytes, b: bytes) -> None:
     assert (length(a, b), [list(match) for match in matches(a, b)]) == by_table(a, b)

@@ -222,6 +222,7 @@ NUMBERS += [str(sign * 2**power + more) for power in (5, 7, 8, 15, 16, 31, 32, 5
 KEYS = ["1", "2", "7", "1.5", "-1", "'k'", "'n/'", "true"]
 
 
+@pytest.mark.heavy
 def test_encoders_write_the_same_before_and_after_all_members_are_upgraded() -> None:
     before, after, dice = Redis(1), Redis(LEVEL), Random(1)
     for _ in range(300):

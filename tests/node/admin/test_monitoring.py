@@ -145,6 +145,7 @@ def test_a_cluster_that_prometheus_never_reached_raises_an_alert(tmp_path: Path)
     assert firing(tmp_path, "1m", series(0)) == {"demo: ComitiaNotServing"}
 
 
+@pytest.mark.heavy
 @pytest.mark.peer("promtool")
 def test_other_jobs_of_the_same_prometheus_raise_no_alert_when_they_are_down(
     tmp_path: Path,
@@ -153,6 +154,7 @@ def test_other_jobs_of_the_same_prometheus_raise_no_alert_when_they_are_down(
     assert firing(tmp_path, "30m", values) == set()
 
 
+@pytest.mark.heavy
 @pytest.mark.peer("promtool")
 def test_one_node_that_is_down_is_no_outage(tmp_path: Path) -> None:
     values = series(200, instances="ab", **NODE | {"comitia_failures_tolerated": 0})
@@ -167,6 +169,7 @@ def test_a_leader_without_an_election_quorum_is_no_outage_yet(tmp_path: Path) ->
     assert firing(tmp_path, "2m", values) == {"demo: ComitiaNoElectionQuorum"}
 
 
+@pytest.mark.heavy
 @pytest.mark.peer("promtool")
 def test_nodes_that_all_run_and_serve_nobody_raise_an_alert(tmp_path: Path) -> None:
     assert firing(tmp_path, "2m", series(200, **NODE, comitia_ready=1)) == set()

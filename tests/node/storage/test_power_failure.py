@@ -119,6 +119,7 @@ def live(disk: Disk, tmp_path: Path) -> Callable[[Callable[[Life], Awaitable[Non
     return lambda scene: asyncio.run(play(scene))
 
 
+@pytest.mark.heavy
 def test_a_new_node_keeps_its_identity_and_its_first_writes(live) -> None:
     async def scene(life: Life) -> None:
         life.watch()
@@ -128,6 +129,7 @@ def test_a_new_node_keeps_its_identity_and_its_first_writes(live) -> None:
     live(scene)
 
 
+@pytest.mark.heavy
 def test_a_log_is_cut_and_its_files_are_reused_only_behind_a_durable_snapshot(live) -> None:
     async def scene(life: Life) -> None:
         await life.start()
@@ -155,6 +157,7 @@ def test_the_snapshot_that_the_log_starts_with_outlives_later_ones_that_are_not_
     live(scene)
 
 
+@pytest.mark.heavy
 def test_a_received_snapshot_is_durable_before_the_log_starts_with_it(live, tmp_path: Path) -> None:
     writer = SnapshotWriter(tmp_path, 9)
     writer.add(b"from the leader" * 100)

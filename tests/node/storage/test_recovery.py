@@ -163,6 +163,7 @@ def changed(values: Values, rng: random.Random) -> Values:
     return term, log, registers, other
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 20))]
 )

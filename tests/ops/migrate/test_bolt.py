@@ -30,6 +30,7 @@ sized = st.builds(
 )
 
 
+@pytest.mark.heavy
 @settings(max_examples=40)
 @given(
     st.dictionaries(st.binary(min_size=1), st.dictionaries(sized, sized, max_size=40), max_size=3)

@@ -129,6 +129,7 @@ def compared(port: int, file: Path) -> tuple[int, Any]:
     return result.exit_code, facts(result)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("change", "kind", "name"),
     [
@@ -191,6 +192,7 @@ def test_a_file_that_is_cut_off_is_read_up_to_there() -> None:
         assert keys == whole[: len(keys)] and at is not None and at <= size
 
 
+@pytest.mark.heavy
 def test_every_changed_byte_is_noticed() -> None:
     content = FILES[0].read_bytes()
     for place in range(len(content) - 8):
@@ -299,6 +301,7 @@ def test_commands_as_people_type_them_are_a_file_too(
         assert client.strlen("k") == 5000
 
 
+@pytest.mark.heavy
 @pytest.mark.peer("redis-server")
 def test_a_folder_of_append_only_files_is_read_by_its_manifest(
     port: int, client: redis.Redis, tmp_path: Path

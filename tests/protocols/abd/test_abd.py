@@ -63,6 +63,7 @@ def test_any_quorum_system_will_do(system: ReadWrite) -> None:
     assert first_failure(over(system), 40, Settings(nodes=4, liveness=False)) is None
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("read", "write"), [(2, 2), (1, 3), (3, 1)])
 def test_quorums_that_do_not_meet_lose_writes(read: int, write: int) -> None:
     system = ReadWrite.unchecked(choose(read, FOUR), choose(write, FOUR))

@@ -37,6 +37,7 @@ def test_the_simulator_kills(mutant) -> None:
     raise AssertionError(f"{mutant.__doc__} lives")
 
 
+@pytest.mark.heavy
 def test_quorums_that_do_not_meet_break_the_chain() -> None:
     report = breadth_first(space_of(models.quorums_that_miss(), PROTOCOL.invariants))
     assert (report.outcome, report.property) == (Outcome.BROKEN, "Chain")
@@ -118,6 +119,7 @@ def test_any_quorum_system_will_do_whose_phases_meet(system: ReadWrite) -> None:
         assert failure is None, failure
 
 
+@pytest.mark.heavy
 def test_the_simulator_breaks_quorums_that_do_not_meet() -> None:
     system = ReadWrite.unchecked(choose(2, FOUR), choose(2, FOUR))
     for seed in range(300):

@@ -140,6 +140,7 @@ def two_phase_with(
     return dataclasses.replace(model, nodes=nodes)
 
 
+@pytest.mark.heavy
 def test_the_model_checker_and_the_specification_kill_every_mutant() -> None:
     for model in (
         two_phase_with(resource=DecidesAlone),
@@ -174,6 +175,7 @@ class CommitsAfterSilence(ThreePhaseResource):
         self.end(COMMITTED, out)
 
 
+@pytest.mark.heavy
 def test_the_specification_of_three_phase_commit_allows_its_split_and_no_mutant() -> None:
     report = explored(PROTOCOL, two_phase_with(ThreePhaseResource, ThreePhaseManager), 100_000)
     assert report.outcome is Outcome.HOLDS, report.counterexample

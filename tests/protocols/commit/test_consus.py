@@ -86,6 +86,7 @@ def test_the_model_checker_and_the_specification_kill(mutant, model, broken) -> 
         assert explored(CONSUS, model(), 100_000).property == REFINEMENT
 
 
+@pytest.mark.heavy
 def test_two_delays_are_too_few_since_a_centre_may_take_over() -> None:
     mutant = edited("decides on votes alone", Consus.hear, "if n >= self.majority", "if n")
     with of(Consus, mutant).patched():

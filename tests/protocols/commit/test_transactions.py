@@ -267,6 +267,7 @@ class PresumesTooMuch(Transactions):
         super().on_inner(src, message, out)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "mutant",
     [VotesWithoutAsking, ForgetsWhatItPrepared, NumbersAgain, ForgetsTooEarly, PresumesTooMuch],

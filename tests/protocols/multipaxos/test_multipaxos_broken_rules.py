@@ -422,6 +422,7 @@ BY_RULE = [
 ]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("mutant", "rule"), BY_RULE, ids=[str(case[0]) for case in BY_RULE])
 def test_a_rule_s_own_test_kills_its_mutant(
     mutant: Mutant, rule: Callable[[], None], monkeypatch: pytest.MonkeyPatch

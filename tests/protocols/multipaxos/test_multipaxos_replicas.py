@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from multipaxos_world import PaxosWorld, pvalue
 
 from comitia.kernel import Ballot, Out, Propose
@@ -75,6 +76,7 @@ def test_what_an_acceptor_reports_of_large_commands_fits_into_a_message() -> Non
     assert world.values(3) == [value * 4 for value in "abcdef"]
 
 
+@pytest.mark.heavy
 def test_what_an_acceptor_holds_behind_a_gap_fits_into_a_message() -> None:
     world = PaxosWorld(window_bytes=10)
     for value in "abcdefg":

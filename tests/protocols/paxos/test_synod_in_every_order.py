@@ -41,6 +41,7 @@ def test_one_value_is_chosen_by_majorities_in_every_order() -> None:
     assert report.states > 5_000
 
 
+@pytest.mark.heavy
 def test_one_value_is_chosen_although_members_crash() -> None:
     report = explore(models.agreement(acceptors=1, ballots=2, crashes=1))
     assert report.outcome is Outcome.HOLDS, report.counterexample
@@ -53,6 +54,7 @@ FLEXIBLE = {
 }
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("system", FLEXIBLE.values(), ids=FLEXIBLE)
 def test_any_quorums_do_whose_two_phases_meet(system: ReadWrite) -> None:
     report = explore(synod(system, ballots=1))
@@ -64,6 +66,7 @@ def missing(members: int, read: int, write: int) -> ReadWrite:
     return ReadWrite.unchecked(choose(read, terms), choose(write, terms))
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("members", "read", "write", "depth"), [(2, 1, 1, 9), (3, 2, 1, 13), (3, 1, 2, 13)]
 )

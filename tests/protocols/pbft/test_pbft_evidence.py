@@ -96,6 +96,7 @@ def test_old_signatures_do_not_accuse_a_repaired_replica_again():
     assert 2 in world.nodes[3].suspects
 
 
+@pytest.mark.heavy
 def test_other_bytes_of_another_format_are_no_false_state():
     world = World(corrupt={2}, own_options={2: {"state_format": "next"}})
     world.propose(3, "x")
@@ -103,6 +104,7 @@ def test_other_bytes_of_another_format_are_no_false_state():
     assert world.is_clean() and not world.nodes[2].audited_slot
 
 
+@pytest.mark.heavy
 def test_a_replica_that_ignores_markers_keeps_the_same_checkpoints_and_gets_no_new_messages():
     world = World(own_options={4: {"audit_ms": 0}}, checkpoint_every=3)
     world.propose(3, "x")
@@ -112,6 +114,7 @@ def test_a_replica_that_ignores_markers_keeps_the_same_checkpoints_and_gets_no_n
     assert world.nodes[4].low == 3 and not world.nodes[4].attestations and world.is_clean()
 
 
+@pytest.mark.heavy
 def test_two_against_two_are_reported_and_stop_nobody():
     world = World(corrupt={1, 2})
     world.propose(3, "x")
@@ -120,6 +123,7 @@ def test_two_against_two_are_reported_and_stop_nobody():
     assert all(world.values(id) == ["x", "y"] for id in MEMBERS)
 
 
+@pytest.mark.heavy
 def test_a_liar_cannot_date_its_repair_ahead():
     world = World(corrupt={2})
     world.propose(3, "x")
@@ -129,6 +133,7 @@ def test_a_liar_cannot_date_its_repair_ahead():
     assert world.evidence(3) == [(2, "false-state", False)]
 
 
+@pytest.mark.heavy
 def test_a_flood_of_markers_causes_one_snapshot_and_hinders_no_other_member():
     world, snapshots = World(audit_ms=60_000), set()
     for sender in (2, 2, 2, 2, 3):
@@ -140,6 +145,7 @@ def test_a_flood_of_markers_causes_one_snapshot_and_hinders_no_other_member():
     assert snapshots == {1, 5}
 
 
+@pytest.mark.heavy
 def test_audits_wait_for_a_member_that_downloads_the_snapshot():
     world = World()
     world.cut |= {(id, 4) for id in (1, 2, 3)}
@@ -245,6 +251,7 @@ def test_a_client_that_colludes_with_a_replica_frames_nobody():
 # The primary of an idle cluster.
 
 
+@pytest.mark.heavy
 @BOTH_MODES
 def test_an_idle_cluster_replaces_a_dead_primary(authenticator):
     world = World(primary_timeout_ms=500, authenticator=authenticator)

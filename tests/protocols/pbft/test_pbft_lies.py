@@ -96,6 +96,7 @@ def test_a_client_cannot_have_others_wait_for_more_than_they_can_order() -> None
     assert len(cluster.nodes[2].waiting) == 2 * CLIENT_WINDOW
 
 
+@pytest.mark.heavy
 def test_a_replica_asks_for_no_more_than_others_remember() -> None:
     cluster = world()
     cluster.isolate(3)

@@ -78,6 +78,7 @@ def voted(cluster: HandWorld, vote: Commit, *voters: NodeId, signed: bool = Fals
         cluster.deliver((id, 2, replica(id).with_signature(own) if signed else own))
 
 
+@pytest.mark.heavy
 def test_who_has_executed_the_end_of_a_configuration_shows_it_to_the_others() -> None:
     """n1 votes among the old members no more, and n4, who had helped it, is gone."""
     cluster = world()
@@ -205,6 +206,7 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
 ]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("mutant", "rule"), MUTANTS, ids=[str(case[0]) for case in MUTANTS])
 def test_a_rule_s_own_test_kills_its_mutant(
     mutant: Mutant, rule: Callable[[], None], monkeypatch: pytest.MonkeyPatch

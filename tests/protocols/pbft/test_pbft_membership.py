@@ -46,6 +46,7 @@ def done(cluster: HandWorld, *asked: NodeId) -> None:
     cluster.elapse(lambda: tokens <= {getattr(r, "token", 0) for _, r, _ in cluster.answers})
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("size", "after", "quorum"), [(4, 5, 4), (4, 7, 5), (7, 4, 3), (4, 3, 2), (1, 4, 3)]
 )
@@ -84,6 +85,7 @@ def test_wishes_for_different_members_are_not_added_up() -> None:
     assert all(node.members == (1, 2, 3, 4) for node in cluster.nodes.values())
 
 
+@pytest.mark.heavy
 def test_a_change_is_over_when_a_quorum_of_the_new_members_has_begun() -> None:
     """Then who was removed may be stopped."""
     cluster = world(5)
@@ -147,6 +149,7 @@ def test_a_newcomer_gets_a_proved_snapshot_where_no_batches_are_left() -> None:
     cluster.elapse(lambda: cluster.nodes[6].members == (1, 2, 3, 4, 5, 6))
 
 
+@pytest.mark.heavy
 def test_what_old_members_have_committed_behind_the_end_is_void() -> None:
     """n4, away, is shown a batch that a quorum of the old members did commit there."""
     cluster = world()

@@ -173,6 +173,7 @@ def test_large_batches_never_outgrow_a_change_of_view() -> None:
     assert sum(len(p.batch) for _, p in cluster.nodes[2].accepted.items()) <= 10
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_what_is_large_has_the_time_to_arrive_before_it_is_said_again(authenticator: str) -> None:
     """Else copies hold up what they repeat, and the primary is taken for dead again and again."""
@@ -329,6 +330,7 @@ def test_who_hears_of_a_batch_after_the_votes_of_others_executes_it_in_one_step(
     assert cluster.find(Prepare, src=2, to=4) and cluster.find(Commit, src=2, to=4)
 
 
+@pytest.mark.heavy
 def test_what_may_wait_for_other_messages_brings_nothing_about(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -368,6 +370,7 @@ def test_a_vote_waits_for_others_only_when_it_comes_too_early_or_too_late() -> N
 # Checkpoints.
 
 
+@pytest.mark.heavy
 def test_a_checkpoint_is_stable_when_a_quorum_has_the_same_state() -> None:
     cluster = world(checkpoint_every=2, window=8)
     for name in "abcde":
@@ -399,6 +402,7 @@ def keeping(**options: Any) -> HandWorld:
     return world(checkpoint_every=1, window=8, snapshot_bytes=1, **options)
 
 
+@pytest.mark.heavy
 def test_batches_go_when_the_state_after_them_is_proved() -> None:
     cluster = keeping()
     for name in "abc":
@@ -412,6 +416,7 @@ def test_batches_go_when_the_state_after_them_is_proved() -> None:
     assert cluster.nodes[1].executed == cluster.nodes[3].executed
 
 
+@pytest.mark.heavy
 def test_who_lacks_batches_that_are_gone_gets_the_state() -> None:
     cluster = keeping()
     cluster.isolate(4)
@@ -432,6 +437,7 @@ def test_who_lacks_batches_that_are_gone_gets_the_state() -> None:
     assert cluster.nodes[4].executed == cluster.nodes[1].executed
 
 
+@pytest.mark.heavy
 def test_who_missed_a_view_and_the_batches_before_it_takes_part_in_it_with_their_state() -> None:
     cluster = keeping()
     cluster.isolate(4)
@@ -448,6 +454,7 @@ def test_who_missed_a_view_and_the_batches_before_it_takes_part_in_it_with_their
     assert {(node.view, node.entered) for node in cluster.nodes.values()} == {(1, True)}
 
 
+@pytest.mark.heavy
 def test_who_lags_gets_the_last_state_that_can_be_proved_where_hosts_have_kept_others() -> None:
     """Nothing is executed without n4, so these will never keep one state again."""
     cluster = keeping()
@@ -490,6 +497,7 @@ def test_a_state_is_taken_over_only_with_its_proof_and_its_snapshot() -> None:
     assert behind.executed.sequence == 2
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("restarted", [False, True])
 def test_who_begins_with_a_state_says_that_it_has_reached_it(restarted: bool) -> None:
     """Else nothing is stable where one has it from others, or all have started again; and the
@@ -515,6 +523,7 @@ def test_who_begins_with_a_state_says_that_it_has_reached_it(restarted: bool) ->
     cluster.elapse(lambda: cluster.values(2)[-1] == "e", within_ms=15_000)
 
 
+@pytest.mark.heavy
 def test_who_was_away_for_more_than_a_window_goes_on_saying_what_it_has_reached() -> None:
     """What it has said at once may be lost, and the others be too few without it."""
     cluster = keeping()
@@ -702,6 +711,7 @@ def test_who_restarts_keeps_what_it_has_promised() -> None:
     assert not cluster.find(Prepare, src=2)
 
 
+@pytest.mark.heavy
 def test_all_may_restart_at_once() -> None:
     cluster = world(checkpoint_every=2, window=8)
     for name in "abc":

@@ -26,6 +26,7 @@ def test_the_specification_refuses(mutant, settings, request) -> None:
     refused(PROTOCOL, mutant, (known("pbft", mutant, request) or 0, *range(300)), settings)
 
 
+@pytest.mark.heavy
 def test_the_specification_refuses_a_batch_of_former_members() -> None:
     credulous = type("Credulous", (Remaining,), {"is_current": lambda self, view: True})
     assert explored(PROTOCOL, succession(credulous), 10_000).property == REFINEMENT

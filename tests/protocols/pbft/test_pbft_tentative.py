@@ -39,6 +39,7 @@ def test_a_batch_is_executed_once_it_has_prepared_and_all_before_it_are_committe
     assert cluster.values(2) == ["x", "y"]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_what_loses_its_place_is_taken_back_before_anything_else_is_executed(
     authenticator: str,
@@ -58,6 +59,7 @@ def test_what_loses_its_place_is_taken_back_before_anything_else_is_executed(
     assert cluster.values(2) == ["y", "x"]
 
 
+@pytest.mark.heavy
 def test_the_same_batch_in_a_later_view_is_not_taken_back() -> None:
     cluster = world()
     prepare_at(cluster, 2, "x")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from raft_world import World
 
 from comitia.kernel import Compact
@@ -44,6 +45,7 @@ def test_compaction_keeps_the_term_and_the_configuration_and_drops_the_entries()
     assert node.snapshot_slot == 2
 
 
+@pytest.mark.heavy
 def test_entries_behind_a_snapshot_are_kept_up_to_a_number_and_a_size() -> None:
     world = led(trailing_entries=3)
     for value in range(10):

@@ -86,6 +86,7 @@ def test_the_reached_index_is_the_greatest_on_a_quorum(
     assert conf(voters, outgoing).reached(lambda voter: indexes.get(voter, 0)) == reached
 
 
+@pytest.mark.heavy
 @given(ids.filter(bool), ids, st.lists(st.integers(0, 9), min_size=6, max_size=6))
 def test_reached_agrees_with_asking_everybody_for_a_vote(
     voters: frozenset[int], outgoing: frozenset[int], indexes: list[int]
@@ -143,6 +144,7 @@ def test_a_change_that_cannot_be_is_refused(
         configuration.enter(voters, learners)
 
 
+@pytest.mark.heavy
 @given(ids.filter(bool), ids.filter(bool), ids)
 def test_every_decision_before_meets_every_decision_on_the_way_and_after(
     voters: frozenset[int], target: frozenset[int], learners: frozenset[int]

@@ -151,6 +151,7 @@ def vote_in_silence(server: Raft, src: NodeId, message: RequestVote, out: Out) -
     Raft.on_request_vote(server, src, message, OutputRecorder(server.id, frozenset(), 0, 0))
 
 
+@pytest.mark.heavy
 def test_where_votes_are_lost_or_not_given_nobody_need_lead() -> None:
     silent = replaced("a vote is given and told to nobody", on_request_vote=vote_in_silence)
     for model in (elects(lossy=True), with_mutant(elects(), silent)):

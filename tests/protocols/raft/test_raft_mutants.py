@@ -281,6 +281,7 @@ def test_every_mutant_is_caught_somewhere() -> None:
     assert caught == {str(mutant) for mutant in m.MUTANTS}
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("mutant", "rule"), BY_RULE, ids=[str(case[0]) for case in BY_RULE])
 def test_the_test_of_a_rule_notices_when_it_is_broken(
     mutant: Mutant, rule: Callable[[], None], monkeypatch: pytest.MonkeyPatch

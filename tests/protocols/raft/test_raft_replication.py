@@ -370,6 +370,7 @@ def test_a_follower_that_was_away_for_long_catches_up() -> None:
     assert len(world.values(3)) == 200
 
 
+@pytest.mark.heavy
 def test_no_turn_makes_a_whole_window_ready_for_a_follower_that_was_away() -> None:
     world = led(max_append_bytes=1)
     world.isolate(3)

@@ -70,6 +70,7 @@ def check(model: Model) -> tuple[Outcome, str]:
     return report.outcome, report.property
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("messengers", HANDSHAKES)
 def test_every_handshake_under_every_rule_breaks_something(messengers: int) -> None:
     broken: dict[str, int] = {}

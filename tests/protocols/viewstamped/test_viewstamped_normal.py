@@ -154,6 +154,7 @@ STALE = View(0, 1)
 """n2, with two others, is its primary, as it is of view 4."""
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("leads", [False, True], ids=["joining", "leading"])
 @pytest.mark.parametrize(
     "message",

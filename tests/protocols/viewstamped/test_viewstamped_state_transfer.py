@@ -64,6 +64,7 @@ def test_a_replica_in_state_transfer_speaks_for_its_old_log_and_only_in_a_later_
     assert (to, message) == (1, DoViewChange(View(0, 3), View(0, 0), 0, (Op(b"a"),)))
 
 
+@pytest.mark.heavy
 def test_a_long_log_comes_in_several_messages() -> None:
     world = VR(max_message_bytes=4)
     world.isolate(3)
@@ -135,6 +136,7 @@ def test_a_start_view_that_ends_before_what_is_committed_came_too_late() -> None
     assert world.nodes[3].asked
 
 
+@pytest.mark.heavy
 def test_a_start_view_leaves_out_what_one_message_cannot_take() -> None:
     """Found on real nodes: the new primary sent 117 MB at once to one that lagged, and ended."""
     world = VR(max_message_bytes=2)
@@ -151,6 +153,7 @@ def test_a_start_view_leaves_out_what_one_message_cannot_take() -> None:
     assert world.heaviest <= 2 * AT_ONCE
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("up", [(1, 2, 3), (2, 3)])
 def test_after_all_were_stopped_a_view_change_does_not_send_what_was_committed(
     up: tuple[int, ...],
@@ -200,6 +203,7 @@ def test_a_copy_of_an_answer_asks_no_further_question() -> None:
     assert world.find(GetState, src=3)
 
 
+@pytest.mark.heavy
 def test_who_was_told_what_a_later_view_has_committed_does_not_stop_the_old_primary() -> None:
     world = VR(5)
     world.propose(1, "a")

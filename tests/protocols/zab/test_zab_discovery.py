@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from zab_world import World, led
 
 from comitia.protocols.zab.messages import (
@@ -88,6 +89,7 @@ def test_a_promise_to_an_earlier_epoch_does_not_count() -> None:
     assert node.discovered
 
 
+@pytest.mark.heavy
 def test_a_member_that_accepted_a_later_epoch_is_taken_in_by_one_later_still() -> None:
     world = led()
     world.crash(1)

@@ -95,6 +95,7 @@ def test_zookeeper_4785_all_of_a_diff_is_on_disk_before_ack_ld_leaves() -> None:
     acknowledges_then_dies(("y", "z"), one_is_logged)
 
 
+@pytest.mark.heavy
 def test_zookeeper_2845_what_is_logged_counts_in_elections_and_synchronisation() -> None:
     world = World()
     world.lead(3)
@@ -157,6 +158,7 @@ def test_zookeeper_4712_nothing_of_an_old_leader_is_logged_after_it_was_left() -
     assert "T2" not in world.values(world.leaders()[0])
 
 
+@pytest.mark.heavy
 def test_zookeeper_4925_a_diff_has_no_holes() -> None:
     world = World(5)
     world.lead(5)
