@@ -143,7 +143,9 @@ class ControllerService(Listener[Any]):
             report = describe(planner, name, str(leader.settings.servers[name]))
             pending = any(action.server == name for action in leader.plan.actions)
             failure = agent.failure if pending or agent.busy else ""
-            report.troubles += filter(None, (agent.trouble, failure))
+            told = " ".join(report.troubles)
+            news = filter(None, (agent.trouble, failure))
+            report.troubles += [each for each in news if each not in told]
             if name == planner.topology.serving and planner.primary and leader.write_probe.failure:
                 report.troubles.append(f"the write probe fails: {leader.write_probe.failure}")
             if (
