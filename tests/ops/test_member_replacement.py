@@ -48,7 +48,7 @@ class Nodes:
     def status_of(self, at: str) -> NodeStatus:
         return next(self.status(id) for id in self.answering if self.http[id] == at)
 
-    def add_voter(self, nodes, id, address, on_progress, leaving) -> None:
+    def add_voter(self, nodes, id, address, on_progress, leaving, without) -> None:
         self.changes.append((leaving, id))
 
 
