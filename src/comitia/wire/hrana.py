@@ -178,9 +178,11 @@ class Options(msgspec.Struct, array_like=True, frozen=True):
     timeout: float = 5.0
     """How long a write waits for the write lock."""
     idle_timeout: float = 5.0
-    """A transaction that holds the write lock is rolled back if it runs no statement this long."""
+    """How long the write lock's holder may run no statement, if another writer waits."""
     time_limit: float = 60.0
-    """The longest duration of one statement, one paged result or one transaction."""
+    """The longest duration of one statement or one paged result; how long a transaction may hold
+    the write lock if another writer waits; and how long it may pause without that lock.
+    """
     stale: bool = False
     """Whether reads may miss recent writes, so that the member need not ask the leader."""
     readonly: bool = False

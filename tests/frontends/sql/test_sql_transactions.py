@@ -109,6 +109,45 @@ async def test_an_idle_transaction_loses_the_lock_and_never_continues_in_autocom
     assert await numbers(idle) == [0, 2]
 
 
+async def test_a_transaction_for_which_nobody_waits_keeps_the_lock_beyond_its_limits(
+    cluster: SqlCluster, db: Client
+) -> None:
+    slow = cluster.client(idle_timeout=0.001, time_limit=0.05)
+    await slow.execute("BEGIN IMMEDIATE")
+    await asyncio.sleep(0.1)
+    assert await numbers(cluster.client(2)) == [0, 0]  # a reader does not wait
+    await slow.script("INSERT INTO t VALUES (3, 3); COMMIT")
+    assert await numbers(db) == [0, 0, 3]
+
+
+@pytest.mark.parametrize("member", [1, 2])
+@pytest.mark.parametrize("write", ["DELETE FROM t", "BEGIN; DELETE FROM t; COMMIT"])
+@pytest.mark.parametrize("limit", ["idle_timeout", "time_limit"])
+async def test_an_overdue_transaction_yields_even_to_a_writer_with_a_timeout_of_zero(
+    cluster: SqlCluster, db: Client, limit: str, write: str, member: int
+) -> None:
+    overdue = cluster.client(**{limit: 0.001})
+    await overdue.execute("BEGIN IMMEDIATE")
+    await asyncio.sleep(0.002)
+    await cluster.client(member, timeout=0).script(write)
+    assert limit in (await overdue.fails("COMMIT")).message
+
+
+@pytest.mark.parametrize("begin", ["BEGIN IMMEDIATE", "BEGIN; SELECT * FROM t"])
+async def test_an_abandoned_transaction_ends_although_nobody_waits(
+    cluster: SqlCluster, db: Client, monkeypatch: pytest.MonkeyPatch, begin: str
+) -> None:
+    monkeypatch.setattr("comitia.frontends.sql.transaction.ABANDONED_S", 0.1)
+    vanished, machine = (
+        cluster.client(idle_timeout=0.01, time_limit=0.05),
+        cluster.listener().machine,
+    )
+    await vanished.script(begin)
+    pool = machine._client._link._engine._writers[cluster.database].executor._pool
+    await eventually(lambda: not (pool.lent or machine.locks.claims(cluster.database)))
+    assert "the pause in the transaction" in (await vanished.fails("COMMIT")).message
+
+
 async def test_a_commit_with_an_old_token_has_no_effect(
     cluster: SqlCluster, db: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -24,8 +24,11 @@ LARGE_BYTES = 16 << 20
 """A transaction that changes more commits only if all members have room, and keeps the lock until
 it is decided, so that no other answer waits for it.
 """
+ABANDONED_S = 600.0
+"""Even if nobody waits, the lock's holder is rolled back after this long without a statement."""
 MAX_SAVEPOINTS: Final = 1000
 _SQLITE_CONSTRAINT: Final = 19
+_MIN_TIMER_S: Final = 0.01
 
 
 class Transaction:
@@ -55,7 +58,7 @@ class Transaction:
         self._unsent: list[str] = []  # the preamble of the engine's next request
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
-        self._deadline_s = 0.0
+        self._locked_s = 0.0
         self._idle_since_s: float | None = None
 
     # -- statements --
@@ -75,14 +78,20 @@ class Transaction:
         if self._databases.uses_statements(session.options.database):
             await legacy.wait_until_writable(self._databases, session.options)
         self._check()
-        lock: LocalLock = await session.take_turn()
+        self._idle_since_s = None
+        try:
+            lock: LocalLock = await session.take_turn()
+        except HranaError:
+            self._idle_since_s = self._loop.time()
+            raise
         if self.over or self.aborted or lock.tenure.error:
             session.writer.release(lock)
             raise self.aborted or lock_lost()
-        self._lock, self._tenure, lock.on_lost = lock, lock.tenure, lambda: self._abort(lock_lost())
+        self._lock, self._tenure, self._locked_s = lock, lock.tenure, self._loop.time()
+        lock.on_lost, lock.on_wanted = lambda: self._abort(lock_lost()), self._yield_if_overdue
         self._unsent = [f"SAVEPOINT s{index}" for index in range(len(self._savepoints))]
-        self._idle_since_s = None
-        self._start_timer()
+        if self._timer is None:
+            self._end_if_abandoned()
         return lock
 
     async def read(self, operation: Operation) -> Reply:
@@ -91,8 +100,8 @@ class Transaction:
             return await self._ask(operation)
         reply, self._tenure = await self._session.begin_reading(operation, "read")
         self._check()
-        self._phase = "read"
-        self._start_timer()
+        self._phase, self._idle_since_s = "read", self._loop.time()
+        self._end_if_abandoned()
         return self._follow(reply)
 
     async def write(self, operation: Operation, frees_space: bool = False) -> Reply:
@@ -183,15 +192,14 @@ class Transaction:
             self._check()
             if self._lock is not None and self._has_written:
                 self._committing = True  # neither a time limit nor the stream's end stops it now
+                self._idle_since_s = None
                 refusal = await self._replicate(self._lock, large)
         finally:
             self._committing = False
             if refusal is None or self.over:
                 self.rollback()
         if refusal is not None:
-            if not self.over:
-                self._idle_since_s = self._loop.time()
-                self._start_timer()
+            self._idle_since_s = self._loop.time()
             raise HranaError(refusal)
 
     async def _replicate(self, lock: LocalLock, large: bool) -> Error | None:
@@ -266,28 +274,31 @@ class Transaction:
 
     # -- time limits --
 
-    def _start_timer(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._deadline_s = self._deadline_s or self._loop.time() + self._options.time_limit
-        self._timer = self._loop.call_at(self._next_check_s(), self._check_time)
+    @property
+    def _idle_s(self) -> float:
+        return 0 if self._idle_since_s is None else self._loop.time() - self._idle_since_s
 
-    def _next_check_s(self) -> float:
-        if self._lock is None:
-            return self._deadline_s
-        since_s = self._loop.time() if self._idle_since_s is None else self._idle_since_s
-        return min(self._deadline_s, since_s + self._options.idle_timeout)
-
-    def _check_time(self) -> None:
-        options, now_s = self._options, self._loop.time()
-        if now_s >= self._deadline_s:
-            self._abort(time_is_up("transaction", options.time_limit))
-        elif now_s >= self._next_check_s():
+    def _yield_if_overdue(self) -> None:
+        """Give the lock to a waiting writer, if the transaction has exceeded one of its limits."""
+        options = self._options
+        if self._loop.time() >= self._locked_s + options.time_limit:
+            self._abort(
+                time_is_up("transaction, for which another has waited,", options.time_limit)
+            )
+        elif self._idle_s >= options.idle_timeout:
             text = (
                 f"database is locked: the transaction was rolled back, because it held the write "
-                f"lock for {options.idle_timeout:g} s without a statement; "
-                "a comitia:// URL can raise idle_timeout"
+                f"lock for {options.idle_timeout:g} s without a statement, and another has waited "
+                "for it; a comitia:// URL can raise idle_timeout"
             )
             self._abort(failure("SQLITE_BUSY", text))
+
+    def _end_if_abandoned(self) -> None:
+        """Roll back if the client seems to have vanished, or else set the timer to look again."""
+        limit_s = self._session.options.time_limit
+        if self._lock is not None:  # a database has only one such, but many that hold a snapshot
+            limit_s = max(limit_s, self._options.idle_timeout, ABANDONED_S)
+        if (left_s := limit_s - self._idle_s) > 0:
+            self._timer = self._loop.call_later(max(left_s, _MIN_TIMER_S), self._end_if_abandoned)
         else:
-            self._start_timer()
+            self._abort(time_is_up("pause in the transaction", limit_s))

@@ -46,6 +46,8 @@ class LocalLock:
 
     tenure: Tenure
     on_lost: Callable[[], None] | None = None
+    on_wanted: Callable[[], None] | None = None
+    """Called again and again while a writer of any member waits for the lock."""
 
 
 class Writer:
@@ -177,6 +179,10 @@ class Writer:
     def _has_clients(self) -> bool:
         return bool(self.queue or self._readers or self._forwarder.pending)
 
+    @property
+    def _is_wanted(self) -> bool:
+        return bool(self.queue) or len(self._locks.claims(self._database)) > 1
+
     def _follow_claim(self, claim: Claim) -> None:
         tenure = self._tenure
         failed = claim.error.error if claim.error else None
@@ -230,6 +236,8 @@ class Writer:
         if tenure is not None:
             tenure.claim.renew()
             tenure.withdraw_announcement()
+            if self._lock is not None and self._lock.on_wanted is not None and self._is_wanted:
+                self._lock.on_wanted()  # first, so that even a timeout of 0 ends an overdue holder
             if self._lock is not None:
                 self._time_out()
                 self._refuse_other_members(tenure)
