@@ -275,6 +275,18 @@ async def test_temporary_tables_do_not_outlive_a_lost_commit(
         await db.execute("SELECT * FROM done")
 
 
+async def test_a_temporary_table_is_filled_once_and_only_from_decided_commits(
+    cluster: SqlCluster, log: SlowLog
+) -> None:
+    await (db := cluster.client()).script("CREATE TEMP TABLE own (key)")
+    await log.commit("INSERT INTO w VALUES ('lost')")
+    await cluster.client().script("BEGIN IMMEDIATE; ROLLBACK")
+    filling = await log.held(db.execute("INSERT INTO own SELECT * FROM w"))
+    await log.decide(UNKNOWN)
+    await filling
+    assert await db.rows("SELECT * FROM own") == [("a",)]
+
+
 async def test_a_kept_claim_fails_no_writer_with_a_timeout_of_zero(
     cluster: SqlCluster, log: SlowLog
 ) -> None:

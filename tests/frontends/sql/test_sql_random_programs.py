@@ -79,3 +79,43 @@ async def test_a_random_program_has_the_results_of_sqlite(
     ours.stream.close()
     files = [await cluster.client(id).handle(hrana.Export(0)) for id in cluster.running]
     assert files[0] == files[1]
+
+
+OVERLAPPING = """
+    BEGIN | BEGIN | BEGIN | BEGIN IMMEDIATE | COMMIT | COMMIT | ROLLBACK
+    | SAVEPOINT s | RELEASE s | ROLLBACK TO s | SELECT {0} | SELECT * FROM own | SELECT * FROM t
+    | INSERT OR FAIL INTO t VALUES ({0}), ({1}) | DELETE FROM t WHERE n < {0} | DELETE FROM own
+    | INSERT OR FAIL INTO own VALUES ({0}), ({1}) | INSERT OR ROLLBACK INTO own VALUES ({0})
+    | REPLACE INTO own SELECT n FROM t | REPLACE INTO t SELECT n FROM own
+    | INSERT INTO words VALUES ('all w{0}') | SELECT * FROM words ('all')
+    | CREATE TABLE IF NOT EXISTS t (n) | CREATE TABLE x{0} (n) | DROP TABLE IF EXISTS missing
+    | CREATE TEMP TRIGGER IF NOT EXISTS g AFTER DELETE ON own BEGIN DELETE FROM t; END
+    | DROP TRIGGER IF EXISTS temp.g
+"""
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.campaign) for seed in range(1, 24))]
+)
+async def test_overlapping_transactions_are_locked_out_only_where_sqlite_does_so(
+    cluster: SqlCluster, tmp_path: Path, seed: int
+) -> None:
+    chance, path = random.Random(seed), str(tmp_path / "plain.db")
+    with closing(apsw.Connection(path)) as one, closing(apsw.Connection(path)) as other:
+        pairs = [(one, cluster.client(timeout=0)), (other, cluster.client(2 - seed % 2, timeout=0))]
+        for plain, ours in pairs:
+            setup = """
+                PRAGMA journal_mode = WAL; PRAGMA synchronous = OFF;
+                CREATE TABLE IF NOT EXISTS t (n INTEGER PRIMARY KEY);
+                CREATE TEMP TABLE own (n INTEGER PRIMARY KEY);
+                CREATE VIRTUAL TABLE temp.words USING fts5 (text)
+            """
+            plain.execute(setup).fetchall()
+            await ours.script(setup)
+        for step in range(300):
+            plain, ours = chance.choice(pairs)
+            sql = chance.choice(OVERLAPPING.split(" | ")).format(*chance.sample(range(20), 2))
+            if (expected := plain_result(plain, sql)) == "database is locked":
+                sql = "ROLLBACK"  # the cluster may let it pass, if its reads still hold
+                expected = plain_result(plain, sql)
+            assert await our_result(ours, sql) == expected, (step, sql)

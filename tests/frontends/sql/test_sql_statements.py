@@ -170,7 +170,9 @@ async def test_data_version_changes_with_the_commits_of_others(cluster: SqlClust
     await db.execute("CREATE TABLE t (x)")
     for id in cluster.running:
         seen.add(version := await db.value("PRAGMA data_version"))
-        await db.script("INSERT INTO t VALUES (1); BEGIN; DELETE FROM t; COMMIT; BEGIN; SELECT 1")
+        await db.script(
+            "INSERT INTO t VALUES (1); BEGIN; DELETE FROM t; COMMIT; BEGIN; SELECT 1 FROM t"
+        )
         await cluster.client(id).execute("INSERT INTO t VALUES (2)")
         assert await db.value("PRAGMA data_version") == version
         await db.execute("COMMIT")

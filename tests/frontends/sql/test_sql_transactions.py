@@ -10,6 +10,7 @@ import pytest
 from node_cluster import eventually
 from sql_cluster import Client, SqlCluster, shared_cluster
 
+from comitia.engine.sql import reads
 from comitia.engine.sql.errors import failure
 from comitia.wire import hrana
 
@@ -36,7 +37,7 @@ async def test_others_see_a_transaction_only_after_its_commit(
     cluster: SqlCluster, db: Client
 ) -> None:
     reader = cluster.client()
-    await reader.script("BEGIN; SELECT 1")
+    await reader.script("BEGIN; SELECT 1 FROM t")
     await db.script("BEGIN; UPDATE t SET n = 5")
     assert (await numbers(db), await numbers(cluster.client())) == ([5, 5], [0, 0])
     await db.script("COMMIT; BEGIN; DELETE FROM t; ROLLBACK")
@@ -223,6 +224,120 @@ async def test_a_write_may_read_temporary_tables(cluster: SqlCluster, db: Client
     assert await db.rows("SELECT * FROM own") == [(5,)]
     assert (await numbers(other), await other.rows("SELECT y FROM copy")) == ([0, 0, 5], [(6,)])
     assert "no such table" in (await cluster.client().fails("SELECT * FROM own")).message
+
+
+@pytest.mark.parametrize("script", ["{}", "BEGIN; SAVEPOINT s; {}; COMMIT"])
+async def test_statements_for_which_sqlite_needs_no_lock_pass_a_writer(
+    cluster: SqlCluster, db: Client, script: str
+) -> None:
+    await db.script("BEGIN; DELETE FROM t")
+    for member in (1, 2):
+        report = cluster.client(member, timeout=0)
+        await report.script(
+            script.format("""
+                CREATE TABLE IF NOT EXISTS t (x); DROP TABLE IF EXISTS missing;
+                CREATE TEMP TABLE copy AS SELECT * FROM t; CREATE UNIQUE INDEX i ON copy (id);
+                DELETE FROM copy WHERE id = 2
+            """)
+        )
+        await report.fails("INSERT OR FAIL INTO copy VALUES (3, 3), (1, 1)")
+        await report.handle(hrana.ExecuteMany("UPDATE copy SET n = n + ?", [[1], [2]]))
+        assert await report.rows("SELECT * FROM copy") == [(1, 3), (3, 6)]
+        assert (await report.fails("INSERT INTO t SELECT 9, 9")).message == "database is locked"
+
+
+async def test_temporary_changes_block_nobody_and_begin_no_snapshot(
+    cluster: SqlCluster, db: Client
+) -> None:
+    other = cluster.client(2, timeout=0)
+    await db.script("""
+        CREATE TEMP TABLE own (x); BEGIN; INSERT INTO own VALUES (1);
+        SAVEPOINT s; INSERT INTO own VALUES (2); SAVEPOINT u
+    """)
+    await other.script("UPDATE t SET n = 5; CREATE TABLE new (x)")
+    assert await numbers(db) == [5, 5]
+    await db.script("DELETE FROM t; ROLLBACK TO s; INSERT INTO new SELECT x FROM own; COMMIT")
+    assert (await numbers(other), await other.rows("SELECT * FROM new")) == ([5, 5], [(1,)])
+
+
+@pytest.mark.parametrize("rows", ["SELECT 1", "SELECT max(n) FROM t"])
+async def test_after_temporary_changes_a_write_is_refused_as_in_sqlite(
+    cluster: SqlCluster, db: Client, rows: str
+) -> None:
+    await db.script(f"BEGIN; CREATE TEMP TABLE own AS {rows}")
+    await cluster.client(2, timeout=0).execute("UPDATE t SET n = 5")
+    if "FROM" in rows:
+        assert (await db.fails("UPDATE t SET n = n + 1")).code == "SQLITE_BUSY_SNAPSHOT"
+    else:
+        await db.execute("UPDATE t SET n = n + (SELECT * FROM own)")
+        assert await numbers(db) == [6, 6]
+    await db.execute("ROLLBACK")
+    assert "no such table" in (await db.fails("SELECT * FROM own")).message
+
+
+async def test_a_rolled_back_temporary_trigger_does_not_outlive_a_new_schema(
+    cluster: SqlCluster, db: Client
+) -> None:
+    await db.script("""
+        CREATE TEMP TABLE own (x); BEGIN; SAVEPOINT s;
+        CREATE TEMP TRIGGER g AFTER UPDATE ON t BEGIN SELECT RAISE(ABORT, 'fired'); END
+    """)
+    await cluster.client(2).execute("CREATE TABLE new (x)")
+    await db.script("INSERT INTO new VALUES (1); ROLLBACK TO s; UPDATE t SET n = 1; COMMIT")
+
+
+async def test_a_deferred_key_of_a_temporary_table_leaves_the_transaction_open(db: Client) -> None:
+    await db.script("""
+        CREATE TEMP TABLE p (id PRIMARY KEY); PRAGMA foreign_keys = ON;
+        CREATE TEMP TABLE c (id REFERENCES p DEFERRABLE INITIALLY DEFERRED);
+        BEGIN; INSERT INTO c VALUES (1)
+    """)
+    assert (await db.fails("COMMIT")).code == "SQLITE_CONSTRAINT_FOREIGNKEY"
+    await db.script("INSERT INTO p VALUES (1); COMMIT")
+    assert (await db.fails("INSERT INTO c VALUES (2)")).code == "SQLITE_CONSTRAINT_FOREIGNKEY"
+    assert await db.rows("SELECT * FROM c") == [(1,)]
+
+
+async def test_a_write_without_effect_counts_as_a_read(cluster: SqlCluster, db: Client) -> None:
+    other = cluster.client(2, timeout=0)
+    await db.script("BEGIN; CREATE TABLE IF NOT EXISTS t (x)")
+    await other.execute("CREATE TABLE a (x)")
+    await db.script("CREATE TABLE IF NOT EXISTS a (x); DELETE FROM t; COMMIT")
+    await db.script("BEGIN; DROP TABLE IF EXISTS b")
+    await other.execute("CREATE TABLE b (x)")
+    assert (await db.fails("DELETE FROM a")).code == "SQLITE_BUSY_SNAPSHOT"
+    assert await other.rows("SELECT * FROM b") == []
+
+
+async def test_a_snapshot_begins_with_the_first_read_of_the_database(
+    cluster: SqlCluster, db: Client
+) -> None:
+    other = cluster.client(2)
+    await db.script("BEGIN; SELECT random()")
+    await other.execute("UPDATE t SET n = 1")
+    assert await numbers(db) == [1, 1]
+    await db.script("COMMIT; BEGIN; SELECT random()")
+    await other.execute("UPDATE t SET n = 2")
+    await db.script("UPDATE t SET n = n + 1; COMMIT")
+    assert await numbers(other) == [3, 3]
+
+
+async def test_reads_are_repeated_under_the_lock_only_while_they_are_short(
+    cluster: SqlCluster, db: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reads, "MAX_REPEAT_S", 0.05)
+    other = cluster.client(2)
+    count = "WITH c(i) AS (SELECT 1 UNION ALL SELECT 1 FROM c) SELECT 1 FROM c LIMIT 1 OFFSET"
+    await db.script(f"BEGIN; {count} (SELECT max(n) FROM t)")
+    await other.execute("UPDATE t SET n = 1e15")  # the same row now takes years
+    assert "has committed since" in (await db.fails("DELETE FROM t")).message
+
+    monkeypatch.setattr(reads, "MAX_REPEAT_S", 0)
+    monkeypatch.setattr(reads.NotedRead, "holds", lambda *_: pytest.fail("it was repeated"))
+    await db.script("ROLLBACK; BEGIN; SELECT id FROM t")
+    await other.execute("UPDATE t SET n = 1")
+    assert "has committed since" in (await db.fails("DELETE FROM t")).message
+    await db.script("ROLLBACK; BEGIN; SELECT id FROM t; DELETE FROM t; COMMIT")
 
 
 async def test_a_migration_may_rebuild_a_parent_table_with_deferred_keys(db: Client) -> None:

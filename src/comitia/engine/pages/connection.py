@@ -59,7 +59,8 @@ class PageConnection:
         file.pinned, file.writable = True, writable
         self._generation, self.epoch, self.commits = view.generation, view.epoch, view.commits
         self.is_ahead = bool(view.layers)
-        if file.schema_is_stale and not file.locked:
+        # Within a transaction, SQLite would then forget to undo a change of the temporary schema.
+        if file.schema_is_stale and not (file.locked or self.db.in_transaction):
             self.db.execute("PRAGMA writable_schema = RESET", can_cache=False)
             file.schema_is_stale = False
 

@@ -128,6 +128,11 @@ class Connection:
 
     # -- transactions --
 
+    def begin(self) -> None:
+        """Begin a transaction, unless one is open."""
+        if not self.db.in_transaction:
+            self.db.execute("BEGIN")
+
     def run_preamble(self, preamble: list[str]) -> None:
         """Execute a `SessionRequest.preamble`."""
         for sql in preamble:
@@ -152,6 +157,16 @@ class Connection:
                 self.release()
         self.pages.release()
         self.should_stop = should_stop
+
+    @property
+    def has_snapshot(self) -> bool:
+        """Whether the open transaction has read the main database."""
+        return self.db.txn_state("main") != apsw.SQLITE_TXN_NONE
+
+    @property
+    def has_temporary_changes(self) -> bool:
+        """Whether the open transaction has written to the temporary database."""
+        return not self.reusable and self.db.txn_state("temp") == apsw.SQLITE_TXN_WRITE
 
     @property
     def violates_foreign_keys(self) -> bool:
@@ -208,10 +223,11 @@ class Connection:
         # VACUUM attaches a scratch database, which no statement of a client may do.
         self._authorizer.mode = mode = Mode.INTERNAL if sql == "VACUUM" else Mode.WRITE
         checks_keys = statement.autocommit and statement.settings & messages.FOREIGN_KEYS
-        cursor, index = db.cursor(), 0
+        # A cached CREATE asks for the write lock before it notices that its table exists by now.
+        cursor, index, can_cache = db.cursor(), 0, statement.dml
         try:
             for args in statement.args if statement.many else (statement.args,):
-                for row in cursor.execute(sql, args, prepare_flags=mode):
+                for row in cursor.execute(sql, args, prepare_flags=mode, can_cache=can_cache):
                     if statement.many or not row:  # `incremental_vacuum` has rows of no column
                         continue
                     result.cols = result.cols or _columns(cursor)

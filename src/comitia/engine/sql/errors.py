@@ -51,6 +51,20 @@ def reads_changed() -> HranaError:
     )
 
 
+def snapshot_outdated() -> HranaError:
+    """Return the error of a first write whose transaction's reads cannot be repeated."""
+    return failure(
+        "SQLITE_BUSY_SNAPSHOT",
+        "database is locked: another transaction has committed since this one began to "
+        "read; repeat it, or begin it with BEGIN IMMEDIATE",
+    )
+
+
+def needs_lock(error: Error | None) -> bool:
+    """Return whether a write without the lock has ended because SQLite has asked for it."""
+    return error is not None and error.errno == _NUMBERS["SQLITE_READONLY"]
+
+
 def time_is_up(what: str, seconds: float) -> HranaError:
     """Return the error of a statement, result or transaction that has exceeded its time limit."""
     return failure(

@@ -154,7 +154,7 @@ class EntryPiece(_Record):
 # -- the requests of a stream --
 
 Phase: TypeAlias = Literal["autocommit", "read", "write"]
-"""A session is in no transaction, in one that reads from a snapshot, or holds the write lock."""
+"""A session is in no transaction, in one without the write lock, or holds that lock."""
 
 
 class _Operation(msgspec.Struct, array_like=True, tag=True):
@@ -180,7 +180,7 @@ class Prepare(_Operation):
 
 
 class Change(_Operation):
-    """Execute a statement that writes."""
+    """Execute a statement that may write.  For its outcome without the lock, see `needs_lock`."""
 
     statement: Statement
     temporary: bool = False
@@ -245,7 +245,10 @@ class SessionRequest(msgspec.Struct, array_like=True, tag=True):
     profile: bytes = b""
     phase: Phase = "autocommit"
     begins: bool = False
-    """Whether the phase begins with this request.  If not, the session must be in it already."""
+    """Whether the phase begins with this request.  If not, the session must be in it already.
+
+    A read phase begins again with each statement, until a `Reply` says that it `has_snapshot`.
+    """
     preamble: list[str] = []
     """Statements about savepoints and deferred keys to execute first."""
     setup: str = ""
@@ -294,6 +297,10 @@ class Reply(_Record):
     """Whether the session may have temporary objects."""
     growth: Growth | None = None
     """That of a transaction which `Commit.most_bytes` holds back."""
+    has_snapshot: bool = False
+    """In a read phase, whether SQLite has read the main database, and so must keep its view."""
+    has_temporary_changes: bool = False
+    """In a read phase, whether the next phase continues SQLite's transaction and its savepoints."""
 
 
 class Notice(_Record):

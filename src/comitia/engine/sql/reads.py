@@ -2,7 +2,8 @@
 
 SQLite refuses a transaction's first write if anybody has committed since its first read.  Here the
 reads run again under the write lock.  If they return the same rows, the client cannot tell that
-they did not run there in the first place, and the transaction goes on.
+they did not run there in the first place, and the transaction goes on.  Other writers wait
+meanwhile, so a transaction that has read for long is held to SQLite's rule.
 """
 
 from __future__ import annotations
@@ -11,12 +12,18 @@ from hashlib import blake2b
 from itertools import islice
 from typing import Final
 
+import apsw
+
 from comitia.engine.sql.connection import STATEMENT_ERRORS, Connection, Rows, too_large
+from comitia.engine.sql.errors import reads_changed, snapshot_outdated
 from comitia.engine.sql.messages import MAX_RESULT, PAGE, Statement, encode
-from comitia.wire.hrana import Call, Return, StmtResult, Value
+from comitia.system import time
+from comitia.wire.hrana import Call, Error, Return, StmtResult, Value
 
 MAX_NOTED_BYTES: Final = 4 << 20
 """A transaction whose reads need more memory than this is held to SQLite's rule."""
+MAX_REPEAT_S = 0.2
+"""So is one whose reads take more processor time than this, at first or when they are repeated."""
 _BYTES_PER_READ: Final = 800
 
 
@@ -57,27 +64,50 @@ class NotedRead:
         return digest.digest() == self.digest.digest()
 
 
+class NotedChange:
+    """A write that has only read, such as CREATE TABLE IF NOT EXISTS, or that has failed."""
+
+    def __init__(self, statement: Statement, error: Error | None) -> None:
+        self._statement, self._error = statement, error
+
+    def holds(self, connection: Connection) -> bool:
+        """Execute it again, and return whether it still has no effect, and ends alike."""
+        error = None
+        try:
+            connection.execute(self._statement)
+        except STATEMENT_ERRORS as cause:
+            error = connection.explain(cause)
+        return error == self._error and connection.db.txn_state() != apsw.SQLITE_TXN_WRITE
+
+
 class ReadSet:
     """The reads of a transaction that has not written yet."""
 
     def __init__(self, stamp: object) -> None:
         self.stamp = stamp
         """That of the `View` which they have read, or None if no stamp describes the contents."""
-        self._reads: list[NotedRead] = []
+        self.spent_s = 0.0
+        """The processor time that they have taken."""
+        self._reads: list[NotedRead | NotedChange] = []
         self._size = 0
 
     def note(self, statement: Statement) -> NotedRead | None:
         """Add a read; return None if there are too many."""
         if not self._grow(_BYTES_PER_READ + len(encode(statement))):
             return None
-        self._reads.append(NotedRead(statement))
-        return self._reads[-1]
+        self._reads.append(read := NotedRead(statement))
+        return read
+
+    def note_change(self, statement: Statement, error: Error | None) -> None:
+        """Add a write that has ended without the lock, and without any effect."""
+        if self._grow(_BYTES_PER_READ + len(encode(statement))):
+            self._reads.append(NotedChange(statement, error))
 
     def note_call(self, call: Call, answer: Return) -> None:
         """Add a call that the last read has made."""
-        identity = _identity(call)
-        if self._grow(150 + len(encode(answer))) and self._reads:
-            self._reads[-1].calls.append((identity, answer))
+        last = self._reads[-1] if self._reads else None
+        if isinstance(last, NotedRead) and self._grow(150 + len(encode(answer))):
+            last.calls.append((_identity(call), answer))
 
     def note_everything(self) -> None:
         """Add a read whose result changes with every commit."""
@@ -89,11 +119,26 @@ class ReadSet:
             self._reads.clear()
         return self._size <= MAX_NOTED_BYTES
 
-    def holds(self, connection: Connection) -> bool:
-        """Return whether all reads have the same results in the connection's new transaction."""
+    def check(self, connection: Connection) -> None:
+        """Raise HranaError unless all reads have the same results in the connection's new
+        transaction, which the caller must then roll back.
+        """
         if connection.pages.view.stamp is self.stamp:
-            return True
-        return self._size <= MAX_NOTED_BYTES and all(read.holds(connection) for read in self._reads)
+            return
+        if self._size > MAX_NOTED_BYTES or self.spent_s > MAX_REPEAT_S:
+            raise snapshot_outdated()
+        should_stop, deadline_s = connection.should_stop, time.thread_time() + MAX_REPEAT_S
+        assert should_stop is not None
+        connection.should_stop = lambda: time.thread_time() > deadline_s or should_stop()
+        try:
+            for read in self._reads:
+                holds = read.holds(connection)
+                if time.thread_time() > deadline_s:
+                    raise snapshot_outdated()
+                if not holds:
+                    raise reads_changed()
+        finally:
+            connection.should_stop = should_stop
 
 
 def _identity(call: Call) -> bytes:

@@ -2,6 +2,9 @@
 
 A transaction runs as in plain SQLite.  Its pages stay private until `Commit` adds them to the open
 group, and reach the file only through the log.
+
+As in SQLite, it takes its snapshot when it first reads the main database, and needs the write lock
+only to change that.  So it can have changed temporary tables before either.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ from comitia.engine.sql.connection import (
     explain,
 )
 from comitia.engine.sql.database import SqlDatabase
-from comitia.engine.sql.errors import failure, lock_lost, reads_changed, time_is_up
+from comitia.engine.sql.errors import failure, lock_lost, needs_lock, snapshot_outdated, time_is_up
 from comitia.engine.sql.groups import Groups
 from comitia.engine.sql.legacy.trial import TrialConnection, after_upgrade, check_operation
 from comitia.engine.sql.messages import Notice, Phase, Reply, SessionRequest, encode
@@ -89,6 +92,7 @@ class Session:
             self._close_rows()
             if self._phase == "autocommit":
                 self._end()
+        began_s = time.thread_time() if request.phase == "read" else 0
         broken = True  # until the preamble has run, which the client takes for done
         try:
             connection = self._connect(request)
@@ -108,6 +112,13 @@ class Session:
             self._close_rows()
         if (used := self._connection) is not None:
             used.caller = used.should_stop = None
+            if self._reads is not None and not broken:
+                self._reads.spent_s += time.thread_time() - began_s
+                reply.has_snapshot = used.has_snapshot
+                reply.has_temporary_changes = used.has_temporary_changes
+                has_ended = not (reply.has_temporary_changes or needs_lock(reply.error))
+                if type(operation) is messages.Change and has_ended:
+                    self._reads.note_change(operation.statement, reply.error)
             if self._commit:
                 reply.commit = self._commit
                 reply.independent = self._shadow.confirms(
@@ -132,6 +143,8 @@ class Session:
                 if self._connection is not None:
                     raise after_upgrade("a temporary table")
                 self._connection = TrialConnection(self._database.connect(trial=True), profile)
+        elif request.begins and self._phase == "read":
+            self._leave_snapshot()
         if self._connection is None:
             if self._pool.lent >= MAX_CONNECTIONS:
                 text = f"{MAX_CONNECTIONS} transactions and results are open at this member"
@@ -160,6 +173,7 @@ class Session:
             case messages.CountCommits():
                 if self._reads is not None:
                     self._reads.note_everything()
+                    connection.db.execute("SELECT 1 FROM main.sqlite_schema LIMIT 0")
                 reply.result = StmtResult(rows=[(connection.pages.commit_count,)])
             case messages.ImportChunk(data):
                 self._import = self._import or copies.Import(self._database)
@@ -183,35 +197,44 @@ class Session:
         elif request.begins or (self._phase == "autocommit" and self._rows is None):
             if request.tenure:
                 self._commit = self._groups.begin_read(request.tenure, connection)
-            else:
+            elif not connection.has_snapshot:  # a new PRAGMA of the profile may just have read
                 connection.pages.begin_read()
             if request.begins:
-                connection.db.execute("BEGIN")
+                connection.begin()
                 self._reads, self._phase = ReadSet(connection.pages.view.stamp), "read"
         connection.run_preamble(request.preamble)
 
     def _leave_snapshot(self) -> None:
-        """End the reading part of a transaction, but keep the reads that must be repeated."""
-        reads = self._reads
+        """End a read phase, but keep its temporary changes, or else the reads to be repeated."""
+        connection, reads = self._connection, self._reads
+        if connection is not None and connection.has_temporary_changes:
+            self._reads, self._commit = None, 0
+            self._shadow.close()
+            return
+        has_snapshot = connection is not None and connection.has_snapshot
         self._end()
-        self._reads = reads
-        if reads is not None and self._groups.legacy:
-            reads.stamp = None
+        if reads is not None and has_snapshot:
+            self._reads = reads
+            if self._groups.legacy:
+                reads.stamp = None
 
     def _begin_writing(self, connection: Connection, request: SessionRequest) -> None:
         reads, self._reads, self._phase = self._reads, None, "write"
         if not isinstance(connection, TrialConnection):
             self._commit = self._groups.begin_write(request.tenure, connection)
             if not (isinstance(request.operation, messages.Change) and request.operation.implicit):
-                connection.db.execute("BEGIN")
-        if reads is not None and not reads.holds(connection):
-            connection.release()
-            raise reads_changed()
+                connection.begin()
+            # A transaction with temporary changes has not ended, and may have kept its snapshot.
+            if connection.has_snapshot and not self._database.overlay.is_tip(connection.pages.view):
+                raise snapshot_outdated()
+        if reads is not None:
+            reads.check(connection)
         self._shadow.earlier_reads = reads
 
     def _change(self, connection: Connection, change: messages.Change, reply: Reply) -> StmtResult:
         if change.temporary:
             connection.reusable, self._has_temporary = False, True
+        commits = change.implicit and not connection.db.in_transaction
         try:
             result = connection.execute(change.statement)
         except STATEMENT_ERRORS as error:
@@ -219,13 +242,13 @@ class Session:
             if (violates := isinstance(error, apsw.ConstraintError)) or reply.failed_row:
                 reply.failed_counts = connection.failed_counts(change.statement)
             if violates:
-                self._committed = change.implicit  # OR FAIL keeps the rows before the conflict
+                self._committed = commits  # OR FAIL keeps the rows before the conflict
             # SQLite does so after its own interrupts.  It has not noticed one in a collation, and
             # has completed the statement with wrong comparisons.
             if isinstance(error, HranaError) and error.error.errno == apsw.SQLITE_INTERRUPT:
                 connection.release()
             raise
-        self._committed = change.implicit
+        self._committed = commits
         return result
 
     def _publish(

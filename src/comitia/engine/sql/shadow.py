@@ -20,7 +20,6 @@ from typing import Final
 
 from comitia.engine.sql import messages
 from comitia.engine.sql.connection import REQUEST_ERRORS, Connection
-from comitia.engine.sql.errors import reads_changed
 from comitia.engine.sql.messages import PAGE, Reply, SessionRequest, encode
 from comitia.engine.sql.pool import ConnectionPool
 from comitia.engine.sql.reads import ReadSet, fetch
@@ -78,8 +77,8 @@ class Shadow:
         checks = count(1)
         connection.should_stop = lambda: next(checks) > MAX_CHECKS
         reads, self.earlier_reads = self.earlier_reads, None
-        if reads is not None and not reads.holds(connection):
-            raise reads_changed()
+        if reads is not None:
+            reads.check(connection)
         connection.caller = lambda call: Return(error="a shadow must not call the program")
         connection.run_preamble(request.preamble)
         return connection

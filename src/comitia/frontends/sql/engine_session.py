@@ -47,12 +47,26 @@ class EngineSession:
         self._tenure: Tenure | None = None  # that of the awaited request
 
     async def begin_reading(
-        self, operation: Operation, phase: Phase
+        self,
+        operation: Operation,
+        phase: Phase,
+        preamble: list[str] | None = None,
+        repeatable: bool = True,
     ) -> tuple[Reply, Tenure | None]:
-        """Execute `operation` on a new snapshot; also return the tenure on which that rests."""
+        """Execute `operation` on a new snapshot; also return the tenure on which that rests.
+
+        It runs again if that tenure's commits are lost.  Unless it is `repeatable`, it waits for
+        their decision instead.
+        """
         while True:
             tenure = None if self.options.stale else await self.writer.read_barrier()
-            reply = await self.execute(operation, phase, phase == "read", [], tenure)
+            if tenure is not None and not repeatable:
+                try:
+                    await tenure.clearance(tenure.published)
+                except HranaError:
+                    continue
+                tenure = None
+            reply = await self.execute(operation, phase, phase == "read", preamble or [], tenure)
             if tenure is None or reply.error != lock_lost().error:
                 return reply, tenure
 
@@ -105,7 +119,7 @@ class EngineSession:
         request = SessionRequest(self._id, self._serial, operation, limit, self.profile, phase)
         request.setup, request.has_read = setup, self._has_read
         request.has_temporary = self._has_temporary
-        self._has_read = phase == "read" and type(operation) is not messages.End
+        self._has_read = phase == "read" and type(operation) not in (messages.End, messages.Commit)
         return request
 
     def _enqueue(self, request: SessionRequest, reply: asyncio.Future[Reply] | None) -> None:

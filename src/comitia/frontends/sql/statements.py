@@ -31,6 +31,7 @@ from comitia.wire.hrana import UNAVAILABLE, HranaError, StmtResult
 from comitia.wire.pragmas import Pragma
 from comitia.wire.sql_text import keyword, quote
 
+_DEFINITIONS: Final = ("CREATE", "ALTER", "DROP")
 _VACUUM_MODE: Final = "SELECT page_count, auto_vacuum FROM pragma_page_count, pragma_auto_vacuum"
 _VACUUM_MODES: Final = {"full": 1, "1": 1, "incremental": 2, "2": 2}
 _DEFAULT_OPTIMIZATIONS, _OF_ALL_TABLES = 0xFFFE, 0x10000  # masks of `PRAGMA optimize`
@@ -154,7 +155,7 @@ class StatementRunner:
         self._temporary = self._temporary or text.temporary
         if (transaction := self.transaction) is not None:
             change = messages.Change(statement, text.temporary)
-            outcome = _outcome(await transaction.write(change, text.frees_space))
+            outcome = _outcome(await transaction.write(change, text.frees_space, self._tries(text)))
         else:
             batched = await self.write_in_batch([text], [statement], atomic=statement.many)
             outcome = batched or await self._write_alone(text, statement)
@@ -165,6 +166,16 @@ class StatementRunner:
             raise HranaError(outcome.error, outcome.failed_row)
         self.settings.count(text, outcome.results[0])
         return outcome.results[0]
+
+    def _tries(self, text: Classification) -> bool:
+        """Return whether a write should first run without the lock, because it may not need it."""
+        options = self.session.options
+        if text.dml:  # without temporary tables, the attempt would only cost time
+            possible = self._temporary
+        else:  # on a stale copy, DROP TABLE IF EXISTS could miss its table
+            is_definition = keyword(text.sql) in _DEFINITIONS and not options.stale
+            possible = text.temporary or is_definition
+        return possible and not self._databases.uses_statements(options.database)
 
     async def write_in_batch(
         self, texts: Sequence[Classification], statements: list[Statement], atomic: bool
@@ -197,8 +208,10 @@ class StatementRunner:
         has_steps = statement.many or _analyzes(text)  # which must share a commit
         change = messages.Change(statement, text.temporary, implicit=not has_steps)
         try:
-            reply = await transaction.write(change, text.frees_space)
-            if reply.error is None or (reply.phase == "write" and change.implicit):  # OR FAIL
+            reply = await transaction.write(change, text.frees_space, self._tries(text))
+            has_conflict = reply.phase == "read" and reply.failed_counts is not None
+            may_keep_rows = change.implicit and (reply.phase == "write" or has_conflict)  # OR FAIL
+            if reply.error is None or may_keep_rows:
                 await transaction.commit()
         finally:
             transaction.rollback()

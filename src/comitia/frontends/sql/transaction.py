@@ -1,8 +1,8 @@
 """An interactive transaction.
 
-BEGIN sends nothing.  Reads come from one snapshot of this member's file.  The first write takes
-the write lock.  COMMIT passes that lock on as soon as the engine has the changes, and returns when
-the log has them too.
+BEGIN sends nothing.  Reads come from one snapshot of this member's file.  The first statement for
+which SQLite asks for the write lock takes it.  COMMIT passes that lock on as soon as the engine has
+the changes, and returns when the log has them too.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import asyncio
 from typing import Final
 
 from comitia.engine.sql import messages
-from comitia.engine.sql.errors import failure, lock_lost, time_is_up
+from comitia.engine.sql.errors import failure, lock_lost, needs_lock, time_is_up
 from comitia.engine.sql.messages import Operation, Phase, Reply
 from comitia.frontends.sql import free_space
 from comitia.frontends.sql.engine_session import EngineSession
@@ -53,6 +53,7 @@ class Transaction:
         self._lock: LocalLock | None = None
         self._tenure: Tenure | None = None  # whose undecided commits it sees
         self._phase: Phase = "autocommit"  # that of the session in the engine
+        self._has_snapshot = self._has_temporary_changes = False  # see `Reply`
         self._has_written = self._needs_space = self._committing = False
         self._savepoints: list[str] = []
         self._unsent: list[str] = []  # the preamble of the engine's next request
@@ -89,24 +90,38 @@ class Transaction:
             raise self.aborted or lock_lost()
         self._lock, self._tenure, self._locked_s = lock, lock.tenure, self._loop.time()
         lock.on_lost, lock.on_wanted = lambda: self._abort(lock_lost()), self._yield_if_overdue
-        self._unsent = [f"SAVEPOINT s{index}" for index in range(len(self._savepoints))]
+        self._unsent = self._first_preamble()
         if self._timer is None:
             self._end_if_abandoned()
         return lock
 
     async def read(self, operation: Operation) -> Reply:
-        """Execute an `operation` that only reads."""
-        if self._lock is not None or self._phase == "read":
+        """Execute `operation` without taking the lock."""
+        if self._lock is not None or self._has_snapshot or type(operation) is messages.NextPage:
             return await self._ask(operation)
-        reply, self._tenure = await self._session.begin_reading(operation, "read")
+        repeatable = not (self._has_temporary_changes or type(operation) is messages.Change)
+        self._idle_since_s = None
+        try:
+            reply, self._tenure = await self._session.begin_reading(
+                operation, "read", self._first_preamble(), repeatable
+            )
+        finally:
+            self._idle_since_s = self._loop.time()
         self._check()
-        self._phase, self._idle_since_s = "read", self._loop.time()
-        self._end_if_abandoned()
+        self._phase, self._unsent = "read", []
+        if self._timer is None:
+            self._end_if_abandoned()
         return self._follow(reply)
 
-    async def write(self, operation: Operation, frees_space: bool = False) -> Reply:
-        """Execute an `operation` that writes."""
+    async def write(
+        self, operation: Operation, frees_space: bool = False, tries_first: bool = False
+    ) -> Reply:
+        """Execute an `operation` that writes.  If it `tries_first`, it takes the lock only after
+        SQLite has asked for it, which SQLite does before it changes anything.
+        """
         if self._lock is None:
+            if tries_first and not needs_lock((reply := await self.read(operation)).error):
+                return reply
             await self._acquire()
             if isinstance(operation, messages.Change):  # 'now' is not the time before the wait
                 operation.statement.time_ms = self._databases.now_ms()
@@ -130,6 +145,8 @@ class Transaction:
 
     def _follow(self, reply: Reply) -> Reply:
         """End the transaction if `reply` says that the engine has done so."""
+        self._has_snapshot = reply.has_snapshot
+        self._has_temporary_changes = reply.has_temporary_changes
         if reply.phase != self._phase and reply.error is not None:
             if reply.error.errno & 0xFF == _SQLITE_CONSTRAINT:  # the client has said OR ROLLBACK
                 self.rollback()
@@ -178,8 +195,14 @@ class Transaction:
                 return index
         raise failure("SQLITE_ERROR", f"no such savepoint: {name}")
 
+    def _first_preamble(self) -> list[str]:
+        """Return the preamble of a request that begins a phase."""
+        if self._has_temporary_changes:
+            return self._unsent
+        return [f"SAVEPOINT s{index}" for index in range(len(self._savepoints))]
+
     def _send_later(self, sql: str) -> None:
-        if self._lock is not None:
+        if self._lock is not None or self._phase == "read":
             self._unsent.append(sql)
             self._idle_since_s = self._loop.time()
 
@@ -194,6 +217,8 @@ class Transaction:
                 self._committing = True  # neither a time limit nor the stream's end stops it now
                 self._idle_since_s = None
                 refusal = await self._replicate(self._lock, large)
+            elif self._has_temporary_changes:
+                refusal = await self._commit_temporary_changes()
         finally:
             self._committing = False
             if refusal is None or self.over:
@@ -201,6 +226,16 @@ class Transaction:
         if refusal is not None:
             self._idle_since_s = self._loop.time()
             raise HranaError(refusal)
+
+    async def _commit_temporary_changes(self) -> Error | None:
+        """Commit without the lock and the log; return SQLite's refusal, if any."""
+        reply = await self._ask(messages.Commit(None))
+        if reply.error is None:
+            self._phase = "autocommit"
+            self._session.commits += 1
+        elif reply.phase != "read":
+            self.over = True
+        return reply.error
 
     async def _replicate(self, lock: LocalLock, large: bool) -> Error | None:
         """Return SQLite's refusal, or None once the commit is decided.  Raises HranaError."""
