@@ -286,6 +286,18 @@ async def test_a_rolled_back_temporary_trigger_does_not_outlive_a_new_schema(
     await db.script("INSERT INTO new VALUES (1); ROLLBACK TO s; UPDATE t SET n = 1; COMMIT")
 
 
+@pytest.mark.parametrize("undo", ["ROLLBACK", "ROLLBACK TO s"])
+async def test_a_rollback_undoes_a_new_schema_also_after_an_integrity_check(
+    db: Client, undo: str
+) -> None:
+    await db.script(f"""
+        BEGIN IMMEDIATE; SAVEPOINT s;
+        CREATE TEMP TRIGGER g AFTER UPDATE ON t BEGIN SELECT RAISE(ABORT, 'fired'); END;
+        PRAGMA integrity_check; {undo}; UPDATE t SET n = 1
+    """)
+    assert await numbers(db) == [1, 1]
+
+
 async def test_a_deferred_key_of_a_temporary_table_leaves_the_transaction_open(db: Client) -> None:
     await db.script("""
         CREATE TEMP TABLE p (id PRIMARY KEY); PRAGMA foreign_keys = ON;

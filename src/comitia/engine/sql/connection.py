@@ -72,6 +72,8 @@ class Connection:
         """The index of the row at which the last statement with `many` rows has failed."""
         self._authorizer, self._counters = Authorizer(), ClientCounters(db)
         self._settings = self._time_ms = 0
+        # SQLite no longer reloads its schema after a rollback, if the transaction has done so.
+        self._has_reloaded = False
         self._pragmas: list[str] = []  # those of the profile
         db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
         db.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_RESULT)
@@ -142,6 +144,12 @@ class Connection:
                 self._settings = self._settings & ~bit | bit * sql.endswith("1")
             else:
                 self.db.execute(sql)
+                if self._has_reloaded and sql.startswith("ROLLBACK"):
+                    self._reload_schema()
+
+    def _reload_schema(self) -> None:
+        self.db.execute("PRAGMA writable_schema = RESET", can_cache=False)
+        self._has_reloaded = self.db.in_transaction
 
     def release(self) -> None:
         """Roll back whatever is not published, and give up the snapshot."""
@@ -150,6 +158,8 @@ class Connection:
         try:
             if self.db.in_transaction:
                 self.db.execute("ROLLBACK")
+            if self._has_reloaded:
+                self._reload_schema()
             if self._settings & messages.DEFER_FOREIGN_KEYS:  # SQLite may have reset it by itself
                 self._use_settings(self._settings & ~messages.DEFER_FOREIGN_KEYS)
         except OUT_OF_MEMORY:  # other clients hold it all
@@ -282,7 +292,7 @@ class Connection:
                 # FTS5 checks the segments that this connection has last seen, and would take
                 # another connection's write for damage.
                 self._flush_virtual_tables()
-                self.db.execute("PRAGMA writable_schema = RESET", can_cache=False)
+                self._reload_schema()
             # PRAGMAs such as index_list trust the schema that the connection has last seen, and
             # would miss a table that the log has created since.  A query makes SQLite reload it.
             self.db.execute("SELECT 1 FROM main.sqlite_schema LIMIT 1").fetchall()
