@@ -37,6 +37,12 @@ def is_repaired(cluster, id):
     return host is not None and host.repair.record.repaired and not host.repair.damaged
 
 
+def condemn(cluster, id):
+    """Change the data of member `id`, and let it know that."""
+    change_redis(service(cluster, id).machine)
+    cluster.hosts()[id].repair.report("redis", "its contents differ", finding="outvoted")
+
+
 async def call(cluster, case, ids, method, *arguments):
     return await request(case, cluster.targets(case.service, *ids), method, *arguments)
 
@@ -146,7 +152,8 @@ def test_a_damaged_leader_hands_over_and_serves_the_rest_until_a_majority_return
         client = REDIS.client(cluster.targets("redis", odd))
         await client.get(KEY)
         cluster.kill(away)
-        cluster.hosts()[odd].repair.report("redis", "a checksum is wrong")
+        condemn(cluster, odd)
+        cluster.machine(odd).process.call_soon(cluster.hosts()[odd].compaction.begin)
         for _ in range(2):
             await asyncio.sleep(5)
             assert cluster.leader() == other
@@ -220,8 +227,8 @@ def test_two_members_that_are_damaged_in_different_services_are_both_repaired(si
 def test_a_donor_with_unnoticed_damage_sends_nothing(simulated):
     async def scenario(cluster):
         _, donor, odd = await prepare(cluster)
-        change_redis(service(cluster, donor).machine)
-        cluster.hosts()[odd].repair.report("redis", "a checksum is wrong")
+        change_redis(service(cluster, donor).machine, b"other")
+        condemn(cluster, odd)
         await asyncio.sleep(15)
         assert "no majority" in service(cluster, odd).content_report().repair
         await call(cluster, REDIS, [donor], "put", KEY, RIGHT)
@@ -234,9 +241,8 @@ def test_a_donor_with_unnoticed_damage_sends_nothing(simulated):
 def test_a_damaged_member_that_lags_is_repaired_by_the_snapshot_of_the_leader(simulated):
     async def scenario(cluster):
         leader, odd, _ = await prepare(cluster)
-        change_redis(service(cluster, odd).machine)
         with cluster.isolate(odd):
-            cluster.hosts()[odd].repair.report("redis", "a checksum is wrong")
+            condemn(cluster, odd)
             await asyncio.sleep(15)
             while cluster.hosts()[leader].node.log.first < 5:
                 await call(cluster, REDIS, [leader], "put", b"ballast", bytes(500_000))
@@ -253,7 +259,7 @@ def test_damage_that_returns_is_repaired_less_often_and_fills_no_disk(simulated,
     async def scenario(cluster):
         _, odd, _ = await prepare(cluster)
         for count in range(4):
-            cluster.hosts()[odd].repair.report("redis", "a checksum is wrong")
+            condemn(cluster, odd)
             await asyncio.sleep(9)
             assert bool(is_repaired(cluster, odd)) == (count < 3)
         await until(lambda: is_repaired(cluster, odd))
@@ -400,9 +406,7 @@ def test_with_every_member_damaged_all_services_go_on_and_leases_expire(simulate
         assert [await call(cluster, case, (), "get", KEY) for case in cases] == [RIGHT] * 3
         # The remedy of docs/integrity.md.
         await call(cluster, REDIS, (), "put", KEY, RIGHT)
-        (cluster.disk(ids[1]).directory / "damage").unlink()
-        cluster.kill(ids[1])
-        cluster.start(ids[1])
+        await verdict(cluster, ids[0])
         await until(lambda: is_repaired(cluster, ids[0]) and is_repaired(cluster, ids[2]))
 
     simulated(scenario, seeds=1, compare_ms=0)
@@ -413,12 +417,13 @@ def test_a_missing_record_of_damage_is_written_again(simulated):
         _, odd, away = await prepare(cluster)
         cluster.kill(away)
         host, directory = cluster.hosts()[odd], cluster.disk(odd).directory
-        host.repair.report("redis", "a checksum is wrong")
+        condemn(cluster, odd)
         await asyncio.sleep(1)
         (directory / "damage").unlink()
         host.file_checks.request()
         await until(lambda: damage_record.read(directory).damaged)
         cluster.start(away)
+        await until(lambda: is_repaired(cluster, odd))
 
     simulated(scenario, seeds=1)
 
@@ -429,8 +434,7 @@ def test_a_full_disk_only_delays_a_repair(simulated, full, after_s):
     async def scenario(cluster):
         ids = await prepare(cluster)
         odd, disk = ids[1], cluster.disk(ids[full])
-        change_redis(service(cluster, odd).machine)
-        cluster.hosts()[odd].repair.report("redis", "a checksum is wrong")
+        condemn(cluster, odd)
         await asyncio.sleep(after_s)
         disk.fullness = Fullness.ALL
         await asyncio.sleep(8)

@@ -10,7 +10,7 @@ from notes_machine import ChecksummedNotes, InProcessNotes
 
 from comitia.engine import row_digests
 from comitia.machines.contents import ContentQuery
-from comitia.machines.file_owner import FileDamaged, FileError
+from comitia.machines.file_owner import FileDamaged, FileError, FileUnreadable
 from comitia.service.machine_files import offline_files
 
 NOTES = [b"first" * 3000, b"balance-100" * 1000, b"last" * 3000]
@@ -98,10 +98,11 @@ def test_a_file_that_has_lost_its_end_is_damaged(opened, tmp_path):
         check(machine)
 
 
-def test_a_member_starts_without_its_file_and_asks_for_repair(opened):
-    machine = opened("b", notes=[])
+def test_a_member_starts_without_its_file_and_reports_it_unreadable(opened, tmp_path):
+    machine, failures = opened("b", notes=[]), []
+    machine.open_files(offline_files(tmp_path / "b")._replace(fail=failures.append))
     machine.restore_checkpoint(filter(None, opened().checkpoint("")), "")
-    assert machine.reports[0].endswith("main.sqlite is missing")
+    assert type(failures[0]) is FileUnreadable and "main.sqlite is missing" in str(failures[0])
 
 
 def test_versions_with_and_without_checksums_may_take_turns(opened):

@@ -27,6 +27,7 @@ from timeouts import steady_variables
 
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused, UnexpectedReply
 from comitia.clients.zookeeper import ZooKeeperClient
+from comitia.node.storage import damage_record
 from comitia.ops.cluster_health import assess_health
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.addresses import Address
@@ -115,9 +116,8 @@ class TroubledCluster(LocalCluster):
             (self.data / f"trouble{id}.new").touch()
         await until(lambda: not any(self.data.glob("*.new")), "the trouble")
 
-    async def restart(self, id, meanwhile=lambda: None):
+    async def restart(self, id):
         self.kill(id)
-        meanwhile()
         self.start(id)
         await until(self.health, f"the start of n{id}")
 
@@ -313,7 +313,15 @@ async def hung(cluster, ids, trouble):
 
 async def damaged(cluster, ids, trouble):
     """One member repairs itself.  If all are damaged, the operator must put the data right."""
-    case, first = cluster.case, cluster.data / f"n{ids[0]}"
+
+    def verdicts(id):
+        record = damage_record.read(cluster.data / f"n{id}")
+        return {each.found_ms for each in (*record.damaged.values(), *record.repaired)}
+
+    def all_have_noticed():
+        return all(verdicts(id) - before[id] for id in ids)
+
+    case, before = cluster.case, {id: verdicts(id) for id in ids}
     if case.change:
         await cluster.set_trouble(ids, trouble)
     for id in () if case.change else ids:
@@ -321,18 +329,14 @@ async def damaged(cluster, ids, trouble):
         await until(partial(change_files, files), "the value in a file")
     await assert_others_serve(cluster, ids[0])
     if len(ids) == 1:
-        await until(lambda: any(first.glob("damaged/*")) and cluster.is_healthy(), "the repair")
+        await until(lambda: all_have_noticed() and cluster.is_healthy(), "the repair")
     elif case.change:
         await until(lambda: (health := cluster.health()) and health.data.disputes, "the dispute")
     else:
-        await until(lambda: all(map(cluster.alarm, ids)), "the alarms")
+        await until(all_have_noticed, "the verdicts")
         for id in ids:
-
-            def put_right(directory=cluster.data / f"n{id}"):
-                change_files(directory / case.service, WRONG, RIGHT)
-                (directory / "damage").unlink()
-
-            await cluster.restart(id, put_right)
+            change_files(cluster.data / f"n{id}" / case.service, WRONG, RIGHT)
+        await until(cluster.is_healthy, "the end of the verdicts")
     await cluster.set_trouble(ids, "")
 
 

@@ -28,7 +28,7 @@ from stores import (
 )
 from timeouts import wait
 
-from comitia.machines.file_owner import FileDamaged, FileError
+from comitia.machines.file_owner import FileDamaged, FileError, FileUnreadable
 from comitia.machines.store import Checkpoint, StoreFailed
 from comitia.system.memory_limit import shared_limit
 from comitia.system.rocksdb import checkpoints, database, process, space, waiting
@@ -460,17 +460,18 @@ def test_a_check_finds_damage_that_caches_and_open_files_hide(bench, where, harm
     damage(directory) if harm == "changed" else max(Path(directory).glob(harm)).unlink()
     with pytest.raises(FileDamaged, match=str(directory)):
         sum(check())
-    assert len(bench.host.damage) == (where == "store")
+    assert len(bench.host.damage) == (where == "store" and harm == "changed")
+    assert len(bench.host.failures) == (where == "store" and harm != "changed")
 
 
-def test_a_machine_without_its_tables_asks_for_repair(tmp_path: Path) -> None:
+def test_a_machine_without_its_tables_reports_them_unreadable(tmp_path: Path) -> None:
     machine, restarted = redis_on_disk(0, tmp_path / "one"), unused_redis(0, tmp_path / "two")
     machine.apply([[b"SET", b"k", b"v"]])
     chunks = [*filter(None, machine.checkpoint(str(tmp_path / "checkpoint")))]
     machine.close_files()
-    with pytest.raises(FileDamaged):
+    with pytest.raises(FileUnreadable, match="is missing") as raised:
         restarted.restore_checkpoint(chunks, str(tmp_path / "missing"))
-    assert restarted.host.damage.pop().endswith("is missing")
+    assert restarted.host.failures == [raised.value] and not restarted.host.damage
 
 
 def test_a_script_cannot_catch_the_failure_of_the_store(tmp_path: Path) -> None:

@@ -68,6 +68,8 @@ class Disk:
         self.fullness = Fullness.NONE
         self.failures = 0
         """This many of the next writes and syncs fail with EIO."""
+        self.read_failures = 0.0
+        """The probability that a read of a service's file fails with EIO."""
         self.errors: set[int] = set()
         """The error numbers that the present process has got."""
         self._inodes: dict[int, Inode] = {}
@@ -78,8 +80,13 @@ class Disk:
 
     def _error(self, number: int) -> OSError:
         self.errors.add(number)
-        self.failures -= number == errno.EIO
+        self.failures -= number == errno.EIO and self.failures > 0
         return OSError(number, os.strerror(number))
+
+    def before_read(self) -> None:
+        """Raise OSError if a read fails."""
+        if self.read_failures and self._rng.random() < self.read_failures:
+            raise self._error(errno.EIO)
 
     def before_write(self, fd: int, offset: int, size: int) -> None:
         """Note a write that is about to happen.  Raises OSError if the disk is full or fails."""

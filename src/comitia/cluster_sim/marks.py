@@ -17,6 +17,7 @@ RARE = {
     "etcd.watch-across-snapshot",
     "lease.expiry-overtaken",
     "lease.renewal-overtakes",
+    "member.acquitted",
     "member.replaced-after-lost-disk",
     "member.stopped-by-damage",
     "pages.piece-staged",

@@ -14,9 +14,9 @@ from zlib import crc32
 
 import msgspec
 
-from comitia.machines.file_owner import FileDamaged
+from comitia.machines.file_owner import FileDamaged, FileUnreadable
 from comitia.machines.store import Changes, StoreFailed
-from comitia.system import disk
+from comitia.system import disk, seams
 from comitia.system.fsync import sync
 from comitia.system.rocksdb.messages import PRESENT, Page, Usage
 
@@ -37,20 +37,28 @@ class SimulatedDatabase:
         self._rows: Rows = {}
         self._views: dict[int, Rows] = {}
         if not create:
+            self._before_read()
             manifest = (self.directory / MANIFEST).read_text()
             self._number, self._checksum = map(int, manifest.split())
-            if (
-                not self._table.exists()
-                or crc32(data := self._table.read_bytes()) != self._checksum
-            ):
-                raise FileDamaged(f"{self._table.name} is missing or damaged")
+            if not self._table.exists():
+                raise FileUnreadable(f"{self._table.name} is missing")
+            if crc32(data := self._table.read_bytes()) != self._checksum:
+                raise FileDamaged(f"{self._table.name} is damaged")
             self._rows = msgspec.msgpack.decode(data, type=Rows)
 
     @property
     def _table(self) -> Path:
         return self.directory / f"{self._number:06}.sst"
 
+    def _before_read(self) -> None:
+        assert seams.simulator is not None
+        try:
+            seams.simulator.before_read()
+        except OSError as error:
+            raise FileUnreadable(f"{self._table.name} cannot be read: {error.strerror}") from error
+
     def get(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        self._before_read()
         return [*map(self._rows.get, keys)]
 
     def write(self, changes: Changes, dropped: tuple[bytes, bytes] | None = None) -> bool:
@@ -62,8 +70,7 @@ class SimulatedDatabase:
             else:
                 self._rows[key] = value
         if dropped is not None:
-            for key in self.read(PRESENT, *dropped, len(self._rows))[0]:
-                del self._rows[key]
+            self._rows = {k: v for k, v in self._rows.items() if not dropped[0] <= k < dropped[1]}
         return True
 
     def open_view(self, view: int) -> None:
@@ -73,6 +80,7 @@ class SimulatedDatabase:
         del self._views[view]
 
     def read(self, view: int, begin: bytes, end: bytes, count: int) -> Page:
+        self._before_read()
         rows = self._rows if view == PRESENT else self._views[view]
         keys = sorted(key for key in rows if begin <= key < end)
         return {key: rows[key] for key in keys[:count]}, keys[count] if keys[count:] else None

@@ -331,6 +331,10 @@ class World:
         assert disk is not None, f"{self.running.machine.name} has no simulated disk"
         return disk
 
+    def before_read(self) -> None:
+        if self.running.alive and (disk := self.running.machine.disk) is not None:
+            disk.before_read()
+
     def before_write(self, fd: int, offset: int, size: int) -> None:
         if self._survives("before a write to", fd):
             self._disk.before_write(fd, offset, size)

@@ -20,7 +20,6 @@ disk goes through `os`, or it would stop all other threads of the engine.
 
 from __future__ import annotations
 
-import errno
 import os
 import struct
 import threading
@@ -33,9 +32,9 @@ import apsw
 from google_crc32c import value as crc32c
 
 from comitia.engine.database import FRAME_HEADER_BYTES, WAL_HEADER_BYTES, Database, pieces
-from comitia.engine.directory import SUFFIX, WAL_SUFFIX
+from comitia.engine.directory import SUFFIX, WAL_SUFFIX, read
 from comitia.engine.messages import WINDOW_BYTES
-from comitia.machines.file_owner import FileDamaged
+from comitia.machines.file_owner import FileDamaged, FileUnreadable
 from comitia.system import disk
 from comitia.system.fsync import sync, sync_directory
 
@@ -70,7 +69,8 @@ class PageChecksums:
         """Held while the main file and its checksums may disagree."""
         self.in_wal: dict[int, int] = {}
         """The checksums of the pages in the write-ahead log, by offset."""
-        self.damage: str | None = None
+        self.error: FileDamaged | None = None
+        """The last bad page or failed read.  SQLite ignores some errors."""
         self._entries = bytearray(self._stored() or b"")
         with ExitStack() as opened:
             main = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
@@ -85,17 +85,16 @@ class PageChecksums:
 
     def _compute(self, main: int) -> None:
         self._entries.clear()
-        for piece in pieces(main, os.fstat(main).st_size):
+        for piece in pieces(self._main, main, os.fstat(main).st_size):
             self._entries += b"".join(_entry(page) for page, _ in _split(piece, PAGE_BYTES, 0))
 
     def read(self, size: int, offset: int) -> bytes:
-        """Return bytes of the main file, without verifying them.  Raises apsw.CorruptError."""
+        """Return bytes of the main file, without verifying them.  Raises FileUnreadable."""
         try:
-            return os.pread(self._main_fd, size, offset)
-        except OSError as error:
-            if error.errno != errno.EIO:
-                raise
-            raise self.damaged(f"the disk cannot read offset {offset}") from error
+            return read(self._main, self._main_fd, size, offset)
+        except FileUnreadable as error:
+            self.error = self.error or error
+            raise
 
     def _stored(self) -> bytes | None:
         try:
@@ -105,9 +104,9 @@ class PageChecksums:
 
     def _belong_to(self, main: int) -> bool:
         # The position is in the first table, which follows the schema and any map of pointers.
-        offset = PAGE_BYTES * (2 if any(os.pread(main, 4, _AUTO_VACUUM_AT)) else 1)
+        offset = PAGE_BYTES * (2 if any(read(self._main, main, 4, _AUTO_VACUUM_AT)) else 1)
         return self._entries.startswith(
-            _entry(os.pread(main, PAGE_BYTES, offset)), _entry_at(offset)
+            _entry(read(self._main, main, PAGE_BYTES, offset)), _entry_at(offset)
         )
 
     def _save(self) -> int:
@@ -168,8 +167,8 @@ class PageChecksums:
             raise self.damaged(f"its write-ahead log has a wrong checksum at offset {offset}")
 
     def damaged(self, reason: str) -> apsw.CorruptError:
-        """Return the error to raise.  SQLite ignores some errors, so `damage` keeps it too."""
-        self.damage = f"{self._main}: {reason}"
+        """Note a wrong page, and return the error to raise."""
+        self.error = FileDamaged(f"{self._main}: {reason}")
         return apsw.CorruptError(reason)
 
     def close(self) -> None:
@@ -277,10 +276,10 @@ class ChecksummedDatabase(Database):
                 return
 
     def _wal_pieces(self, wal: int, size: int) -> Iterator[bytes]:
-        yield os.pread(wal, WAL_HEADER_BYTES, 0)
+        yield read(self._wal, wal, WAL_HEADER_BYTES, 0)
         step = WINDOW_BYTES // _FRAME_BYTES * _FRAME_BYTES
         for at in range(WAL_HEADER_BYTES, size, step):
-            piece = os.pread(wal, wanted := min(step, size - at), at)
+            piece = read(self._wal, wal, wanted := min(step, size - at), at)
             for frame, offset in _split(piece.ljust(wanted, b"\0"), _FRAME_BYTES, at):
                 page = frame[FRAME_HEADER_BYTES:]
                 self._checksums.verify_in_wal(page, offset + FRAME_HEADER_BYTES)
@@ -292,8 +291,8 @@ class ChecksummedDatabase(Database):
         self._checksums.repair()
 
     def size(self) -> int:
-        if self._checksums.damage is not None:
-            raise FileDamaged(self._checksums.damage)
+        if self._checksums.error is not None:
+            raise self._checksums.error
         return super().size()
 
     def close(self) -> None:

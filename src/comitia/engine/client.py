@@ -28,7 +28,7 @@ from comitia.engine.messages import (
     encode,
     weight,
 )
-from comitia.machines.file_owner import FileDamaged, FileError
+from comitia.machines.file_owner import FILE_ERRORS, FileError
 from comitia.system.watchdog import Watchdog
 
 POLL_S = 0.05
@@ -252,7 +252,7 @@ class EngineClient:
             self.usage = message
             self._observer.usage_changed()
         else:
-            self.close(error := (FileDamaged if message.damaged else FileError)(message.reason))
+            self.close(error := FILE_ERRORS.get(message.kind, FileError)(message.reason))
             self._observer.engine_failed(error)
 
     def close(self, reason: FileError) -> None:

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 import apsw
 
 from comitia.engine import row_digests
-from comitia.engine.directory import SUFFIX, WAL_SUFFIX
+from comitia.engine.directory import SUFFIX, WAL_SUFFIX, read
 from comitia.engine.messages import WINDOW_BYTES, EngineCommand, Position
-from comitia.machines.file_owner import FileDamaged
+from comitia.machines.file_owner import FileDamaged, FileUnreadable
 from comitia.system.fsync import sync, sync_directory
 
 if TYPE_CHECKING:
@@ -179,10 +179,10 @@ class Database:
                     yield WAL_SUFFIX, piece
 
     def _main_pieces(self) -> Iterator[bytes]:
-        return pieces(self._fd, os.fstat(self._fd).st_size)
+        return pieces(self.path, self._fd, os.fstat(self._fd).st_size)
 
     def _wal_pieces(self, wal: int, size: int) -> Iterator[bytes]:
-        return pieces(wal, size)
+        return pieces(self._wal, wal, size)
 
     def check(self) -> Iterator[int]:
         """Read the whole file, and yield the bytes of each step; the writer thread takes the first.
@@ -209,7 +209,7 @@ class Database:
         try:
             found, wal = self.path.stat(), self._wal.stat()
         except FileNotFoundError as error:
-            raise FileDamaged(f"{error.filename} is missing") from error
+            raise FileUnreadable(f"{error.filename} is missing") from error
         if not os.path.samestat(found, os.fstat(self._fd)):
             raise FileDamaged(f"{self.path} was replaced while it was in use")
         return found.st_size + wal.st_size
@@ -254,9 +254,9 @@ def _configured(connection: apsw.Connection) -> apsw.Connection:
     return connection
 
 
-def pieces(fd: int, size: int) -> Iterator[bytes]:
+def pieces(path: Path, fd: int, size: int) -> Iterator[bytes]:
     """Yield the first `size` bytes of a file, or fewer if it shrinks."""
     at = 0
-    while piece := os.pread(fd, min(WINDOW_BYTES, size - at), at):
+    while piece := read(path, fd, min(WINDOW_BYTES, size - at), at):
         at += len(piece)
         yield piece

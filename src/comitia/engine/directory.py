@@ -1,4 +1,4 @@
-"""The directory of an engine: the names of its files, and the lock that keeps other engines out."""
+"""The directory of an engine: its files, and the lock that keeps other engines out."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import os
 import re
 from pathlib import Path
 
-from comitia.machines.file_owner import FileError
+from comitia.machines.file_owner import FileError, FileUnreadable
 from comitia.system import disk, time
 
 SUFFIX = ".sqlite"
@@ -73,6 +73,14 @@ def lock(directory: Path) -> int:
     except BaseException:
         os.close(fd)
         raise
+
+
+def read(path: Path, fd: int, size: int, offset: int) -> bytes:
+    """Read from `fd`, the open file at `path`, as `os.pread` does.  Raises FileUnreadable."""
+    try:
+        return disk.pread(fd, size, offset)
+    except OSError as error:
+        raise FileUnreadable(f"{path} cannot be read: {error.strerror}") from error
 
 
 def database_files(directory: Path) -> list[Path]:

@@ -10,7 +10,7 @@ import apsw
 
 from comitia.engine.database import Database
 from comitia.engine.messages import EngineCommand, Position
-from comitia.machines.file_owner import FileDamaged
+from comitia.machines.file_owner import FileUnreadable
 
 
 class Call:
@@ -142,7 +142,7 @@ class Executor(BaseExecutor):
     @classmethod
     def open(cls, host: DatabaseHost) -> Self:
         if host.expected.number and not host.path.exists():
-            raise FileDamaged(f"{host.path} is missing")
+            raise FileUnreadable(f"{host.path} is missing")
         database = cls.open_database(host.path.parent, host.name, host.options)
         try:
             return cls(database)

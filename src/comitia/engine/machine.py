@@ -29,7 +29,7 @@ from comitia.engine.messages import (
 from comitia.engine.stepped_request import SteppedRequest, contents_of
 from comitia.kernel import DecodeError
 from comitia.machines.contents import ContentQuery, Contents
-from comitia.machines.file_owner import FileDamaged, FileError, FileHost, FileOwner
+from comitia.machines.file_owner import FileDamaged, FileError, FileHost, FileOwner, report_error
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command, Millis, OnReplies
 from comitia.system import seams
@@ -280,11 +280,9 @@ class EngineMachine(FileOwner):
     def engine_failed(self, error: FileError) -> None:
         """Stall this service, and let the member repair its files if they are damaged."""
         assert self._host is not None
-        if isinstance(error, FileDamaged):
-            self._host.report_damage(str(error))
+        report_error(self._host, error)
+        if isinstance(error, FileDamaged):  # a member that cannot stall the service goes on
             self._pause(False)
-        else:
-            self._host.fail(error)
 
     # -- see `StateMachine` --
 

@@ -176,8 +176,8 @@ class Fatal(Message):
     """Reports that the engine has stopped."""
 
     reason: str
-    damaged: bool = False
-    """Whether a file is damaged or missing, which the member can repair.  Otherwise it stops."""
+    kind: str = ""
+    """Whether a file is damaged or unreadable: see `FILE_ERRORS`."""
 
 
 ToEngine = Start | Open | Execute | Request | More | Cancel | Notify

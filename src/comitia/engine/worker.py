@@ -43,7 +43,7 @@ from comitia.engine.messages import (
 from comitia.engine.pages.errors import PageError
 from comitia.engine.scheduler import Job, Pool, Scheduler
 from comitia.kernel.coverage_marks import mark
-from comitia.machines.file_owner import FileDamaged, FileError
+from comitia.machines.file_owner import FileDamaged, FileError, FileUnreadable, kind_of
 from comitia.system import disk
 from comitia.system.memory_limit import trim_heap
 from comitia.system.process_usage import resident_bytes
@@ -53,8 +53,22 @@ READER_THREADS = 32
 URGENT_THREADS = 64
 MAX_GROUP = 1000
 """Commands that arrive while the writer is busy share a batch, until it has this many."""
-_WRONG_DATA = (FileDamaged, apsw.CorruptError, apsw.NotADBError)
+_READ_ERRORS = (apsw.SQLITE_IOERR_READ, apsw.SQLITE_IOERR_CORRUPTFS)
 _STEPPED = (Kind.CONTENTS, Kind.CHECK)
+
+
+def _as_file_error(path: Path, error: BaseException) -> FileError:
+    """Return what the member is told of an `error` about `path`."""
+    if isinstance(error, FileError):
+        return error
+    if getattr(error, "extendedresult", None) in _READ_ERRORS:
+        return FileUnreadable(f"{path}: {error}")
+    if isinstance(error, apsw.CorruptError | apsw.NotADBError):
+        return FileDamaged(f"{path}: {error}")
+    if isinstance(error, apsw.Error | OSError):
+        return FileError(f"{path}: {error}")
+    trace = "".join(traceback.format_exception(error))
+    return FileError(f"{path}: the engine has failed:\n{trace}")
 
 
 class Engine:
@@ -109,13 +123,8 @@ class Engine:
     def fail(self, path: Path, error: BaseException) -> None:
         """Stop the engine because of an `error` about `path`.  Any thread may call this."""
         self._failed = True
-        if isinstance(error, FileError):
-            reason = str(error)
-        elif isinstance(error, apsw.Error | OSError):
-            reason = f"{path}: {error}"
-        else:
-            reason = f"{path}: the engine has failed:\n{''.join(traceback.format_exception(error))}"
-        self.send(Fatal(reason, isinstance(error, _WRONG_DATA)))
+        error = _as_file_error(path, error)
+        self.send(Fatal(str(error), kind_of(error)))
 
     def handle(self, message: ToEngine) -> None:
         """Start the work that `message` asks for."""
@@ -350,8 +359,7 @@ class RunningRequest:
             text = str(error)
         except Exception as error:
             if isinstance(error, DAMAGE) or self.kind in (Kind.SYNC, Kind.COPY):
-                kind = FileDamaged if isinstance(error, _WRONG_DATA) else FileError
-                raise kind(f"{self._writer.database.path}: {error}") from error
+                raise _as_file_error(self._writer.database.path, error) from error
             text = str(error) or type(error).__name__
         items, self._window = self._window, []
         with self._lock:

@@ -27,10 +27,17 @@ class FileError(Error):
 
 
 class FileDamaged(FileError, OSError):
-    """A file is missing, or does not hold what was written to it.
+    """A file does not hold what was written to it, or cannot be read (`FileUnreadable`).
 
     The member can fetch the data again: see `FileHost.report_damage`.
     Like any OSError, it ends a snapshot that is in progress.
+    """
+
+
+class FileUnreadable(FileDamaged):
+    """A file is missing, or the disk fails to read it.  No byte is known to be wrong.
+
+    This may pass, so it goes to `FileHost.fail`.  The member fetches the data only if it lasts.
     """
 
 
@@ -72,11 +79,30 @@ class FileHost(Protocol):
     def report_damage(self, reason: str) -> None:
         """Report that this member's copy is damaged, or differs from that of the other members.
 
-        Any thread may call this, also during a restore.  The member stops answering for the
-        service, and later restarts with the state of a majority.  Until then the machine must
-        accept `apply` without raising or pausing; it may drop the commands, since no client gets
-        its replies.  Its `checkpoint` may raise OSError.
+        Any thread may call this, also during a restore.  The member stalls the service as for
+        `fail`, but answers for it again only with the state of a peer, or once `check_files` and a
+        comparison have passed.  Until the stall, the machine must accept `apply` without raising or
+        pausing; it may drop the commands.  Its `checkpoint` may raise OSError.
         """
+
+
+def report_error(host: FileHost, error: FileError) -> None:
+    """Pass `error` to `report_damage` if it proves that data are wrong, and otherwise to `fail`."""
+    if isinstance(error, FileDamaged) and not isinstance(error, FileUnreadable):
+        host.report_damage(str(error))
+    else:
+        host.fail(error)
+
+
+FILE_ERRORS: dict[str, type[FileError]] = {"damaged": FileDamaged, "unreadable": FileUnreadable}
+"""The names by which a child process tells its member the `kind_of` an error."""
+
+
+def kind_of(error: BaseException) -> str:
+    """Return the key of `error` in `FILE_ERRORS`, or an empty text."""
+    if isinstance(error, FileUnreadable):
+        return "unreadable"
+    return "damaged" if isinstance(error, FileDamaged) else ""
 
 
 class FileOwner:

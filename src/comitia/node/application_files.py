@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from hashlib import blake2b
 from pathlib import Path
 from types import MappingProxyType
@@ -31,6 +31,8 @@ class HostControls(NamedTuple):
     it, damage is a reason to `fail`.
     """
     suggest_checkpoint: Callable[[], None] = lambda: None
+    report_unreadable: Callable[[str, str], None] = lambda service, reason: None
+    """Takes a service that a missing file or a read error has stalled; any thread may call it."""
 
 
 class ApplicationFiles:
@@ -40,6 +42,8 @@ class ApplicationFiles:
     """The names of the subdirectories of the data directory that may hold the files."""
     services: Mapping[str, str] = MappingProxyType({})
     """The name of the service that owns each of the `directories`."""
+    stalled: Collection[str] = ()
+    """The services that apply no commands at present, also those that are damaged."""
 
     def open(self, data: Path, controls: HostControls) -> None:
         """Called with the data directory, before the application restores or applies anything."""

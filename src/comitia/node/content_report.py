@@ -20,6 +20,15 @@ Verdict = Literal["agreed", "outvoted", "disputed", "unconfirmed"]
 - unconfirmed: no members differ, but too few took part.
 """
 
+Finding = Literal["unreadable", "checksum", "outvoted", "stalled"]
+"""Why a member does not answer for a service.  Each verdict ends with a repair, or by itself.
+
+- unreadable: a file has been missing or unreadable for a while.
+- checksum: a file does not hold what was written to it.  The member still votes, if it can.
+- outvoted: the members' comparison speaks against these data.  They no longer count as a vote.
+- stalled: the service is too far behind to catch up by itself, or lacks a snapshot to begin from.
+"""
+
 
 class ServiceComparison(msgspec.Struct, frozen=True):
     """The latest comparison of one service."""
@@ -37,6 +46,8 @@ class ServiceComparison(msgspec.Struct, frozen=True):
     """The cluster time of the last verdict `agreed`; 0 if there was none since the start."""
     confirmed: bool = False
     """Whether this member is in a quorum of equal copies, none of which just repeats another."""
+    damaged: tuple[NodeId, ...] = ()
+    """The members that await a repair, except those whose vote contradicts all others."""
 
 
 class Damage(msgspec.Struct, frozen=True):
@@ -50,6 +61,10 @@ class Damage(msgspec.Struct, frozen=True):
     repaired_ms: int = 0
     kept: str = ""
     """The directory in which the member keeps the wrong copy."""
+    finding: Finding | None = None
+    """None from an older version."""
+    acquitted: bool = False
+    """Whether the verdict has ended at `repaired_ms` without the snapshot of a peer."""
 
 
 class ContentReport(msgspec.Struct, frozen=True):

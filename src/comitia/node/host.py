@@ -36,6 +36,7 @@ from comitia.node.admin.admin_requests import AdminOperations
 from comitia.node.application_files import HostControls
 from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
+from comitia.node.damage_review import DamageReview
 from comitia.node.delivery import Delivery
 from comitia.node.effect_queue import EffectQueue
 from comitia.node.leader_handover import LeaderHandover
@@ -120,6 +121,7 @@ class Host(Delivery):
         self.file_snapshots = FileSnapshots(self, self._snapshot_dir)
         self.partial_snapshot = PartialSnapshot(directory, self.transfers.verify_thread)
         self.file_checks = FileChecks(self, directory)
+        self._damage_review = DamageReview(self)
         self._paused_at_bytes = 0  # the size of the log when the application last paused delivery
         self.clocks = Clocks(self, directory)
         self._restore_thread = IOThread("restoring")
@@ -177,6 +179,7 @@ class Host(Delivery):
             self._report_busy_in_loop,
             self.repair.report,
             self.file_snapshots.suggest_checkpoint,
+            self.repair.report_unreadable,
         )
         self.application.files.open(self._snapshot_dir.parent, controls)
         # In a thread: meanwhile, clients and operators can learn why they wait.
@@ -215,6 +218,7 @@ class Host(Delivery):
         self._started = True
         self.compaction.start()
         self.file_checks.start()
+        self._damage_review.start()
         self.handover.start()
         self._inbox.insert(0, (self.node.on_start, ()))  # before the requests made meanwhile
         self.clocks.start()
@@ -327,6 +331,7 @@ class Host(Delivery):
         self._tombstones.close()
         await self.handover.close()
         await self.file_checks.close()
+        await self._damage_review.close()
         self.file_snapshots.close()
         self.partial_snapshot.discard()
         await self.compaction.close()

@@ -9,7 +9,7 @@ so can use a snapshot that is *older* than its state:
 
 Step 2 is the commit point: after a crash, `load` finds that the log begins with the replacement and
 does step 3, or else the repair begins again.  `comitia.service.contents` decides what is damaged,
-and which snapshot is sound.
+and which snapshot is sound.  Until step 1, `comitia.node.damage_review` may still end the verdict.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shutil
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
@@ -26,19 +26,23 @@ from msgspec.structs import replace
 
 from comitia import kernel
 from comitia.kernel import Compact, NodeId, Request, Slot
+from comitia.kernel.coverage_marks import mark
 from comitia.node.application_interface import Application
 from comitia.node.clocks import wall_ms
-from comitia.node.content_report import Damage
+from comitia.node.content_report import Damage, Finding
 from comitia.node.storage import damage_record, datadir, snapshots
 from comitia.node.storage.damage_record import DamageRecord
 from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.snapshot_transfer import SnapshotTransfers
+from comitia.system import time
 from comitia.system.fsync import sync_directory
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
 
 KEPT_COPIES = 5
 """A member keeps the wrong copies of this many repairs, so that they cannot fill its disk."""
+UNREADABLE_S = 10.0
+"""A member whose files stay unreadable for this long fetches the data, if a peer has them."""
 POLL_S = 0.05
 
 log = Logger("comitia.contents")
@@ -108,12 +112,25 @@ class StateRepair:
         """The values applied since a repair began, if the host cannot restart to replay them."""
         self.installs = 0
         """Counts the snapshots that the protocol has installed."""
+        self.unreadable_since_s: dict[str, float] = {}
+        """The first read error of each service since its files last passed a check."""
+        self._intact_files: set[str] = set()  # the damaged services whose files have passed since
+        self.examined: set[str] = set()
+        """The damaged services that have had the chance to run again, and so to vote."""
+        self.has_news = asyncio.Event()
+        """Set when a service becomes damaged or unreadable."""
         self.closed = False
 
     @property
     def damaged(self) -> Mapping[str, Damage]:
         """The services whose data are wrong at this member."""
         return self.record.damaged
+
+    @property
+    def unreadable(self) -> list[str]:
+        """The services that a read error has stalled.  A copy could silently lack their files."""
+        stalled = self._host.application.files.stalled
+        return [service for service in self.unreadable_since_s if service in stalled]
 
     @property
     def copy_refusal(self) -> str | None:
@@ -124,6 +141,8 @@ class StateRepair:
         """Return why this member must not give a copy of its other services; None if it may."""
         if damaged := [service for service in self.damaged if service not in without]:
             return f"this member's data of {', '.join(damaged)} are damaged"
+        if unreadable := [service for service in self.unreadable if service not in without]:
+            return f"this member cannot read its files of {', '.join(unreadable)}"
         for service, dispute in self.record.disputed.items():
             # Without the other side, this copy is the only one with which the cluster can go on.
             other_side = set(dispute.differing) - self.damaged_members(service)
@@ -137,27 +156,78 @@ class StateRepair:
         peers = {id for id in host.reachable if service in host.links.reports[id].damaged}
         return peers | {host.id} if service in self.damaged else peers
 
-    def report(self, service: str, reason: str, where: tuple[str, ...] = ()) -> None:
-        """Take `service` out of use until it is repaired.  Any thread may call this."""
+    def is_served_by_peer(self, service: str) -> bool:
+        """Return whether `service` is neither damaged nor stalled at some other member."""
+        return any(self._host.links.reports[id].serves(service) for id in self._host.reachable)
+
+    # -- verdicts --
+
+    def report(
+        self, service: str, reason: str, where: tuple[str, ...] = (), finding: Finding = "checksum"
+    ) -> None:
+        """Take `service` out of use until a repair or an acquittal.  Any thread may call this."""
+        self._in_loop(partial(self._condemn, service, reason, where, finding))
+
+    def report_unreadable(self, service: str, reason: str) -> None:
+        """Note a read error, which is damage only if it lasts.  Any thread may call this."""
+        self._in_loop(partial(self._note_unreadable, service, reason))
+
+    def _in_loop(self, call: Callable[[], None]) -> None:
         running_loop = None
         with contextlib.suppress(RuntimeError):  # another thread has no running loop
             running_loop = asyncio.get_running_loop()
-        if self.closed or service in self.damaged:
+        if self.closed:
             return
-        if running_loop is not self._loop:
-            self._loop.call_soon_threadsafe(self.report, service, reason, where)
+        if running_loop is self._loop:
+            call()
+        else:
+            self._loop.call_soon_threadsafe(self._in_loop, call)
+
+    def _condemn(self, service: str, reason: str, where: tuple[str, ...], finding: Finding) -> None:
+        self._intact_files.discard(service)
+        if (known := self.damaged.get(service)) is not None:
+            if finding == "outvoted":  # intact files no longer speak for these data
+                self.update(damaged={**self.damaged, service: replace(known, finding=finding)})
             return
-        log.error("data damaged", service=service, reason=reason)
+        self.examined.discard(service)
+        log.error("data damaged", service=service, finding=finding, reason=reason)
         now_ms = wall_ms()
         quarantine = f"{datadir.DAMAGED}/{service}-{now_ms}"
-        self.update(
-            damaged={
-                **self.damaged,
-                service: Damage(service, reason, now_ms, where, kept=quarantine),
-            }
-        )
+        damage = Damage(service, reason, now_ms, where, kept=quarantine, finding=finding)
+        self.update(damaged={**self.damaged, service: damage})
         self._host.transfers.stop_sending()
+        self.has_news.set()
         self.on_change()
+
+    def _note_unreadable(self, service: str, reason: str) -> None:
+        self._intact_files.discard(service)
+        self.has_news.set()
+        since_s = self.unreadable_since_s.setdefault(service, time.monotonic())
+        if time.monotonic() >= since_s + UNREADABLE_S and self.is_served_by_peer(service):
+            self._condemn(service, reason, (), "unreadable")
+
+    def note_intact_files(self, service: str) -> None:
+        """Note that all files of `service` were read, and match their checksums."""
+        self.unreadable_since_s.pop(service, None)
+        self._intact_files.add(service)
+
+    def acquit(self, damage: Damage) -> None:
+        """End a verdict that a comparison has refuted, unless the files are still in doubt."""
+        service = damage.service
+        if self.damaged.get(service) != damage or self.record.replacement:
+            return
+        if damage.finding == "outvoted" or service in self._intact_files:
+            log.warning("data sound again", service=service)
+            mark("member.acquitted")
+            ended = *self.record.repaired, replace(damage, repaired_ms=wall_ms(), acquitted=True)
+            self.update(
+                damaged={name: each for name, each in self.damaged.items() if name != service},
+                repaired=ended[-KEPT_COPIES:],
+            )
+            self.io_thread.submit(partial(self._remove_copies, ended[:-KEPT_COPIES]))
+            self.on_change()
+
+    # -- the record and the repair --
 
     def update(self, **changes: Any) -> None:
         """Change the record, and save it.  If the disk refuses, the next call tries again."""
@@ -200,10 +270,13 @@ class StateRepair:
         for damage in record.damaged.values():
             log.warning("data repaired", service=damage.service, kept=damage.kept)
             repaired.append(replace(damage, repaired_ms=wall_ms()))
-        for old in repaired[:-KEPT_COPIES]:
-            if name := Path(old.kept).name.strip("."):
-                shutil.rmtree(self.directory / datadir.DAMAGED / name, ignore_errors=True)
+        self._remove_copies(repaired[:-KEPT_COPIES])
         return DamageRecord(source=record.source, repaired=tuple(repaired[-KEPT_COPIES:]))
+
+    def _remove_copies(self, verdicts: Iterable[Damage]) -> None:
+        for each in verdicts:
+            if name := Path(each.kept).name.strip("."):
+                shutil.rmtree(self.directory / datadir.DAMAGED / name, ignore_errors=True)
 
     def make_quarantine_directory(self, damage: Damage) -> Path:
         """Create and return the directory for the wrong copy.  This blocks, and raises OSError."""
@@ -235,6 +308,8 @@ class StateRepair:
         host, directory = self._host, self.directory / datadir.SNAPSHOTS
         while host.applied < slot or host.compaction.running:
             await asyncio.sleep(POLL_S)
+        if not self.damaged:
+            return
         if host.snapshot_slot >= slot:
             raise snapshots.SnapshotError("the log was compacted while the snapshot arrived")
 

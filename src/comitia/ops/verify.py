@@ -262,5 +262,6 @@ def _own_damage(id: int, reports: Sequence[ContentReport]) -> Iterator[Finding]:
     for kept, damage in {each.kept: each for each in entries}.items():
         where = max((each.where for each in entries if each.kept == kept), key=len)
         state = "repaired meanwhile" if damage.repaired_ms else f"repair: {reports[-1].repair}"
+        state = "sound again" if damage.acquitted else state
         text = f"n{id}: {damage.service}: {damage.reason}; {state}"
         yield Finding("damaged", (id,), damage.service, text, where)

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from comitia.machines.file_owner import FileDamaged, FileError, FileOwner
+from comitia.machines.file_owner import FileDamaged, FileError, FileOwner, FileUnreadable
 from comitia.machines.multiplexer import services_of
 from comitia.machines.state_machine import StateMachine
 from comitia.node.application_files import ApplicationFiles, CheckInterrupted, HostControls
@@ -32,6 +32,8 @@ class MemberFiles(NamedTuple):
 
 
 def _raise(error: BaseException) -> None:
+    if isinstance(error, FileDamaged):  # a machine takes that type for one that it has reported
+        raise FileError(str(error)) from error
     raise error
 
 
@@ -65,7 +67,6 @@ class MachineFiles(ApplicationFiles):
         self.data, self._controls = Path(), OFFLINE
         self.pausing: set[str] = set()
         """The services that have asked for a pause."""
-        self._stalled: Collection[str] = ()
         self._paused = False
         self.on_failure: Callable[[str, BaseException], None] | None = None
         """Stalls a service; without it, the failure of one stops the host."""
@@ -80,31 +81,41 @@ class MachineFiles(ApplicationFiles):
         self.data, self._controls = data.absolute(), controls
         for name, owner in self._owners.items():
             service = self.services[name]
-            fail = controls.fail if self.on_failure is None else partial(self.on_failure, service)
             files = MemberFiles(
                 directory=str(data.absolute() / name),
-                fail=fail,
+                fail=partial(self._fail, service),
                 pause_delivery=partial(self._pause, service),
                 request_checkpoint=controls.request_checkpoint,
                 report_busy=partial(self._report_busy, service),
-                report_damage=partial(self._report_damage, controls, name),
+                report_damage=partial(self._report_damage, service),
                 suggest_checkpoint=controls.suggest_checkpoint,
                 delays_others=partial(self.delays_others, service),
             )
             owner.open_files(files)
 
     def _report_busy(self, service: str) -> None:
-        if service not in self._stalled:  # that one blocks nobody
+        if service not in self.stalled:  # that one blocks nobody
             self._controls.report_busy()
 
-    def _report_damage(self, controls: HostControls, name: str, reason: str) -> None:
-        """Request a repair and stall the service; stop the member if its host cannot repair."""
-        if controls.report_damage is None:
-            controls.fail(FileError(reason))
+    def _fail(self, service: str, error: BaseException) -> None:
+        """Stall the service.  A member that cannot stops, unless a repair may help."""
+        if self.on_failure is not None:
+            if isinstance(error, FileUnreadable):
+                self._controls.report_unreadable(service, str(error))
+            self.on_failure(service, error)
+        elif isinstance(error, FileUnreadable):
+            self._report_damage(service, str(error))
         else:
-            controls.report_damage(self.services[name], reason)
+            self._controls.fail(error)
+
+    def _report_damage(self, service: str, reason: str) -> None:
+        """Request a repair and stall the service; stop the member if its host cannot repair."""
+        if self._controls.report_damage is None:
+            self._controls.fail(FileError(reason))
+        else:
+            self._controls.report_damage(service, reason)
             if self.on_failure is not None:
-                self.on_failure(self.services[name], FileDamaged(reason))
+                self.on_failure(service, FileDamaged(reason))
 
     def _pause(self, service: str, paused: bool) -> None:
         """Pause the delivery of the log for as long as any state machine asks for it."""
@@ -123,21 +134,21 @@ class MachineFiles(ApplicationFiles):
     def set_stalled(self, services: Collection[str]) -> None:
         """Declare the services whose files are neither checked nor waited for."""
         with self._lock:
-            self._stalled = services
+            self.stalled = services
             self._update_pause()
 
     def _update_pause(self) -> None:
-        if self._paused != bool(self._holders or self.pausing.difference(self._stalled)):
+        if self._paused != bool(self._holders or self.pausing.difference(self.stalled)):
             self._paused = not self._paused
             self._controls.pause_delivery(self._paused)
 
     def _in_use(self) -> dict[str, FileOwner]:
         owners = self._owners.items()
-        return {name: each for name, each in owners if self.services[name] not in self._stalled}
+        return {name: each for name, each in owners if self.services[name] not in self.stalled}
 
     @property
     def needs_checkpoints(self) -> bool:
-        return bool(self._stalled or self.sizes)
+        return bool(self.stalled or self.sizes)
 
     def close(self) -> None:
         for owner in self._owners.values():

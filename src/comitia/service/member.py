@@ -29,10 +29,10 @@ from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import keyring
 from comitia.options import OptionError, parse_options
 from comitia.service import placement
-from comitia.service.contents.tasks import Tasks
 from comitia.service.replicated import ReplicatedService
 from comitia.service.state_format import state_format
 from comitia.system.logging import Logger
+from comitia.system.tasks import Tasks
 
 if TYPE_CHECKING:
     from comitia.node.admin.event_log import EventLog

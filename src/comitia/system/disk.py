@@ -1,4 +1,4 @@
-"""The system calls that fail when a disk is full, so that the simulator can fill a member's disk.
+"""The system calls that fail when a disk is full or broken, so that the simulator can fail them.
 
 `comitia.system.fsync` has the calls that make writes durable.
 """
@@ -17,6 +17,13 @@ MIN_RESERVE, MAX_RESERVE = 128 << 20, 256 << 20
 """The first covers the log's growth between two snapshots, its next segment, and a journal."""
 RESERVE_PART = 20
 SIMULATED_BYTES = 100 << 30
+
+
+def pread(fd: int, size: int, offset: int) -> bytes:
+    """Read from a file at `offset` as `os.pread` does."""
+    if seams.simulator is not None:
+        seams.simulator.before_read()
+    return os.pread(fd, size, offset)
 
 
 def write(fd: int, data: bytes | memoryview) -> int:

@@ -8,7 +8,7 @@ Members run unchanged in the simulator, because they reach the outside only in t
 | random numbers | `comitia.system.random` |
 | threads | `IOThread`, the loop's `run_in_executor`, and the `LoopThread` of a lock session |
 | forks | `compute_in_fork` |
-| files | real ones, written with `comitia.system.disk` and synced with `comitia.system.fsync` |
+| files | real ones, used with `comitia.system.disk` and synced with `comitia.system.fsync` |
 | RocksDB, SQLite | `RocksDisk.open`; the default VFS |
 | sockets | `listening` and `Dialer.open`, and then the loop's transports |
 | the cost of work | `ReplicatedService`, which reports the commands that it executes |
@@ -80,6 +80,9 @@ class Simulator(Protocol):
         self, protocol: Callable[[], P], host: str, port: int
     ) -> tuple[asyncio.Transport, P]:
         """Open a connection.  Raises OSError."""
+
+    def before_read(self) -> None:
+        """Note a read of a service's file.  Raises OSError if the disk fails."""
 
     def before_write(self, fd: int, offset: int, size: int) -> None:
         """Note a write of `size` bytes at `offset`.  Raises OSError if the disk is full."""

@@ -103,7 +103,7 @@ def test_damage_is_reported_and_never_served_copied_or_built_upon(
         replica.reports.clear()
         with pytest.raises(DamagedPage):
             use()
-        assert str(replica.path) in replica.reports[0]
+        assert str(replica.path) in str(replica.reports[0])
 
 
 def test_a_start_notices_an_older_main_file_even_with_its_checksums(replica: Replica) -> None:

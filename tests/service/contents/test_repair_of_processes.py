@@ -49,7 +49,8 @@ def test_changed_data_are_repaired_at_a_follower_and_at_the_leader(name, tmp_pat
         damage = repairs()[odd][-1]
         assert repairs() == before | {odd: (*before[odd], damage)}
         assert damage.service == case.service and (not case.where or case.where in damage.where)
-        assert any((tmp_path / f"n{odd}" / damage.kept).iterdir())
+        is_replayed = damage.acquitted and not case.change  # the value was still in a journal
+        assert is_replayed or any((tmp_path / f"n{odd}" / damage.kept).iterdir())
         assert request_at(cluster, case, [odd], "get", KEY) == RIGHT
 
     try:

@@ -5,7 +5,7 @@ import pytest
 from comitia.kernel import QuorumRule, View
 from comitia.machines.contents import SCHEMA
 from comitia.service.contents.messages import Digests, Vote
-from comitia.service.contents.tally import tally
+from comitia.service.contents.tally import is_decisive, tally
 
 
 def vote(digest, source=0, format="1", **parts):
@@ -13,6 +13,7 @@ def vote(digest, source=0, format="1", **parts):
 
 
 A, B, C, ABSTAINS = vote("a"), vote("b"), vote("c"), Vote(9)
+VIEW = View("", 1, 1, 0, 0, (1, 2, 3), (4,))
 OLD, NEW = {f"{SCHEMA}Order": b"item"}, {f"{SCHEMA}Order": b"item note"}
 CASES = {
     "all equal": ([A, A, A], "agreed", ()),
@@ -32,7 +33,7 @@ CASES = {
 
 @pytest.mark.parametrize(("votes", "verdict", "differing"), CASES.values(), ids=CASES)
 def test_only_a_majority_of_independent_voters_outvotes_a_member(votes, verdict, differing):
-    result = tally("s", 1, dict(enumerate(votes, 1)), View("", 1, 1, 0, 0, (1, 2, 3), (4,)))
+    result = tally("s", 1, dict(enumerate(votes, 1)), VIEW, set())
     assert (result.verdict, result.differing) == (verdict, differing)
     assert result.where == (("t",) if differing else ())
 
@@ -53,5 +54,26 @@ def test_a_quorum_confirms_data_but_no_weight_outvotes_more_copies(
     quorums, votes, verdict, differing
 ):
     view = View("", 1, 1, 0, 0, (1, 2, 3, 4, 5), rule=QuorumRule(quorums, quorums))
-    result = tally("s", 1, dict(enumerate(votes, 1)), view)
+    result = tally("s", 1, dict(enumerate(votes, 1)), view, set())
     assert (result.verdict, result.differing) == (verdict, differing)
+
+
+DOUBTED_A, DOUBTED_B = (Vote(9, doubted=each.services) for each in (A, B))
+WITH_DAMAGE = {
+    "its checksums agree": ([A, DOUBTED_A], {2}, "agreed", True),
+    "it differs alone": ([A, DOUBTED_B, A], {2}, "agreed", True),
+    "it begins no dispute": ([A, DOUBTED_B], {2}, "unconfirmed", False),
+    "two outvote the third": ([A, DOUBTED_B, DOUBTED_B], {2, 3}, "outvoted", True),
+    "one copy is left": ([A, ABSTAINS, ABSTAINS], {2, 3}, "unconfirmed", True),
+    "that copy is contradicted": ([A, DOUBTED_B, ABSTAINS], {2, 3}, "unconfirmed", False),
+    "an absent voter has a copy": ([A, ABSTAINS], {2}, "unconfirmed", False),
+    "no copy is left": ([ABSTAINS] * 3, {1, 2, 3}, "unconfirmed", False),
+}
+
+
+@pytest.mark.parametrize(
+    ("votes", "damaged", "verdict", "decisive"), WITH_DAMAGE.values(), ids=WITH_DAMAGE
+)
+def test_damaged_members_vote_or_leave_the_decision_to_the_rest(votes, damaged, verdict, decisive):
+    result = tally("s", 1, dict(enumerate(votes, 1)), VIEW, damaged)
+    assert (result.verdict, is_decisive(result, VIEW)) == (verdict, decisive)

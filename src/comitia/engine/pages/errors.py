@@ -10,7 +10,7 @@ class PageError(Error):
 
 
 class DamagedPage(PageError):
-    """A file of this member does not hold what was written to it."""
+    """A file of this member does not hold what was written to it, or cannot be read."""
 
 
 class SnapshotTooOld(PageError):

@@ -9,8 +9,10 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
+from comitia.engine import directory
 from comitia.engine.pages.errors import DamagedPage
 from comitia.engine.pages.scratch_budget import ScratchBudget
+from comitia.machines.file_owner import FileDamaged, FileUnreadable
 from comitia.system import disk, fsync
 
 SCRATCH: Final = "-scratch"
@@ -23,7 +25,7 @@ class File:
 
     fd = -1
 
-    def __init__(self, path: Path, flags: int, on_damage: Callable[[str], None]) -> None:
+    def __init__(self, path: Path, flags: int, on_damage: Callable[[FileDamaged], None]) -> None:
         self.path, self._on_damage = path, on_damage
         self.fd = os.open(path, os.O_RDWR | os.O_CLOEXEC | flags, 0o640)
         self._unsynced = 0
@@ -31,9 +33,9 @@ class File:
     def read(self, offset: int, size: int) -> bytes:
         """Return `size` bytes, with zeros for those beyond the end.  Raises DamagedPage."""
         try:
-            return os.pread(self.fd, size, offset).ljust(size, b"\0")
-        except OSError as error:
-            raise self.damage(f"the bytes at {offset} cannot be read: {error}") from error
+            return directory.read(self.path, self.fd, size, offset).ljust(size, b"\0")
+        except FileUnreadable as error:
+            raise self.report(error) from error
 
     def write(self, offset: int, data: bytes) -> None:
         """Write all of `data`.  Raises OSError."""
@@ -60,16 +62,19 @@ class File:
         try:
             found = self.path.stat()
         except FileNotFoundError:
-            raise self.damage("it is missing") from None
+            raise self.report(FileUnreadable(f"{self.path} is missing")) from None
         if not os.path.samestat(found, os.fstat(self.fd)):
             raise self.damage("it was replaced while it was in use")
         return found.st_size
 
     def damage(self, finding: str) -> DamagedPage:
-        """Report damage for repair, and return the error for the reader that has met it."""
-        text = f"{self.path} is damaged: {finding}"
-        self._on_damage(text)
-        return DamagedPage(text)
+        """`report` that the file holds wrong bytes."""
+        return self.report(FileDamaged(f"{self.path} is damaged: {finding}"))
+
+    def report(self, error: FileDamaged) -> DamagedPage:
+        """Tell the member of `error`, and return the exception for the reader that has met it."""
+        self._on_damage(error)
+        return DamagedPage(str(error))
 
     def close(self) -> None:
         """Close the file, unless it is closed."""
@@ -85,7 +90,7 @@ class ScratchFile(File):
 
     def __init__(self, path: Path, budget: ScratchBudget) -> None:
         budget.admit_file()
-        super().__init__(path, os.O_CREAT | os.O_EXCL, lambda text: None)  # it needs no repair
+        super().__init__(path, os.O_CREAT | os.O_EXCL, lambda error: None)  # it needs no repair
         self._budget, self._end = budget, 0
 
     def write(self, offset: int, data: bytes) -> None:
@@ -115,8 +120,8 @@ class DormantFile(File):
 class Files:
     """Opens the files whose names begin with that of the database at `path`."""
 
-    def __init__(self, path: Path, on_damage: Callable[[str], None]) -> None:
-        """Any thread may call `on_damage`, with a description."""
+    def __init__(self, path: Path, on_damage: Callable[[FileDamaged], None]) -> None:
+        """Any thread may call `on_damage`."""
         self.path, self._on_damage = path, on_damage
         self._open: weakref.WeakSet[File] = weakref.WeakSet()
         self._scratch_numbers = count()

@@ -23,6 +23,7 @@ from comitia.engine.pages.page import PAGE_BYTES, ZEROS, checksum_of, page_count
 from comitia.engine.pages.page_set import PageIndex, union
 from comitia.engine.pages.snapshot import OldImages, Snapshot
 from comitia.kernel.coverage_marks import mark
+from comitia.machines.file_owner import FileUnreadable
 from comitia.system import fsync, time
 
 JOURNAL_BYTES = 32 << 20
@@ -76,7 +77,10 @@ class PageStore:
 
     def _recover(self, synced: int) -> None:
         if self._main is not None and not self._journals:
-            raise self._main.pages.damage("its journal is missing")
+            pages = self._main.pages
+            if self.files.suffixes(JOURNAL):
+                raise pages.damage("its journal does not begin with an intact record")
+            raise pages.report(FileUnreadable(f"the journal of {pages.path} is missing"))
         if self._main is not None and (last := self.state.position.number) < synced:
             raise self._journals[-1].file.damage(f"it ends with command {last}, not {synced}")
         if self._stored_digest() != self.state.version.digest:

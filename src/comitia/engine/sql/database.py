@@ -26,7 +26,7 @@ from comitia.engine.pages.overlay import Entry, Overlay
 from comitia.engine.pages.store import PageStore
 from comitia.engine.pages.vfs import PageVfs
 from comitia.engine.sql import clock, commands, copies
-from comitia.machines.file_owner import FileDamaged
+from comitia.machines.file_owner import FileUnreadable
 
 if TYPE_CHECKING:
     from comitia.engine.sql.legacy.database import LegacyDatabase
@@ -44,7 +44,7 @@ class SqlDatabase:
         self._fail = host.fail
         self.events: list[Any] = []
         self.aside = self.path.parent / DIVERGED / self.path.name
-        self._files = Files(self.path, lambda text: host.fail(FileDamaged(text)))
+        self._files = Files(self.path, host.fail)
         self._legacy: LegacyDatabase | None = None
         self._retired: LegacyDatabase | None = None
         self._exemption = ExitStack()  # no limit on memory may fail the statements of the log
@@ -61,7 +61,7 @@ class SqlDatabase:
 
     def _open(self, host: DatabaseHost) -> None:
         if self._files.named(CHECKSUMS).exists() and not self.path.exists():
-            raise FileDamaged(f"{self.path} is missing")
+            raise FileUnreadable(f"{self.path} is missing")
         self._store = PageStore(self._files, host.in_background, host.expected.number)
         if self.version.size:
             return
@@ -70,7 +70,7 @@ class SqlDatabase:
         elif not host.expected.number:  # it was removed, and its positions begin anew
             self._store.forget_history()
         elif not self.position.number:
-            raise FileDamaged(f"{self.path} is missing")
+            raise FileUnreadable(f"{self.path} is missing")
 
     @property
     def version(self) -> Version:
@@ -173,7 +173,7 @@ class SqlDatabase:
         """Answer one of the conversion's requests in `commands`."""
         with self._switching:
             if not self.is_legacy and not self.version.number:
-                raise FileDamaged(f"{self.path} is missing")
+                raise FileUnreadable(f"{self.path} is missing")
             legacy = self.legacy()
             one, other = (legacy.file.connect(readonly=True) for _ in range(2))
         with closing(one), closing(other):

@@ -23,7 +23,14 @@ from typing import cast
 import msgspec
 
 from comitia.kernel.coverage_marks import mark
-from comitia.machines.file_owner import FileDamaged, FileError, FileHost, FileOwner, Loading
+from comitia.machines.file_owner import (
+    FileDamaged,
+    FileError,
+    FileHost,
+    FileOwner,
+    Loading,
+    report_error,
+)
 from comitia.machines.redis.commands.keys import random_spot
 from comitia.machines.redis.database_factory import new_databases
 from comitia.machines.redis.databases import (
@@ -154,9 +161,9 @@ class StoredRedis(Redis, FileOwner):
         return True
 
     def _report(self, error: FileDamaged) -> None:
-        """Ask for a repair; the store itself knows nothing of rows that cannot be decoded."""
+        """Tell the member; the store itself knows nothing of rows that cannot be decoded."""
         assert self._host is not None
-        self._host.report_damage(str(error))
+        report_error(self._host, error)
 
     def _apply(
         self,

@@ -76,9 +76,11 @@ def content_facts(host: Host) -> Iterator[tuple[str, str]]:
 
 
 def repair_events(host: Host) -> Iterator[tuple[int, str]]:
-    """Yield the time and the text of the latest repairs, each of which has restarted the member."""
+    """Yield the time and the text of the latest repairs, and of the verdicts that needed none."""
     for each in host.repair.record.repaired:
         text = f"{each.service} is repaired ({each.reason}); the wrong copy is in {each.kept}"
+        if each.acquitted:
+            text = f"{each.service} has passed its checks again, without a repair ({each.reason})"
         yield each.repaired_ms, text
 
 

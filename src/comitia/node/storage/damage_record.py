@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from comitia.kernel import NodeId, Slot
 from comitia.node.content_report import Damage, ServiceComparison
@@ -29,11 +30,20 @@ def read(directory: Path) -> DamageRecord:
     """Return the record of the data directory.  Raises OSError and SnapshotError."""
     path = directory / datadir.DAMAGE
     try:
-        return msgspec.json.decode(path.read_bytes(), type=DamageRecord)
+        record = msgspec.json.decode(path.read_bytes(), type=DamageRecord)
     except FileNotFoundError:
         return DamageRecord()
     except (msgspec.MsgspecError, ValueError) as error:
         raise SnapshotError(f"{path}: damaged: {error}") from error
+    return replace(record, damaged={name: _with_finding(d) for name, d in record.damaged.items()})
+
+
+def _with_finding(damage: Damage) -> Damage:
+    """Older versions stored only the reason, and took a read error for a wrong checksum."""
+    if damage.finding is not None:
+        return damage
+    is_outvoted = damage.reason.startswith("its contents ")
+    return replace(damage, finding="outvoted" if is_outvoted else "checksum")
 
 
 def write(directory: Path, record: DamageRecord) -> None:

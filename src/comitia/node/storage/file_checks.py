@@ -114,7 +114,10 @@ class FileChecks:
             elif not skipped:
                 self.unrepaired.pop(owner, None)
         for service, steps in files.checks().items():
-            findings.append(await self._check(service, _in_loop(steps), skipped))
+            earlier = len(skipped)
+            findings.append(finding := await self._check(service, _in_loop(steps), skipped))
+            if finding is None and len(skipped) == earlier:
+                self._host.repair.note_intact_files(service)
         report.findings, report.skipped = tuple(filter(None, findings)), tuple(skipped)
         if not skipped:
             report.checked_ms = self._host.now_ms()

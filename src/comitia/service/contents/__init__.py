@@ -7,7 +7,7 @@
 3. If they differ, a second marker asks for the keys of one part that differs.
 4. A member that a quorum has outvoted, or that finds damage by itself, stops answering for that
    service and fetches a snapshot (`repair.py`).  Its donor sends only one that a quorum has
-   confirmed (`donor.py`).
+   confirmed, or the only copy that is left (`donor.py`).  A later comparison may acquit it instead.
 
 State machines are deterministic.  So if a quorum agrees with a member at some slot, then any
 earlier snapshot of that member leads to the agreed state: a comparison confirms the snapshots

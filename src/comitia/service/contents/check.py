@@ -19,9 +19,9 @@ from comitia.service.contents.comparison import Comparison
 from comitia.service.contents.donor import Donor
 from comitia.service.contents.repair import Repair
 from comitia.service.contents.rounds import peers_of
-from comitia.service.contents.tasks import Tasks
 from comitia.system import time
 from comitia.system.periodic import PeriodicTimer
+from comitia.system.tasks import Tasks
 
 if TYPE_CHECKING:
     from comitia.node.host import Host

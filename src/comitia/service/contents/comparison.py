@@ -14,7 +14,7 @@ from comitia.machines.contents import ContentQuery, ContentSource
 from comitia.machines.file_owner import FileOwner
 from comitia.machines.multiplexer import Multiplexer, services_of
 from comitia.machines.state_machine import StateMachine
-from comitia.node.content_report import ServiceComparison
+from comitia.node.content_report import Damage, ServiceComparison
 from comitia.quorums.witnesses import enough_witnesses
 from comitia.service.contents.hashing import ContentHasher
 from comitia.service.contents.messages import (
@@ -28,10 +28,10 @@ from comitia.service.contents.messages import (
     send,
 )
 from comitia.service.contents.rounds import Round, peers_of
-from comitia.service.contents.tally import differing_parts, tally, witnesses
-from comitia.service.contents.tasks import Tasks
+from comitia.service.contents.tally import differing_parts, is_decisive, tally, witnesses
 from comitia.system import time
 from comitia.system.logging import Logger
+from comitia.system.tasks import Tasks
 
 if TYPE_CHECKING:
     from comitia.node.host import Host
@@ -168,13 +168,11 @@ class Comparison:
             del self._rounds[each.slot]
         sources = self._sources()
         rate = URGENT_BYTES_PER_S if marker.urgent else BYTES_PER_S
-        wanted_parts = marker.parts or {
-            name: ALL_PARTS for name in sources if name not in host.repair.damaged
-        }
+        wanted_parts = marker.parts or dict.fromkeys(sources, ALL_PARTS)
         hashers = {
             name: ContentHasher(name, sources[name], ContentQuery(part, rate))
             for name, part in wanted_parts.items()
-            if name in sources and name not in host.application.stalled
+            if name in sources and name not in host.application.files.stalled
         }
         round = self._rounds[slot] = Round(host, slot, marker, hashers)
         # A round over single parts only collects votes, which `_narrow` evaluates.
@@ -228,11 +226,15 @@ class Comparison:
         self._rest_s = REST_FACTOR * round.hashing_s
         if round.installs != host.repair.installs:
             return  # the vote was about a state that this member no longer has
-        view = host.view
-        results = {name: tally(name, host.id, round.votes, view) for name in services}
+        results = {
+            name: tally(name, host.id, round.votes, host.view, host.repair.damaged_members(name))
+            for name in services
+        }
         for name, result in results.items():
             self._conclude(name, replace(result, confirmed=self._confirms(result, round)))
             self._withdraw_copy(name, result, round)
+            if (damage := round.damaged.get(name)) and self._refutes(result, damage, round):
+                host.repair.acquit(damage)
             if name in mismatches and self._confirms(result, round):
                 self._settled_mismatches[name] = mismatches[name]
         # A service for which all members abstain needs no confirmation.
@@ -286,7 +288,7 @@ class Comparison:
             host.transfers.stop_sending()
         elif host.id in result.differing:
             reason = f"its contents differ from those of {_member_names(result.agreeing)}"
-            host.repair.report(service, f"{reason} at slot {result.slot}", result.where)
+            host.repair.report(service, f"{reason} at slot {result.slot}", result.where, "outvoted")
 
     def _withdraw_copy(self, service: str, result: ServiceComparison, round: Round) -> None:
         """Give up a state that only repeats one side of a dispute.  Its source still serves it."""
@@ -295,7 +297,7 @@ class Comparison:
         is_copy = agrees_with_source and round.votes[source].source == NO_NODE
         if result.verdict == "disputed" and is_copy:
             reason = f"its contents are a copy of those of n{source}, which no majority confirms"
-            self._host.repair.report(service, reason, result.where)
+            self._host.repair.report(service, reason, result.where, "outvoted")
 
     def _confirms(self, result: ServiceComparison, round: Round) -> bool:
         """Return whether `result` leaves no doubt about a state that came from a single peer."""
@@ -306,6 +308,12 @@ class Comparison:
             self._host.view, witnesses(agreeing_voters, round.votes)
         )
         return has_quorum and self._host.id in result.agreeing and result.verdict != "disputed"
+
+    def _refutes(self, result: ServiceComparison, damage: Damage, round: Round) -> bool:
+        """Return whether `result` speaks for this member's data.  Only a quorum undoes a quorum."""
+        if damage.finding == "outvoted":
+            return self._confirms(result, round) and not result.differing
+        return self._host.id in result.agreeing and is_decisive(result, self._host.view)
 
     async def _narrow(self, request: MarkerRequest, results: dict[str, ServiceComparison]) -> None:
         """Compare the keys of the parts that differ, and add those that differ to the reports."""
@@ -323,10 +331,8 @@ class Comparison:
         for name, part in key_rounds[-1].marker.parts.items():
             if (result := results.get(name)) is None or part not in result.where:
                 continue
-            member_digests = [
-                votes[id].services for id in result.agreeing + result.differing if id in votes
-            ]
-            if keys := differing_parts([each[name] for each in member_digests if name in each]):
+            compared = (votes[id] for id in result.agreeing + result.differing if id in votes)
+            if keys := differing_parts([d for each in compared if (d := each.services.get(name))]):
                 where = (*keys, *(other for other in result.where if other != part))
                 if self.results[name].slot == result.slot:
                     self.results[name] = replace(self.results[name], where=where)

@@ -18,10 +18,11 @@ from comitia.node.storage.snapshots import SnapshotError, SnapshotWriter
 from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.service.contents.comparison import Comparison
 from comitia.service.contents.messages import Fetch, FetchReply, send
-from comitia.service.contents.tasks import Tasks
+from comitia.service.contents.tally import is_decisive
 from comitia.system import disk, time
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
+from comitia.system.tasks import Tasks
 
 if TYPE_CHECKING:
     from comitia.node.host import Host
@@ -106,7 +107,7 @@ class Donor:
         for service, result in self._comparison.results.items():
             if not result.agreeing and service not in fetch.services:
                 continue  # no member can compare it, and nothing speaks against it
-            if result.verdict not in ("agreed", "outvoted") or self._host.id not in result.agreeing:
+            if self._host.id not in result.agreeing or not is_decisive(result, self._host.view):
                 raise SnapshotError(f"no majority confirms its data of {service}")
 
 

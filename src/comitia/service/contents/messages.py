@@ -60,6 +60,8 @@ class Vote(_Message, frozen=True):
     services: dict[str, Digests] = {}
     source: NodeId = NO_NODE
     """See `DamageRecord.source`."""
+    doubted: dict[str, Digests] = {}
+    """The same for the services that await a repair.  Earlier releases ignore these."""
 
 
 class Fetch(_Message, frozen=True):

@@ -25,6 +25,7 @@ from comitia.quorums.witnesses import enough_witnesses
 from comitia.service.contents.comparison import Comparison
 from comitia.service.contents.donor import REPEAT_S, SILENT_S, write_snapshot
 from comitia.service.contents.messages import NO_NODE, Fetch, FetchReply, send
+from comitia.service.contents.tally import is_decisive
 from comitia.system import time
 from comitia.system.logging import Logger
 
@@ -67,7 +68,7 @@ class Repair:
 
     def recent_repairs(self) -> list[Damage]:
         """Return the repairs of the last hour."""
-        repaired = self._host.repair.record.repaired
+        repaired = (each for each in self._host.repair.record.repaired if not each.acquitted)
         return [each for each in repaired if each.repaired_ms > wall_ms() - RECENT_MS]
 
     async def run(self) -> None:
@@ -99,11 +100,11 @@ class Repair:
             await asyncio.sleep(pause_s := min(2 * pause_s, LONGEST_PAUSE_S))
 
     async def _save_damaged_copy(self, damage: Damage) -> None:
-        """Save a wrong copy that is in memory.  Files are moved when the member restarts."""
+        """Save an outvoted copy that is in memory.  Files are moved when the member restarts."""
         machine = services_of(self._machine).get(damage.service)
         thread = self.transfers.verify_thread
         is_on_disk = isinstance(machine, FileOwner) and machine.uses_files and machine.files_survive
-        if machine is None or is_on_disk:
+        if machine is None or is_on_disk or damage.finding != "outvoted":
             return
         try:
             directory = await thread.run_async(
@@ -123,9 +124,14 @@ class Repair:
         """Return the voters that may have a sound state, the leader last; none without a quorum."""
         host, view = self._host, self._host.view
         damage = {id: host.links.reports[id].damaged for id in view.voters if id in host.reachable}
-        for service in host.repair.damaged:
+        for service, own in host.repair.damaged.items():
+            if own.finding == "checksum" and service not in host.repair.examined:
+                self.progress = f"reading the files of {service} again"
+                return []
             undamaged = [id for id, services in damage.items() if service not in services]
-            if not enough_witnesses(view, undamaged):
+            result = self._comparison.results.get(service)
+            has_donor = result and host.id in result.damaged and is_decisive(result, view)
+            if not (has_donor or enough_witnesses(view, undamaged)):
                 self.progress = (
                     f"waiting for a majority: more voters must agree on the data of {service}, "
                     f"and this member reaches {len(undamaged)} without damage"
@@ -154,7 +160,7 @@ class Repair:
         host.repair.replay = None if host.can_restart else []
         while not self._received_slot:
             if not host.repair.damaged:
-                return  # the protocol has installed a snapshot meanwhile
+                return  # acquitted, or the protocol has installed a snapshot meanwhile
             if self._refusal or time.monotonic() > self._last_reply_s + SILENT_S:
                 raise SnapshotError(self._refusal or "it does not answer")
             send(host, donor, self._fetch)

@@ -30,9 +30,12 @@ class Round:
     ) -> None:
         self._host, self.slot, self.marker, self._hashers = host, slot, marker, hashers
         self._source = host.repair.record.source
+        self.damaged = {} if marker.parts else host.repair.damaged
+        """This member's verdicts when the round began; none matters in a search for keys."""
         self.installs = host.repair.installs
         """How many snapshots this member had installed when the round began."""
         self.votes: dict[NodeId, Vote] = {}
+        self._answer = Vote(slot)  # what the others are told; at first, an abstention
         self.hashing_s = 0.0
         self.task: asyncio.Task[None] | None = None
         self._unanswered: dict[NodeId, int] = {}  # the requests in a row that each has ignored
@@ -53,11 +56,16 @@ class Round:
         """Vote, and wait for all members that can vote, but not for the `lagging` ones."""
         host = self._host
         began_s = time.monotonic()
-        vote = self.votes[host.id] = Vote(self.slot, await hash_all(self._hashers), self._source)
+        sound = await hash_all(self._hashers)
+        doubted = {name: sound.pop(name) for name in self.damaged if name in sound}
+        self.votes[host.id] = Vote(self.slot, sound, self._source, doubted)
+        # Outvoted data are judged again here, but must not help to outvote another member.
+        told = {name: d for name, d in doubted.items() if self.damaged[name].finding != "outvoted"}
+        self._answer = Vote(self.slot, sound, self._source, told)
         self.hashing_s = time.monotonic() - began_s
         self._hashers = {}
         for peer in peers_of(host):
-            send(host, peer, vote)
+            send(host, peer, self._answer)
         deadline_s = time.monotonic() + SLOW_S + SLOW_FACTOR * self.hashing_s
         while time.monotonic() < deadline_s:
             missing = [id for id in peers_of(host) if id not in self.votes and id not in lagging]
@@ -74,9 +82,8 @@ class Round:
     def on_message(self, src: NodeId, message: VoteRequest | Hashing | Vote) -> None:
         """Handle a message about this round."""
         if isinstance(message, VoteRequest):
-            abstention = Vote(self.slot)
-            no_vote = Hashing(self.slot) if self.running else abstention
-            send(self._host, src, self.votes.get(self._host.id, no_vote))
+            is_hashing = self.running and self._host.id not in self.votes
+            send(self._host, src, Hashing(self.slot) if is_hashing else self._answer)
         elif isinstance(message, Hashing):
             self._unanswered[src] = 0
         elif src not in self.votes:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence, Set
 
 from comitia.kernel import NodeId, View
 from comitia.machines.contents import SCHEMA, USERS
@@ -24,11 +24,16 @@ def witnesses(group: Collection[NodeId], votes: Mapping[NodeId, Vote]) -> set[No
 
 
 def tally(
-    service: str, own_id: NodeId, votes: Mapping[NodeId, Vote], view: View
+    service: str, own_id: NodeId, votes: Mapping[NodeId, Vote], view: View, damaged: Set[NodeId]
 ) -> ServiceComparison:
     """Return the result for `service` at the member `own_id`.  Learners are judged, not counted."""
     members = sorted({*view.voters, *view.learners})
-    by_member = _comparable(service, own_id, votes, members)
+    digests = {id: votes[id].services | votes[id].doubted for id in members if id in votes}
+    cast = {id: each[service] for id, each in digests.items() if service in each}
+    # A damaged member that contradicts all others is merely damaged, and begins no dispute.
+    alone = {id for id in cast if len(cast) > 1 and [*cast.values()].count(cast[id]) == 1}
+    dissenting = {id for id in alone if service in votes[id].doubted}
+    by_member = _comparable(own_id, {id: d for id, d in cast.items() if id not in dissenting})
     groups = [
         [id for id in by_member if by_member[id] == digests] for digests in by_member.values()
     ]
@@ -48,7 +53,15 @@ def tally(
         tuple(id for id in by_member if id not in agreeing),
         tuple(id for id in members if id not in by_member),
         differing_parts([*by_member.values()]),
+        damaged=tuple(sorted(damaged - dissenting)),
     )
+
+
+def is_decisive(result: ServiceComparison, view: View) -> bool:
+    """Return whether the `agreeing` members are a quorum, or the only voters that have the data."""
+    if result.verdict == "unconfirmed":
+        return bool(result.agreeing) and {*view.voters} <= {*result.agreeing, *result.damaged}
+    return result.verdict != "disputed"
 
 
 def _winning_group(
@@ -62,11 +75,8 @@ def _winning_group(
     return None
 
 
-def _comparable(
-    service: str, own_id: NodeId, votes: Mapping[NodeId, Vote], members: Sequence[NodeId]
-) -> dict[NodeId, Digests]:
+def _comparable(own_id: NodeId, by_member: Mapping[NodeId, Digests]) -> dict[NodeId, Digests]:
     """Return the members' digests in the format of the member `own_id`, or else of the first."""
-    by_member = {id: d for id in members if id in votes and (d := votes[id].services.get(service))}
     return {
         id: d
         for id, d in by_member.items()

@@ -179,7 +179,7 @@ class StalledService:
             except _Interrupted:
                 self.pause_s = FIRST_PAUSE_S
             except snapshots.SnapshotError as error:
-                self._host.repair.report(self.report.service, str(error))
+                self._host.repair.report(self.report.service, str(error), finding="stalled")
             except Exception as error:  # noqa: BLE001 - the alarm shows it
                 self._note_failure(replay, error)
             else:
@@ -197,7 +197,7 @@ class StalledService:
         self._files_open = False
 
     async def _wait(self) -> None:
-        """Pause; and wait for a repair, or for a snapshot that may be reading the machine."""
+        """Pause; and wait for a snapshot that is being installed, or may be reading the machine."""
         host, service = self._host, self.report.service
         cost_s = self._cpu_timer.spent_s
         self._cpu_timer = CpuTimer()
@@ -210,7 +210,6 @@ class StalledService:
             time.monotonic() < max(self._retry_at_s, self._hold_until_s)
             or host.compaction.reads_state
             or host.repair.record.replacement
-            or service in host.repair.damaged
         ):
             if self._runaway and not host.compaction.reads_state:
                 self._free_state()
@@ -222,7 +221,8 @@ class StalledService:
             self._update_report(overgrown=self._journal_too_long)
             gives_up = self._journal_too_long or self._runaway in (TookTooLong, FatalBatch)
             if gives_up and self._supervisor.others_serve(service):
-                host.repair.report(service, f"it has been stalled too long: {self.report.reason}")
+                reason = f"it has been stalled too long: {self.report.reason}"
+                host.repair.report(service, reason, finding="stalled")
             await asyncio.sleep(FIRST_PAUSE_S)
         self._failure = None
         self._runaway = None
@@ -391,7 +391,8 @@ class StalledService:
         supervisor.backlog_in_snapshot = True
         shared = b"" if self.shared is None else self.shared.save()
         has_files = directory is None and bool(supervisor.replay(self.name).working_directory)
-        is_local = has_files and self.report.service in self._host.repair.damaged
+        repair = self._host.repair
+        is_local = has_files and self.report.service in (*repair.damaged, *repair.unreadable)
         events = supervisor.history.after(0)
         chunks = self._chunks(supervisor.base, events, shared, directory, is_local)
         mark("stall.backlog-saved")
@@ -410,7 +411,7 @@ class StalledService:
             if attempt not in (None, self.report.attempts):
                 raise OSError(f"the files of {self.report.service} have changed during the copy")
             if isinstance(job.error, snapshots.SnapshotError):
-                self._host.repair.report(self.report.service, str(job.error))
+                self._host.repair.report(self.report.service, str(job.error), finding="stalled")
             if not job.result():
                 return
             yield from job.result()

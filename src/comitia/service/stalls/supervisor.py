@@ -28,7 +28,6 @@ from comitia.node.storage.snapshots import SnapshotError
 from comitia.quorums.witnesses import enough_witnesses
 from comitia.service.availability import ServiceGate
 from comitia.service.connection import ClientConnection
-from comitia.service.contents.tasks import Tasks
 from comitia.service.machine_files import MachineFiles
 from comitia.service.outcome import ReplyCallback
 from comitia.service.prefetching import ColdEntries
@@ -41,6 +40,7 @@ from comitia.service.stalls.runaway import Runaway
 from comitia.service.stalls.stand_in import StandIn
 from comitia.system import seams, time
 from comitia.system.logging import Logger
+from comitia.system.tasks import Tasks
 
 if TYPE_CHECKING:
     from comitia.node.host import Host

@@ -98,6 +98,15 @@ def load(checkpoint: Path, receipt: bytes, work: Path) -> None:
     _write_manifest(work, expected.manifest, manifest)
 
 
+def discard(work: Path, cause: BaseException | None) -> None:
+    """Remove a working directory, but keep the latest with wrong data, for the repair to move."""
+    if type(cause) is FileDamaged:
+        with contextlib.suppress(OSError):
+            shutil.rmtree(kept := work.with_name("work-damaged"), ignore_errors=True)
+            work.rename(kept)
+    shutil.rmtree(work, ignore_errors=True)
+
+
 def load_without_snapshot(checkpoint: Path, work: Path) -> None:
     """Do what `load` does, with the receipt in the checkpoint itself."""
     if (path := checkpoint / RECEIPT).exists():

@@ -14,7 +14,7 @@ import traceback
 from pathlib import Path
 from typing import Any, NoReturn
 
-from comitia.machines.file_owner import FileDamaged, FileError
+from comitia.machines.file_owner import FileError, kind_of
 from comitia.system.memory_limit import share_heap, shared_limit, volunteer_for_oom_killer
 from comitia.system.rocksdb.messages import MISSING, OUT_OF_MEMORY, Reply, receive, send
 
@@ -48,7 +48,7 @@ class Server:
             call: Any = self._open if method == "open" else getattr(self._database, method)
             return Reply(call(*arguments))
         except FileError as error:
-            return Reply(None, str(error), isinstance(error, FileDamaged))
+            return Reply(None, str(error), kind_of(error))
 
     def _open(self, directory: str, create: bool, readonly: bool) -> None:
         try:

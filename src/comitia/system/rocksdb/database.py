@@ -21,7 +21,7 @@ from typing import Any, Final
 
 import rocksdict
 
-from comitia.machines.file_owner import FileDamaged, FileError
+from comitia.machines.file_owner import FileDamaged, FileError, FileUnreadable
 from comitia.machines.store import Changes, StoreFailed
 from comitia.system.rocksdb.messages import PRESENT, Page, Usage
 
@@ -41,7 +41,7 @@ _SEQUENCE_BYTES: Final = 8  # which RocksDB appends to each key
 _STALL: Final = "Result incomplete"
 _SHORTAGE: Final = re.compile("Too many open files|No space left|Cannot allocate|Permission denied")
 """RocksDB may call it corruption when it cannot open a table, whatever the reason."""
-_DAMAGE: Final = re.compile("Corruption|No such file or directory|While p?read.*Input/output error")
+_UNREADABLE: Final = re.compile("No such file or directory|While p?read.*Input/output error")
 
 
 def _options(create: bool, readonly: bool = False) -> rocksdict.Options:
@@ -96,8 +96,12 @@ class Database:
             raise self._failure(error) from error
 
     def _failure(self, error: Exception) -> FileError:
-        damaged = _DAMAGE.search(str(error)) and not _SHORTAGE.search(str(error))
-        return (FileDamaged if damaged else StoreFailed)(f"{self.directory}: {error}")
+        text = f"{self.directory}: {error}"
+        if _SHORTAGE.search(str(error)):
+            return StoreFailed(text)
+        if _UNREADABLE.search(str(error)):
+            return FileUnreadable(text)
+        return FileDamaged(text) if "Corruption" in str(error) else StoreFailed(text)
 
     def get(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the values of `keys`; other threads run meanwhile."""

@@ -17,7 +17,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TypeVar
 
-from comitia.machines.file_owner import FileDamaged, FileHost
+from comitia.machines.file_owner import FileDamaged, FileHost, FileUnreadable
 from comitia.machines.store import Checkpoint, Store, StoreFailed
 from comitia.system import seams
 from comitia.system.io_thread import IOJob, IOThread
@@ -101,8 +101,7 @@ class RocksDisk:
         try:
             return self._start(work, checkpoint, wrap)
         except OSError as error:
-            if not isinstance(error, FileDamaged):  # the repair keeps a damaged store aside
-                shutil.rmtree(work, ignore_errors=True)
+            checkpoints.discard(work, error)
             raise
 
     def _start(self, work: Path, checkpoint: Checkpoint | None, wrap: Wrap[T]) -> T:
@@ -110,7 +109,7 @@ class RocksDisk:
             if checkpoint is not None:
                 checkpoints.load(Path(checkpoint.directory), checkpoint.receipt, work)
         except FileNotFoundError as error:
-            raise FileDamaged(f"{error.filename} is missing") from error
+            raise FileUnreadable(f"{error.filename} is missing") from error
         if seams.simulator is not None:
             stand_in = seams.simulator.open_store(work, checkpoint is None)
             return wrap(stand_in)

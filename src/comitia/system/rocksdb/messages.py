@@ -39,7 +39,8 @@ class Reply(NamedTuple):
 
     result: Any = None
     error: str = ""
-    is_damage: bool = False
+    kind: str = ""
+    """That of the error: see `FILE_ERRORS`."""
 
 
 def send(channel: socket.socket, message: object) -> None:

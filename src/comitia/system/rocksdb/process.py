@@ -18,7 +18,7 @@ from pathlib import Path
 from queue import LifoQueue
 from typing import Any, Final, cast
 
-from comitia.machines.file_owner import FileDamaged
+from comitia.machines.file_owner import FILE_ERRORS
 from comitia.machines.store import Changes, StoreFailed
 from comitia.system.io_thread import CLOSING_S
 from comitia.system.rocksdb.messages import OUT_OF_MEMORY, Page, Reply, Usage, receive, send
@@ -71,7 +71,7 @@ class DatabaseProcess:
         finally:
             self._idle.put(channel)
         if reply.error:
-            raise (FileDamaged if reply.is_damage else StoreFailed)(reply.error)
+            raise FILE_ERRORS.get(reply.kind, StoreFailed)(reply.error)
         return reply.result
 
     def _await_end(self) -> str:

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import shutil
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -27,7 +26,13 @@ from typing import Any, Final, TypeVar
 from sortedcontainers import SortedDict
 
 from comitia.kernel.coverage_marks import mark
-from comitia.machines.file_owner import FileDamaged, FileError, FileHost
+from comitia.machines.file_owner import (
+    FileDamaged,
+    FileError,
+    FileHost,
+    FileUnreadable,
+    report_error,
+)
 from comitia.machines.store import Changes, DiskSpace, ReadAhead, StoreFailed, View
 from comitia.system import time
 from comitia.system.io_thread import WAIT_TIMEOUT_S, IOJob, IOThread
@@ -228,7 +233,7 @@ class RocksStore:
         except FileError as error:
             self._fail(error)
         except OSError as error:
-            kind = FileDamaged if isinstance(error, FileNotFoundError) else StoreFailed
+            kind = FileUnreadable if isinstance(error, FileNotFoundError) else StoreFailed
             self._fail(kind(f"{self._database.directory}: {error.strerror}"))
         return DiskSpace()
 
@@ -257,8 +262,7 @@ class RocksStore:
 
     def _remove(self) -> None:
         self._database.close()
-        if not isinstance(self._failure, FileDamaged):  # the repair keeps it aside
-            shutil.rmtree(self._database.directory, ignore_errors=True)
+        checkpoints.discard(self._database.directory, self._failure)
 
     # -- failures --
 
@@ -313,10 +317,7 @@ class RocksStore:
         if self._failure is None:
             self._failure = error
             self._database.kill()  # which ends the waits of all threads
-            if isinstance(error, FileDamaged):
-                self._host.report_damage(str(error))
-            else:
-                self._host.fail(error)
+            report_error(self._host, error)
         return self._failure
 
 

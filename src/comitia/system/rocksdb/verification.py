@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from comitia.machines.file_owner import FileDamaged
+from comitia.machines.file_owner import FileDamaged, FileUnreadable
 from comitia.machines.store import END
 from comitia.system import seams
 from comitia.system.io_thread import IOThread
@@ -53,14 +53,14 @@ def _read(source: Path, scratch: Path, link: Callable[[Path, Path], None]) -> Ge
                 size = sum(map(len, rows)) + sum(map(len, rows.values()))
                 yield max(size, ROW_BYTES * len(rows))
     except FileNotFoundError as error:
-        raise FileDamaged(f"{error.filename} is missing") from error
+        raise FileUnreadable(f"{error.filename} is missing") from error
     except (ValueError, msgspec.DecodeError) as error:
         raise FileDamaged(f"{source}: the name of its manifest is damaged") from error
     except FileDamaged as error:
-        raise FileDamaged(str(error).replace(str(copy), str(source))) from error
+        raise type(error)(str(error).replace(str(copy), str(source))) from error
     except OSError as error:
         if error.errno == errno.EIO:
-            raise FileDamaged(f"{source}: {error.strerror}") from error
+            raise FileUnreadable(f"{source}: {error.strerror}") from error
         raise
     finally:
         shutil.rmtree(copy, ignore_errors=True)

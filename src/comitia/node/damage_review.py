@@ -1,0 +1,102 @@
+"""Examines a member's damaged and unreadable services again, until each verdict has ended.
+
+Storage may recover, and an operator may put an intact file back.  So a service whose files were
+found wanting keeps trying to catch up, although its clients are refused.  An examination reads all
+its files, and then asks for a comparison.  `StateRepair.acquit` ends the verdict if both pass.
+
+A service that a majority has outvoted needs no examination: every comparison judges it again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from comitia.node.application_files import CheckInterrupted
+from comitia.node.storage.file_checks import REQUESTED_BYTES_PER_S, WAIT_S
+from comitia.system import time
+from comitia.system.tasks import Tasks
+
+if TYPE_CHECKING:
+    from comitia.node.delivery import Delivery
+
+PAUSE_S, PAUSE_FACTOR = 15.0, 3
+"""The pause after an examination is at least this long, and this many times as long as that."""
+RESUME_S = 3.0
+"""How long an examination waits for a service that its damage has stalled."""
+POLL_S = 0.1
+
+
+class DamageReview:
+    """Runs the examinations of one member."""
+
+    def __init__(self, host: Delivery) -> None:
+        self._host = host
+        self._tasks = Tasks(host.fail)
+
+    def start(self) -> None:
+        """Wait for damage, or examine that of an earlier run."""
+        self._tasks.start(self._run())
+
+    async def close(self) -> None:
+        """End the current examination."""
+        await self._tasks.close()
+
+    async def _run(self) -> None:
+        host, repair = self._host, self._host.repair
+        due_s: dict[str, float] = {}
+        while True:
+            if not (repair.damaged or repair.unreadable_since_s):
+                repair.has_news.clear()
+                await repair.has_news.wait()
+            await asyncio.sleep(POLL_S)
+            for service in self._suspects() if host.caught_up else ():
+                began_s = time.monotonic()
+                is_new = service in repair.damaged and service not in repair.examined
+                if is_new or began_s >= due_s.get(service, began_s):
+                    await self._examine(service)
+                    took_s = time.monotonic() - began_s
+                    due_s[service] = time.monotonic() + max(PAUSE_S, PAUSE_FACTOR * took_s)
+
+    def _suspects(self) -> list[str]:
+        """Return the services to examine.
+
+        After a mere read error, a check that fails interrupts the service again.  That is only
+        worth it if it can lead to a repair.
+        """
+        repair, stalled = self._host.repair, self._host.application.files.stalled
+        return [
+            *(name for name, each in repair.damaged.items() if each.finding != "outvoted"),
+            *(
+                name
+                for name in repair.unreadable_since_s
+                if name not in (*repair.damaged, *stalled) and repair.is_served_by_peer(name)
+            ),
+        ]
+
+    async def _examine(self, service: str) -> None:
+        host = self._host
+        if await self._resumes(service) and await self._files_pass(service):
+            host.repair.note_intact_files(service)
+        if service in host.repair.damaged:
+            await asyncio.sleep(POLL_S)  # a check that has failed is stalling the service
+            await self._resumes(service)  # so that it can vote
+            host.repair.examined.add(service)
+            with suppress(TimeoutError):  # the next examination asks again
+                await host.application.compare_contents()
+
+    async def _resumes(self, service: str) -> bool:
+        """Wait a while for the end of a stall, and return whether `service` runs."""
+        files, deadline_s = self._host.application.files, time.monotonic() + RESUME_S
+        while service in files.stalled and time.monotonic() < deadline_s:
+            await asyncio.sleep(POLL_S)
+        return service not in files.stalled
+
+    async def _files_pass(self, service: str) -> bool:
+        try:
+            for size in self._host.application.files.checks().get(service, ()):
+                await asyncio.sleep(size / REQUESTED_BYTES_PER_S or WAIT_S)
+        except (OSError, CheckInterrupted):  # the service has reported the cause
+            return False
+        return True
