@@ -49,7 +49,7 @@ def other_than(case):
 @pytest.fixture
 def lasting_damage(monkeypatch):
     """The scenarios only declare damage, so no examination may end the verdict."""
-    monkeypatch.setattr(StateRepair, "acquit", lambda self, damage: None, raising=False)
+    monkeypatch.setattr(StateRepair, "acquit", lambda self, damage: None)
 
 
 async def condemn(cluster, ids, service, where=()):
@@ -130,6 +130,47 @@ def test_a_lost_disk_is_replaced_without_the_damaged_service(simulated, lasting_
 @every_log
 def test_every_protocol_sends_a_snapshot_without_a_service(simulated, lasting_damage, protocol):
     run(simulated, lost_disk(ETCD), protocol=protocol)
+
+
+@pytest.mark.parametrize("fault", ["bad page", "missing files"])
+def test_the_senders_files_serve_again_when_they_have_recovered(simulated, fault):
+    async def scenario(cluster):
+        *kept, lost = await fill(cluster, ETCD, SQL)
+        cluster.kill(lost)
+        originals = {}
+        for id in kept:
+            await cluster.stop(id)
+            directory = cluster.disk(id).directory / "sql"
+            originals[id] = {path: path.read_bytes() for path in directory.glob("*.sqlite")}
+            cluster.start(id)
+        await until(lambda: cluster.leader() and {*kept} <= cluster.hosts().keys())
+        for id in kept:
+            host = host_of(cluster, id)
+            for path, data in originals[id].items():
+                assert RIGHT in data
+                if fault == "bad page":
+                    path.write_bytes(data.replace(RIGHT, WRONG))
+                else:
+                    path.rename(path.with_suffix(".away"))
+            cluster.machine(id).process.call_soon(host.application.stall, "sql", "to reopen it")
+            await asyncio.sleep(1)
+            cluster.machine(id).process.call_soon(host.file_checks.request)
+        await until(lambda: all(host_of(cluster, id).repair.withheld for id in kept))
+        await asyncio.sleep(5)  # a damaged service runs again meanwhile
+        cluster.world.log.clear()
+        await cluster.replace(lost)
+        new = max(cluster.ids)
+        assert await call(cluster, ETCD, [new], "get", KEY) == RIGHT
+        assert not [line for line in cluster.world.log if "snapshot not taken" in line.text]
+        await until(lambda: "sql" in host_of(cluster, new).repair.damaged)
+        for id in kept:
+            for path, data in originals[id].items():
+                path.with_suffix(".away").unlink(missing_ok=True)
+                path.write_bytes(data)
+        for id in cluster.ids:
+            assert await call(cluster, SQL, [id], "get", KEY) == RIGHT
+
+    run(simulated, scenario)
 
 
 def test_a_stored_snapshot_with_wrong_data_is_not_sent_as_it_is(simulated, lasting_damage):

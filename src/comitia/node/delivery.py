@@ -101,7 +101,7 @@ class Delivery(NodeState):
         `message`.
 
         If that file is a checkpoint, take a complete snapshot for the protocol's next attempt.
-        Services that are damaged here are left out.
+        Services that are damaged or unreadable here are left out.
         """
         if not self._is_source_for(to) or not self.application.may_send_snapshot(to):
             return  # the protocol asks again
@@ -115,25 +115,26 @@ class Delivery(NodeState):
             log.error("cannot send a snapshot", node=to, error=str(error))
 
     def _is_source_for(self, peer: NodeId) -> bool:
-        """Return whether `peer` may get this member's state, except for its damaged services."""
-        damaged, partial = self.repair.damaged, self.application.partial_copies
-        if self.repair.copy_refusal_without(damaged):
+        """Return whether `peer` may get this member's state, except for the withheld services."""
+        withheld, partial = self.repair.withheld, self.application.partial_copies
+        if self.repair.copy_refusal_without(withheld):
             return False
-        if not damaged:
+        if not withheld:
             return True
-        if partial is None or partial.refusal(damaged) or peer not in self.reachable:
+        if partial is None or partial.refusal(withheld) or peer not in self.reachable:
             return False
         # This member hands over to such a voter, from which `peer` then gets more.
-        better = self.copies.less_damaged_than(self.id).intersection(self.view.voters) - {peer}
+        copies = self.copies
+        better = (copies.sound | copies.less_damaged_than(self.id)) & {*self.view.voters} - {peer}
         return not better and self.links.reports[peer].supported_level >= partial.level
 
     def _outgoing_directory(self, slot: Slot) -> Path | None:
         """Return where the snapshot of `slot` for a peer lies; None until it is written."""
-        damaged, partial = tuple(self.repair.damaged), self.application.partial_copies
-        if not damaged:
+        withheld, partial = self.repair.withheld, self.application.partial_copies
+        if not withheld:
             return self._snapshot_dir
         assert partial is not None
-        return self.partial_snapshot.prepare(slot, damaged, partial)
+        return self.partial_snapshot.prepare(slot, withheld, partial)
 
     def deliver(self, slot: Slot, value: bytes) -> None:
         """Apply a decided value, or put it back if the application must first read its disk."""

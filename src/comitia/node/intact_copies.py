@@ -48,6 +48,11 @@ class IntactCopies(msgspec.Struct, frozen=True):
         """The services that are not intact at some member."""
         return sorted({name for each in self.members.values() for name in each.impaired})
 
+    @property
+    def sound(self) -> set[NodeId]:
+        """The members that have every service intact and up to date."""
+        return {id for id, each in self.members.items() if not (each.impaired or each.is_behind)}
+
     def holders(self, service: str) -> set[NodeId]:
         """Return the members that have `service` intact, also those that lag."""
         return {id for id, each in self.members.items() if service not in each.impaired}
@@ -135,7 +140,7 @@ class IntactCopies(msgspec.Struct, frozen=True):
         """Return the answer to a change after which too few members would have these services."""
         return (
             f"too few intact copies would remain: {'; '.join(map(self.describe, endangered))}; "
-            "first let the other members recover, or replace them, or accept the risk with "
+            "first start, repair or replace the members that lack it, or accept the risk with "
             f"{without_options(endangered)}; nothing was changed"
         )
 

@@ -133,6 +133,11 @@ class StateRepair:
         return [service for service in self.unreadable_since_s if service in stalled]
 
     @property
+    def withheld(self) -> tuple[str, ...]:
+        """The services that a snapshot for a peer leaves out: damaged ones, and unreadable ones."""
+        return tuple(sorted({*self.damaged, *self.unreadable}))
+
+    @property
     def copy_refusal(self) -> str | None:
         """Why this member's whole state must not be copied; None if it may."""
         return self.copy_refusal_without(())

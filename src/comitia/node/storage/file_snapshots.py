@@ -73,6 +73,10 @@ class FileSnapshots:
             raise OSError(f"a copy of the files needs {needed:,} bytes, and {free:,} are free")
         mark("snapshot.of-files-for-peer")
         log.info("taking a complete snapshot", node=peer)
+        files = host.application.files
+        for service in {files.services[name] for name in files.sizes} & {*host.repair.damaged}:
+            # A running machine would read its bad page; the backlog of a stalled one reads none.
+            host.application.stall(service, "it is damaged, and a peer needs the other services")
         host.compaction.begin(complete=True)
         self._taking_for = peer
 

@@ -384,15 +384,14 @@ class StalledService:
     def save(self, directory: str | None) -> Iterator[bytes]:
         """Return the backlog, for a checkpoint in `directory` or else with its files.
 
-        Damaged working files are never included.  No peer gets them, and a copy in the member's own
-        snapshot would overwrite them when they are readable again, or an operator has fixed them.
+        Damaged or unreadable working files are never included.  No peer gets them, and a copy in
+        the member's own snapshot would overwrite them after they have recovered.
         """
         supervisor = self._supervisor
         supervisor.backlog_in_snapshot = True
         shared = b"" if self.shared is None else self.shared.save()
         has_files = directory is None and bool(supervisor.replay(self.name).working_directory)
-        repair = self._host.repair
-        is_local = has_files and self.report.service in (*repair.damaged, *repair.unreadable)
+        is_local = has_files and self.report.service in self._host.repair.withheld
         events = supervisor.history.after(0)
         chunks = self._chunks(supervisor.base, events, shared, directory, is_local)
         mark("stall.backlog-saved")
