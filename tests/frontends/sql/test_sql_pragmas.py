@@ -28,7 +28,8 @@ PROGRAMS = {
     "incremental vacuum": f"""
         PRAGMA auto_vacuum = 1; {FILL}; PRAGMA main.auto_vacuum = 'incremental'; DELETE FROM t;
         {FORMAT}; PRAGMA incremental_vacuum(2); {FORMAT};
-        BEGIN; PRAGMA incremental_vacuum; COMMIT; {FORMAT}
+        BEGIN; PRAGMA incremental_vacuum; COMMIT; {FORMAT};
+        BEGIN; SELECT * FROM t; PRAGMA auto_vacuum = FULL; COMMIT; {FORMAT}
     """,
     "a new file": f"""
         PRAGMA page_size = 512; PRAGMA encoding = 'UTF-16be'; {FORMAT}; {FILL}; {FORMAT};
@@ -115,10 +116,12 @@ async def test_no_pragma_of_this_sqlite_harms_the_member_or_another_client(
     await other.script(FILL)
     names = [name for (name,) in await other.rows("PRAGMA pragma_list")]
     stored = {"application_id", "user_version", "data_version", "schema_version", "optimize"}
-    await other.execute("PRAGMA integrity_check")  # it adds "temp" to the `database_list`
+    skipped = stored | {"database_list", "module_list"}  # these grow with what a connection reads
 
     async def observe() -> dict:
-        answers = {name: await other.rows(f"PRAGMA {name}") for name in names if name not in stored}
+        answers = {
+            name: await other.rows(f"PRAGMA {name}") for name in names if name not in skipped
+        }
         return answers | {"heap": (apsw.hard_heap_limit(-1), apsw.soft_heap_limit(-1))}
 
     before, refused = await observe(), set()

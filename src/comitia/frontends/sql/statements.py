@@ -266,9 +266,9 @@ class StatementRunner:
         if not pragma.setting:
             return await self.write(text, self.settings.statement(text, ()))
         # A client repeats its settings after each failover, and must not need the lock for that.
+        pages, mode = await self._row(_VACUUM_MODE)
+        wanted = _VACUUM_MODES.get(pragma.value or "")
         with self.settings.adding(pragma.setting, text.sql):
-            pages, mode = await self._row(_VACUUM_MODE)
-            wanted = _VACUUM_MODES.get(pragma.value or "")
             if wanted and (text.temporary or not pages or mode not in (0, wanted)):
                 await self.write(text, self.settings.statement(text, ()))
         return StmtResult()

@@ -22,6 +22,7 @@ OTHERS = """
     <VACUUM,ANALYZE,REINDEX,SELEC,ATTACH ':memory:' AS other,CREATE TABLE _comitia_x (a)>
     PRAGMA <user_version,foreign_keys,recursive_triggers,defer_foreign_keys,cache_size><, = 1>
     PRAGMA <integrity_check,foreign_key_check,journal_mode,page_count,optimize,count_changes = 1>
+    PRAGMA <auto_vacuum = <0,1,2>,page_size = <512,4096,16384>,secure_delete = 1,incremental_vacuum>
     CREATE <TEMP TABLE scratch (a),VIRTUAL TABLE words USING fts5(a)>
     INSERT INTO <scratch,words> VALUES ('word ' || ?)
     INSERT INTO $log SELECT <a,rowid>, NULL FROM <scratch,words('word')> LIMIT 2
