@@ -197,6 +197,14 @@ def test_a_row_that_fits_no_request_spares_those_before_it(db, monkeypatch) -> N
     assert db.execute("SELECT k FROM t").fetchall() == [(1,), (2,)]
 
 
+def test_rows_for_a_lost_temporary_table_do_not_reach_the_table_that_it_hid(db) -> None:
+    db.executescript(f"{SCHEMA} CREATE TEMP TABLE t (k)")
+    db._session.client.close()
+    with pytest.raises(sqlite3.OperationalError, match="temporary tables"):
+        db.executemany(INSERT, [(1,), (2,)])
+    assert db.execute("SELECT * FROM t").fetchall() == []
+
+
 @pytest.mark.parametrize("begin", ["", "BEGIN"])
 def test_a_member_that_names_no_row_loses_none_silently(db, monkeypatch, begin: str) -> None:
     send = SqlClient.execute_many

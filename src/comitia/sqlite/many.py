@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, cast
 
+from comitia.clients.sql.client import TemporariesLost
 from comitia.sqlite.errors import exception_for
 from comitia.sqlite.values import Parameters, bind
 from comitia.system import time
@@ -180,7 +181,7 @@ class ManyCall:
     def _consumed(self, failure: HranaError, count: int, atomic: bool) -> int:
         """Handle the `failure` of `count` rows, and return how many must not be sent again."""
         code, row = failure.error.code, failure.row
-        if code in _NOT_ABOUT_A_ROW:
+        if code in _NOT_ABOUT_A_ROW or isinstance(failure, TemporariesLost):
             row = 0
         elif code == OUTCOME_UNKNOWN or count == 1:
             row = count - 1

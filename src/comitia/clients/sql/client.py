@@ -50,6 +50,13 @@ _CONSTRAINT, _TOO_BIG = 19, 18
 R = TypeVar("R")
 
 
+class TemporariesLost(HranaError):
+    """The client has lost its stream.  It says so once, and has not sent the request."""
+
+    def __init__(self) -> None:
+        super().__init__(Error("the connection was lost, and its temporary tables with it"))
+
+
 class SqlClient:
     """Executes requests at whichever member answers.  Every method raises HranaError.
 
@@ -337,7 +344,7 @@ class SqlClient:
             if self._has_temporaries:
                 # Without this error, a table that a temporary one has hidden would take its place.
                 self._has_temporaries = False
-                raise HranaError(Error("the connection was lost, and its temporary tables with it"))
+                raise TemporariesLost
             channel = self._adopt(self._discovery.connect(self.target, self._hello()))
         elif not channel.leader and self._may_move():
             cluster = self._result(self._exchange(hrana.frame(hrana.GetCluster()), False))
