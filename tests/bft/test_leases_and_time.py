@@ -112,7 +112,10 @@ class Replica(Out):
         return {id: replica.now_ms() for id, replica in self.cluster.replicas.items()}
 
     def send_application(self, to, payload):
-        later(0.001, self.cluster.clients[to].gateway.on_told, self.id, payload)
+        if to < 0:
+            later(0.001, self.cluster.clients[to].gateway.on_told, self.id, payload)
+        else:
+            later(0.001, self.cluster.replicas[to].service.application_message, self.id, payload)
 
 
 class Client:

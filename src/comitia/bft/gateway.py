@@ -20,7 +20,6 @@ from typing import Protocol, cast
 import msgspec
 
 from comitia.bft.messages import (
-    LEVEL,
     MEMBERSHIP_QUERY,
     SEQUENCE_BITS,
     ReplicaInfo,
@@ -35,6 +34,7 @@ from comitia.bft.replica_tracking import ReplicaSet
 from comitia.bft.reply_audit import ReplyAudit
 from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.kernel import BYTES_A_MS, NodeId
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.machines.reply import Reply, unpack_replies
 from comitia.machines.state_machine import Command
@@ -99,6 +99,7 @@ class Gateway:
     """
 
     level = usable = LEVEL
+    """The gateway passes every command on; the replicas refuse those beyond their own level."""
     reports_disagreement = False
     """Whether callbacks take a `Disagreement` among their replies, and do not just time out."""
 

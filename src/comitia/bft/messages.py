@@ -20,7 +20,7 @@ from comitia.node.transport import frames
 from comitia.protocols.pbft.messages import Attestation
 
 LEVEL = 1
-"""The feature level of all replicas and gateways: see `comitia.machines.cluster_state`."""
+"""The feature level at which replicas begin; `comitia.bft.level_certificate` raises it."""
 SEQUENCE_BITS = 20
 """The low bits of a timestamp hold the batch's sequence number; the others, its incarnation."""
 

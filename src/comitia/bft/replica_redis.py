@@ -32,8 +32,12 @@ _SIMPLE = frozenset({
     b"INCR", b"INCRBY", b"DECR", b"DECRBY", b"EXPIRE", b"PEXPIRE", b"TTL", b"PTTL", b"PUBLISH",
     b"LPUSH", b"RPUSH", b"LPOP", b"RPOP", b"BLPOP", b"BRPOP", b"LLEN", b"WATCH", b"UNWATCH",
 })  # fmt: skip
-NOT_SIMPLE = Failure(
-    f"ERR a cluster with --object serves only locks and {b', '.join(sorted(_SIMPLE)).decode()}"
+_SIMPLE_AT_5 = _SIMPLE | {b"DELEX", b"DELIFEQ"}
+NOT_SIMPLE, _NOT_SIMPLE_AT_5 = (
+    Failure(
+        f"ERR a cluster with --object serves only locks and {b', '.join(sorted(each)).decode()}"
+    )
+    for each in (_SIMPLE, _SIMPLE_AT_5)
 )
 MAX_WORK, MAX_LISTINGS = 1_000_000, 32
 """The most claims that the replies to one request list, and the most listings of all locks."""
@@ -108,8 +112,8 @@ class SimpleRedis(ReplicaRedis):
         if command[0] in MEMBERS_ONLY:
             return super()._refusal(command)
         for part in _parts(command):
-            if not _is_simple(part):
-                return NOT_SIMPLE
+            if not _is_simple(part, self.level):
+                return NOT_SIMPLE if self.level < 5 else _NOT_SIMPLE_AT_5
             if work := self._work(part):
                 self._work_left -= work
                 if self._work_left < 0:
@@ -155,6 +159,6 @@ def _parts(command: Command) -> list[Command]:
     return [command] if queued is None else list(map(without_database, queued))
 
 
-def _is_simple(command: Command) -> bool:
-    name = command[0].upper()
-    return name in _SIMPLE or name == b"AWAIT" or name.startswith(b"COORDINATION.")
+def _is_simple(command: Command, level: int) -> bool:
+    name, simple = command[0].upper(), _SIMPLE if level < 5 else _SIMPLE_AT_5
+    return name in simple or name == b"AWAIT" or name.startswith(b"COORDINATION.")

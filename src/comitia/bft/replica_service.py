@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from comitia.bft.agreed_time import TOLERANCE_MS
+from comitia.bft.level_certificate import LevelCertifier, decode_certificate
 from comitia.bft.messages import (
     MEMBERSHIP_QUERY,
     SEQUENCE_BITS,
@@ -53,7 +54,12 @@ MAX_CLOCK_SKEW_MS = 86_400_000
 """How far a member's own batch may be ahead; with `members_ask`, members are trusted anyway."""
 
 
-def is_authorized(client: NodeId, operation: bytes, voter: ReplicaVoter | None = None) -> bool:
+def is_authorized(
+    client: NodeId,
+    operation: bytes,
+    voter: ReplicaVoter | None = None,
+    certifier: LevelCertifier | None = None,
+) -> bool:
     """Return whether `client` may submit `operation`: a batch of commands, or a replica's vote.
 
     The operation must name `client` as its sender, and must not move the agreed time ahead of the
@@ -62,6 +68,8 @@ def is_authorized(client: NodeId, operation: bytes, voter: ReplicaVoter | None =
     """
     if (vote := decode_vote(operation)) is not None:
         return voter is not None and voter.is_valid(client, vote)
+    if (certificate := decode_certificate(operation)) is not None:
+        return certifier is not None and certifier.is_valid(certificate)
     if client > 0:
         latest_ms = wall_ms() + MAX_CLOCK_SKEW_MS
     elif voter is None:
@@ -118,6 +126,7 @@ class ReplicaService(ReplicatedService):
         self._disputes: deque[Dispute] = deque(maxlen=MAX_DISPUTES)
         self._tentative: dict[Slot, TentativeBatch] = {}
         self._voter: ReplicaVoter | None = None
+        self._certifier: LevelCertifier | None = None
 
     # Events of the Redis databases, for programs that embed a replica.
 
@@ -160,7 +169,8 @@ class ReplicaService(ReplicatedService):
         node = host.node
         if isinstance(node, PbftReplica) and node.permits is is_authorized:
             self._voter = ReplicaVoter(host, node, self.machine)
-            node.permits = partial(is_authorized, voter=self._voter)
+            self._certifier = LevelCertifier(host, node, self.machine)
+            node.permits = partial(is_authorized, voter=self._voter, certifier=self._certifier)
 
     def apply(self, slot: Slot, value: bytes) -> None:
         early = self._tentative.pop(slot, None)
@@ -170,6 +180,8 @@ class ReplicaService(ReplicatedService):
         super().apply(slot, value)
         if (vote := decode_vote(value)) is not None:
             apply_vote(self.machine, vote)
+        elif (certificate := decode_certificate(value)) is not None:
+            self.machine.apply([self.level_command(certificate.level)])
         self._reply_to_client(decode_raw_batch(value))
 
     def _reply_to_client(self, batch: RawBatch | None) -> None:
@@ -237,8 +249,10 @@ class ReplicaService(ReplicatedService):
     def application_message(self, src: NodeId, payload: bytes) -> None:
         """Handle a `ReplicaQuery` from a gateway (a PBFT client).
 
-        Messages from other replicas are ignored, since those replicas may be Byzantine.
+        Other replicas may be Byzantine: only their signatures for a feature level are taken.
         """
+        if src > 0 and self._certifier is not None:
+            self._certifier.on_announcement(src, payload)
         if src > 0 or not self.member:
             return
         try:
@@ -262,6 +276,8 @@ class ReplicaService(ReplicatedService):
         requests = super().requests()
         if self._voter is not None:
             requests += self._voter.proposals()
+        if self._certifier is not None:
+            requests += self._certifier.proposals()
         requests += self._disputes
         self._disputes.clear()
         came, self._new_reads = self._new_reads, []

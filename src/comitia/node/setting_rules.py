@@ -45,6 +45,7 @@ LOCAL_LIBRARIES: Final[Mapping[str, Uniformity]] = {
     ),
     "greenlet": Free("It only decides when a stalled service works."),
     "sortedcontainers": Free("Comitia defines the order of the elements."),
+    "xxhash": Free("Every version computes XXH3, whose results no longer change."),
     **dict.fromkeys(
         (
             "anyio", "click", "h11", "hiredis", "httptools", "prometheus-client", "pymysql",

@@ -69,9 +69,10 @@ class RegisterAdapter(Protocol):
         all members are known to support the level `known`.
         """
 
-    def request(self, token: int, args: Command, now_ms: int) -> Request | Reply:
+    def request(self, token: int, args: Command, now_ms: int, level: int = 0) -> Request | Reply:
         """Translate the client command `args` into a protocol request identified by `token`.  If
-        the command can be answered without the protocol, return its reply instead.
+        the command can be answered without the protocol, return its reply instead.  `level` is the
+        result of `usable`.
         """
 
     def reply(self, request: Request, result: Any) -> Reply:
@@ -246,7 +247,7 @@ class LeaderlessBackend(BaseService):
         call.requested += 1
         self.intake.waiting -= 1
         self._token += 1
-        request = self.registers.request(self._token, call.commands[index], now_ms)
+        request = self.registers.request(self._token, call.commands[index], now_ms, self.usable)
         if not isinstance(request, Request):
             self._set_reply(call, index, request)
             return None

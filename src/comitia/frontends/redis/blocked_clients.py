@@ -55,12 +55,8 @@ class BlockingOwner(Protocol):
     def db_events(self) -> DatabaseEvents | None:
         """Return the object that reports changed keys; None if the backend has none."""
 
-    @property
-    def level(self) -> int:
-        """Return the cluster's feature level, which decides which newer commands may be used.
-
-        This is the highest level that this member knows to be recorded in the log.
-        """
+    def must_record(self, level: int) -> bool:
+        """Return whether all members support the feature `level`, but the log does not say so."""
 
     @property
     def stats(self) -> CommandStats:
@@ -147,7 +143,7 @@ class BlockedClients:
         `answered` gets the result, but never before this method returns.
         """
         waiter = BlockedClient(command, args, number, answered)
-        waiter.needs_level = self._server.level < command.level
+        waiter.needs_level = self._server.must_record(max(command.level, command.changed))
         if not self._waiters and self._db_events is not None:
             self._db_events.listen(self._on_batch)
         self._waiters[waiter] = None

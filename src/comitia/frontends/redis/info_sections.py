@@ -11,7 +11,6 @@ from typing import Final
 
 from comitia import __version__
 from comitia.frontends.redis.client_state import ClientState
-from comitia.frontends.redis.commands.client import REDIS_VERSION
 from comitia.frontends.redis.memory_usage import human, total_bytes, used_bytes
 from comitia.frontends.redis.shared_state import ServerState
 from comitia.system import time
@@ -69,7 +68,7 @@ def sections(
 def _server(server: ServerState) -> dict[str, object]:
     up_s = int(time.monotonic() - server.since_s)
     return {
-        "redis_version": REDIS_VERSION,
+        "redis_version": server.redis_version,
         "comitia_version": __version__,
         "redis_mode": "standalone",
         "os": platform.platform(terse=True),

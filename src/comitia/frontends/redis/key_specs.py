@@ -3,8 +3,8 @@
 `SPECIFICATIONS` lists them in a compact notation: the flags, and then the position of the first
 key.  `WORD@4` means that the keys follow the keyword WORD, which is searched for from argument 4
 on.  For several keys, a `:` introduces the last key, the step and the limit.  `#` marks an argument
-that gives the number of keys, and `?` an unknown position.  A `+` separates several specifications
-of one command.
+that gives the number of keys, and may be followed by their step.  `?` marks an unknown position.  A
+`+` separates several specifications of one command.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ SPECIFICATIONS: Final = """
         HVALS HRANDFIELD HSCAN LINDEX LRANGE LPOS SMISMEMBER SMEMBERS SRANDMEMBER SSCAN ZRANGE
         ZREVRANGE ZRANGEBYSCORE ZREVRANGEBYSCORE ZRANGEBYLEX ZREVRANGEBYLEX ZCOUNT ZLEXCOUNT
         ZSCORE ZMSCORE ZRANK ZREVRANK ZRANDMEMBER ZSCAN XPENDING XRANGE XREVRANGE GET GETRANGE
-        SUBSTR
+        SUBSTR DIGEST HTTL HPTTL HEXPIRETIME HPEXPIRETIME
     RW update 1 = EXPIRE PEXPIRE EXPIREAT PEXPIREAT PERSIST GEOADD HSET HMSET LSET ZADD XACK
-        XCLAIM XADD XSETID SETRANGE
+        XCLAIM XADD XSETID SETRANGE HSETEX HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HPERSIST
     RW access update 1 = SETBIT INCR DECR INCRBY DECRBY INCRBYFLOAT MOVE HINCRBY HINCRBYFLOAT
-        ZINCRBY GETSET GETEX
+        ZINCRBY GETSET GETEX HGETEX
     RW delete 1 = HDEL LTRIM LREM SREM ZREMRANGEBYRANK ZREMRANGEBYSCORE ZREMRANGEBYLEX ZREM
-        XAUTOCLAIM XTRIM XDEL
+        XAUTOCLAIM XTRIM XDEL XDELEX
     RO 1 = HEXISTS HLEN HSTRLEN TYPE LLEN SCARD SISMEMBER ZCARD XLEN STRLEN
     RW insert 1 = HSETNX PFADD LPUSH RPUSH LPUSHX RPUSHX LINSERT SADD APPEND
-    RW access delete 1 = LPOP RPOP SPOP ZPOPMIN ZPOPMAX GETDEL
+    RW access delete 1 = LPOP RPOP SPOP ZPOPMIN ZPOPMAX GETDEL HGETDEL
     RW access delete 1 + RW insert 2 = BLMOVE BRPOPLPUSH LMOVE RPOPLPUSH SMOVE
     RO 2 = OBJECT|ENCODING OBJECT|REFCOUNT OBJECT|IDLETIME OBJECT|FREQ MEMORY|USAGE
     RO access 1# = SINTERCARD ZUNION ZINTER ZDIFF ZINTERCARD
@@ -70,6 +70,10 @@ SPECIFICATIONS: Final = """
     OW update 1:-1,2,0 = MSET
     OW insert 1:-1,2,0 = MSETNX
     RO access 1:1,1,0 = LCS
+    RW delete variable_flags 1 = DELEX
+    RM delete 1 = DELIFEQ
+    OW update 1#2 = MSETEX
+    RW update delete 1 = XACKDEL
 """
 
 
@@ -92,7 +96,7 @@ def specifications(name: str) -> list[Reply]:
 def _specification(spec: str) -> Reply:
     *flags, place = spec.split()
     at, several, rest = place.partition(":")
-    at, counted, _ = at.partition("#")
+    at, counted, keystep = at.partition("#")
     word, asked, start = at.partition("@")
     if at == "?":
         begin, find = _part("unknown"), _part("unknown")
@@ -101,7 +105,7 @@ def _specification(spec: str) -> Reply:
     else:
         begin = _part("index", index=int(at))
     if counted:
-        find = _part("keynum", keynumidx=0, firstkey=1, keystep=1)
+        find = _part("keynum", keynumidx=0, firstkey=1, keystep=int(keystep or 1))
     elif at != "?":
         last, step, limit = map(int, rest.split(",")) if several else (0, 1, 0)
         find = _part("range", lastkey=last, keystep=step, limit=limit)

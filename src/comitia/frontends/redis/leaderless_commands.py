@@ -8,6 +8,7 @@ has no atomic read-modify-write.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache
 from heapq import heappop, heappush
 from typing import Any
 from zlib import crc32
@@ -22,12 +23,16 @@ from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.commands import run
 from comitia.machines.redis.commands.scripts import NO_SCRIPT
 from comitia.machines.redis.database_factory import new_databases
+from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.value_base import KINDS, Value
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.machines.state_machine import Command
 from comitia.protocols.abd.messages import ReadRegister, WriteRegister
 from comitia.protocols.caspaxos.messages import Change, Register
 from comitia.protocols.caspaxos.node import CasPaxos
+
+LEAST_LEVEL = 4
+"""The feature level of the last version whose changes name none."""
 
 
 class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -50,13 +55,14 @@ class TimedCommand(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
     time_ms: int
     args: list[bytes]
+    level: int = LEAST_LEVEL
+    """The feature level that all members support, since any of them may have to read the result."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 _cell = msgspec.msgpack.Decoder(Cell).decode
 _call = msgspec.msgpack.Decoder(TimedCommand).decode
-_database = new_databases(LEVEL)[0]  # a scratch database, reused because creating one is slow
 
 _TOO_LARGE = Failure(
     f"ERR not executed: a key takes {MAX_STRING} bytes at most where each is a register, for it is "
@@ -64,11 +70,17 @@ _TOO_LARGE = Failure(
 )
 
 
-def _lua() -> SingleKeyEngine:
+@cache
+def _scratch(level: int) -> Keyspace:
+    """Return an empty database, which is reused because creating one is slow."""
+    return new_databases(level)[0]
+
+
+def _lua(db: Keyspace) -> SingleKeyEngine:
     """Return the Lua engine for scripts on a leaderless protocol, creating it on first use."""
-    databases = _database.databases
+    databases = db.databases
     if not isinstance(databases.engine, SingleKeyEngine):
-        databases.engine = SingleKeyEngine()
+        databases.engine = SingleKeyEngine(databases.cluster.level)
     return databases.engine
 
 
@@ -79,6 +91,7 @@ def _value_of(cell: Cell) -> Value:
     container = KINDS[cell.kind]()
     for piece in _decode(cell.value):
         container.add(piece)
+    container.settle()
     return container
 
 
@@ -88,7 +101,8 @@ def redis_cell(value: bytes | None, command: bytes) -> tuple[bytes | None, objec
     `value` is an encoded `Cell`, or None if the key does not exist, and `command` is an encoded
     `TimedCommand`.  Return the register's new value, and the reply to the command.
     """
-    call, db = _call(command), _database
+    call = _call(command)
+    db = _scratch(call.level)
     cell = Cell(b"") if value is None else _cell(value)
     (key,) = keys_of(call.args)
     db.time_ms = db.now_ms = max(call.time_ms, cell.time_ms)
@@ -97,7 +111,7 @@ def redis_cell(value: bytes | None, command: bytes) -> tuple[bytes | None, objec
         if cell.deadline_ms:
             db.expire(key, cell.deadline_ms)
     if call.args[0].upper() in SCRIPTS:
-        _lua().key = key
+        _lua(db).key = key
     reply = run(db, call.args)
     after, deadline_ms = db.value(key), db.deadline(key) or 0
     db.remove(key)
@@ -169,7 +183,7 @@ class CasPaxosRegisters:
                 commands.append([b"GET", key])
         return commands
 
-    def request(self, token: int, args: Command, now_ms: int) -> Request | Reply:
+    def request(self, token: int, args: Command, now_ms: int, level: int = 0) -> Request | Reply:
         """Translate the Redis command `args` into a CASPaxos request on its key's register.
 
         Return a Redis reply instead if the command is invalid or can be answered locally.
@@ -192,7 +206,9 @@ class CasPaxosRegisters:
             self.level = max(self.level, command.level)
         if not key:
             return Failure("ERR the empty key is reserved: caspaxos keeps its membership there")
-        return Change(token, key, _encode(TimedCommand(now_ms, list(args))))
+        return Change(
+            token, key, _encode(TimedCommand(now_ms, list(args), max(level, LEAST_LEVEL)))
+        )
 
     def reply(self, request: Request, result: Any) -> Reply:
         """Return the `result` of a CASPaxos request unchanged: it is already a Redis reply."""
@@ -225,7 +241,7 @@ class AbdRegisters:
         """Return no commands to remove expired keys, because keys never expire with ABD."""
         return []
 
-    def request(self, token: int, args: Command, now_ms: int) -> Request | Failure:
+    def request(self, token: int, args: Command, now_ms: int, level: int = 0) -> Request | Failure:
         """Translate a Redis GET or SET into an ABD request; return an error for other commands."""
         match [args[0].upper(), *args[1:]]:
             case [b"GET", key]:

@@ -281,5 +281,6 @@ def plain_commands(level: int, tight: bool = False) -> dict[bytes, tuple[bool, i
         name: (command.writes, abs(command.arity), command.arity if command.arity >= 0 else 1 << 30)
         for name, command in DATA.quick().items()
         if command.level <= level and command.waits is None and command.group != "pubsub"
+        if command.changed <= level or command.writes  # any write records a higher level
         if not (tight and ("denyoom" in command.flags or command.group == "scripting"))
     }

@@ -25,6 +25,7 @@ from comitia.frontends.redis.subscriptions import Subscriptions
 from comitia.machines.redis.command_spec import OUT_OF_MEMORY, CommandTable
 from comitia.machines.redis.databases import COUNT
 from comitia.machines.redis.value_cache import StoreStatistics
+from comitia.machines.redis.version import redis_version
 from comitia.machines.reply import Failure
 from comitia.service.backend import Backend, BaseService, RefusingBackend
 from comitia.service.command_stats import CommandStats
@@ -203,6 +204,15 @@ class ServerState(Listener[ClientState]):
             self.plain = plain_commands(self.level, checked)
             self.access.refresh()
         return self.loading or level <= self.level or level <= backend.usable
+
+    def must_record(self, level: int) -> bool:
+        """Return whether all members support the feature `level`, but the log does not say so."""
+        return self.allows(level) and level > self.level  # in this order: `allows` updates `level`
+
+    @property
+    def redis_version(self) -> str:
+        """The version of Redis whose commands the cluster offers now."""
+        return redis_version(self._restored.usable)
 
     def _lua_refusal(self) -> Failure | None:
         if isinstance(service := self._restored, ReplicatedService) and service.member:

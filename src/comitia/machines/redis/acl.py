@@ -241,7 +241,9 @@ _WRITE_ONLY = frozenset((
     "HSETNX", "HDEL", "PFADD", "DEL", "UNLINK", "LPUSH", "RPUSH", "LPUSHX", "RPUSHX", "LSET",
     "LTRIM", "LINSERT", "LREM", "SADD", "SREM", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE",
     "ZREMRANGEBYLEX", "ZADD", "ZREM", "XACK", "XCLAIM", "XAUTOCLAIM", "XADD", "XTRIM", "XDEL",
-    "XSETID", "SETNX", "SETEX", "PSETEX", "MSET", "MSETNX", "APPEND", "SETRANGE",
+    "XSETID", "SETNX", "SETEX", "PSETEX", "MSET", "MSETNX", "APPEND", "SETRANGE", "MSETEX", "DELEX",
+    "DELIFEQ", "HSETEX", "HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT", "HPERSIST", "XDELEX",
+    "XACKDEL",
 ))  # fmt: skip
 """Commands that need only write access; all other writing commands also need read access."""
 _ACCESS_BY_KEY = {

@@ -10,12 +10,13 @@ transactions and the manual's list of commands are all derived from these declar
 **Feature levels.** During an upgrade members of two versions share a log, and a command that only
 one of them knows would make their states differ.  So each command has the `level` of the version
 that added it or changed its effect.  Members execute it only after `LEVEL n` is in the log, and a
-member proposes that only once every member has reported that it supports level n.
+member proposes that only once every member has reported that it supports level n.  Until then they
+answer as the older version does, to the letter: a script can store the text of an error.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
@@ -36,12 +37,12 @@ FindKeys = Callable[[Sequence[bytes]], Sequence[bytes]]
 """Takes a command's name and arguments; returns the keys among them."""
 
 
-def keys_after_count(position: int) -> FindKeys:
+def keys_after_count(position: int, step: int = 1) -> FindKeys:
     """Return a key finder for commands whose `numkeys`, at `position`, is followed by the keys."""
 
     def find(args: Sequence[bytes]) -> Sequence[bytes]:
         try:
-            return args[position + 1 : position + 1 + max(integer(args[position]), 0)]
+            return args[position + 1 : position + 1 + step * max(integer(args[position]), 0) : step]
         except CommandError:
             return ()
 
@@ -82,6 +83,10 @@ class Command:
     waits: BlockingSpec | None = None
     """How the command blocks; None if it never does."""
     subcommands: dict[bytes, Command] = field(default_factory=dict)
+    changed: int = 0
+    """The feature level at which a command that only reads got its latest options or replies."""
+    formerly: Mapping[str, Any] = field(default_factory=dict)
+    """The attributes, such as `arity`, that had other values before the level `changed`."""
 
     @property
     def writes(self) -> bool:
@@ -150,6 +155,8 @@ class CommandTable:
         at_once: bool = False,
         find: FindKeys | None = None,
         waits: BlockingSpec | None = None,
+        changed: int = 0,
+        formerly: Mapping[str, Any] | None = None,
     ) -> Callable[[F], F]:
         """Return a decorator that declares its function as the command `name`; see `Command`."""
 
@@ -157,7 +164,7 @@ class CommandTable:
             command = Command(
                 name, arity, tuple(flags.split()), keys, function, since, group, summary,
                 tuple(categories.split()), level, logged, self._local if local is None else local,
-                free, at_once, find, waits,
+                free, at_once, find, waits, changed=changed, formerly=formerly or {},
             )  # fmt: skip
             container, _, sub = name.encode().partition(b"|")
             if sub:
@@ -190,6 +197,16 @@ class CommandTable:
             name = command.name.encode()
             wrapped = replace(command, function=wrapper(command))
             self._commands[name] = self._commands[name.lower()] = wrapped
+
+    def known_at(self, level: int) -> CommandTable:
+        """Return the commands as the release with the feature `level` declares them."""
+        known = CommandTable()
+        known._commands = {
+            name: replace(each, **each.formerly) if level < each.changed else each
+            for name, each in self._commands.items()
+            if each.level <= level
+        }
+        return known
 
     def help(self, name: str, *, since: str) -> None:
         """Declare the subcommand HELP of `name`, which lists the usage of all its subcommands."""

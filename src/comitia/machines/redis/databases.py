@@ -194,7 +194,8 @@ class Databases:
         """
         before = self.cluster.level
         self.cluster.raise_level(level)
-        if before < 3 <= level:  # scripts get another global, whatever this member has run
+        # Scripts get other globals and commands, whatever this member has run.
+        if before < 3 <= level or before < 5 <= level:
             self.engine = None
             self.scripts.libraries.unload()
 

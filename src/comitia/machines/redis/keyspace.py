@@ -268,14 +268,14 @@ class Keyspace(ABC):
         for listener in self._listeners:
             listener.on_touch((self.number, key))
 
-    def note(self, event: str, key: bytes) -> None:
-        """Publish the keyspace notification `event`, such as `xgroup-create`, for the stream at
-        `key`.
+    def note(self, event: str, key: bytes, kind: str = "t") -> None:
+        """Publish the keyspace notification `event`, such as `xgroup-create`, for `key`.
 
-        It is published in addition to the regular notifications of the current command.
+        `kind` is the letter of its class, by default that of streams.  It follows the notifications
+        that the name of the current command implies.
         """
         if self.databases.notifier is not None:
-            self.databases.notifier.note(event, (self.number, key))
+            self.databases.notifier.note(event, (self.number, key), kind)
 
     # -- time --
 

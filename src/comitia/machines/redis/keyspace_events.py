@@ -27,7 +27,8 @@ _UNKNOWN = Failure(
 _NAMES = """
     $ set SET SETNX SETEX PSETEX GETSET MSET MSETNX BITOP | $ setrange SETRANGE | $ append APPEND
     $ incrby INCR DECR INCRBY DECRBY | $ incrbyfloat INCRBYFLOAT | $ setbit SETBIT BITFIELD
-    $ pfadd PFADD PFMERGE | g del DEL UNLINK GETDEL | g expire EXPIRE PEXPIRE EXPIREAT PEXPIREAT
+    $ pfadd PFADD PFMERGE | g del DEL UNLINK GETDEL DELEX DELIFEQ
+    g expire EXPIRE PEXPIRE EXPIREAT PEXPIREAT
     g persist PERSIST GETEX | g copy_to COPY | g restore RESTORE | l sortstore SORT
     l lpush LPUSH LPUSHX | l rpush RPUSH RPUSHX | l lpop LPOP BLPOP | l rpop RPOP BRPOP
     l lset LSET | l ltrim LTRIM | l lrem LREM | l linsert LINSERT
@@ -95,12 +96,12 @@ class KeyspaceNotifier:
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
         """Do nothing: an emptied or swapped database causes no event."""
 
-    def note(self, event: str, place: DatabaseKey) -> None:
-        """Queue an extra keyspace event for a stream key, such as `xgroup-createconsumer`.
+    def note(self, event: str, place: DatabaseKey, kind: str = "t") -> None:
+        """Queue an extra keyspace event of the class `kind`, such as `xgroup-createconsumer`.
 
         It is published after the regular events of the current command.
         """
-        self._noted.append(("t", event, place))
+        self._noted.append((kind, event, place))
 
     def expired(self) -> None:
         """Publish an `expired` notification for each key that has just been removed on expiry.

@@ -15,7 +15,7 @@ from comitia.machines.redis import store_choice
 from comitia.machines.redis.acl import Users
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command, Function
-from comitia.machines.redis.commands import DATA, run
+from comitia.machines.redis.commands import DATA, KNOWN, run
 from comitia.machines.redis.commands.strings import BATCHED
 from comitia.machines.redis.database_factory import new_databases
 from comitia.machines.redis.databases import (
@@ -41,6 +41,7 @@ PIECE = 8
 Execute = Callable[[Sequence[Sequence[bytes]]], Sequence[Reply]]
 
 _name = itemgetter(0)
+_DELETIONS = frozenset((b"DEL", b"UNLINK", b"DELEX", b"DELIFEQ", b"FLUSHDB", b"FLUSHALL"))
 
 
 def flush_interval(count: int) -> int:
@@ -59,7 +60,7 @@ def _bounds(level: int) -> dict[bytes, tuple[Function, int, int]]:
     number of its arguments plus one for its name.
     """
     bounds = {}
-    for name, command in DATA.quick().items():
+    for name, command in KNOWN[level].quick().items():
         if command.level <= level:
             most = command.arity if command.arity >= 0 else MANY
             bounds[name] = (command.function, abs(command.arity), most)
@@ -200,7 +201,7 @@ class Redis:
             if rest[0] == b"EXEC":
                 yield from self._keys_of(decode_exec(rest) or ())
                 continue
-            command = DATA.find(rest)
+            command = KNOWN[self.level].find(rest)
             if isinstance(command, Command) and "write" not in command.flags:
                 for key in command.keys_of(rest):
                     yield db.number, key
@@ -364,7 +365,7 @@ class Redis:
 
     def frees_space(self, command: Sequence[bytes]) -> bool:
         """See `DeletionClassifier`."""
-        return without_database(command)[0].upper() in (b"DEL", b"UNLINK", b"FLUSHDB", b"FLUSHALL")
+        return without_database(command)[0].upper() in _DELETIONS
 
     def expire(self, name: bytes, renewal: int) -> Sequence[bytes] | None:
         """Return the command that ends the lock session `name`, whose time to live has run out.

@@ -10,16 +10,13 @@ from comitia.frontends.redis.pipeline_abort import LOADING
 from comitia.machines.redis.acl import DEFAULT, AclDenial
 from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, database, integer
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of, wrong_arity
+from comitia.machines.redis.version import version_number
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply, Verbatim
 from comitia.system import time
 from comitia.system.login_throttle import TooManyAttempts
 
-REDIS_VERSION = "7.0.15"
-"""The version of Redis that this front end imitates; clients choose their commands by it."""
-HELLO_VERSION = "7.4.0"
-"""The version in the reply to HELLO: redis-py, Jedis and others only use client-side caching from
-this version on, and look at nothing else.
-"""
+CACHING_VERSION = "7.4.0"
+"""The least version that HELLO reports: redis-py and Jedis need it for client-side caching."""
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -108,7 +105,9 @@ def hello(connection: ClientState, args: Args) -> Action:
     connection.version = version
     return {
         b"server": b"redis",
-        b"version": HELLO_VERSION.encode(),
+        b"version": max(
+            connection.server.redis_version, CACHING_VERSION, key=version_number
+        ).encode(),
         b"proto": version,
         b"id": connection.id,
         b"mode": b"standalone",

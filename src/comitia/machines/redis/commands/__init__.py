@@ -10,6 +10,7 @@ import importlib
 import pkgutil
 from collections.abc import Sequence
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable
 from comitia.machines.redis.databases import split_database
@@ -27,15 +28,18 @@ DATA = CommandTable(
 """All commands that the state machine executes for clients; a transaction may contain them."""
 DATA.wrap(with_element_limit)
 DATA.wrap(with_call_stats)
+KNOWN = [DATA.known_at(max(level, 1)) for level in range(LEVEL + 1)]
+"""The commands by feature level.  At level 0, those of level 1 are known, but refused."""
 
 
 def run(db: Keyspace, args: Sequence[bytes]) -> Reply:
     """Look up and execute one command; an unknown or malformed one gets an error reply."""
     db, args = split_database(db, args)
-    command = DATA.find(args)
+    level = db.databases.cluster.level
+    command = KNOWN[level].find(args)
     if isinstance(command, Failure):
         return command
-    if command.level > db.databases.cluster.level:
+    if command.level > level:
         return TOO_NEW
     try:
         reply: Reply = command.function(db, args)

@@ -38,10 +38,11 @@ def engine_of(db: Keyspace) -> LuaEngine:
     """Return the Lua engine, which is created on first use."""
     databases = db.databases
     if databases.engine is None:
-        from comitia.machines.redis.commands import DATA, run  # this module is part of them
+        from comitia.machines.redis.commands import KNOWN, run  # this module is part of them
 
-        databases.engine = LuaEngine(DATA, run)
-        if databases.cluster.level >= 3:
+        level = databases.cluster.level
+        databases.engine = LuaEngine(KNOWN[level], run, level)
+        if level >= 3:
             databases.engine.enable_level_3()
     return databases.engine
 

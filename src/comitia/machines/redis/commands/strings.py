@@ -14,10 +14,12 @@ from comitia.machines.redis.arguments import (
     WRONG_TYPE,
     CommandError,
     deadline,
+    int32,
     integer,
     span,
 )
-from comitia.machines.redis.command_spec import CommandTable, wrong_arity
+from comitia.machines.redis.command_spec import CommandTable, keys_after_count, wrong_arity
+from comitia.machines.redis.commands.conditional_writes import COMPARISONS, satisfies
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types import lcs as subsequences
 from comitia.machines.redis.types.value_base import Container
@@ -28,12 +30,14 @@ Args = Sequence[bytes]
 
 
 class SetOptions:
-    """The parsed options of SET or GETEX; the constructor rejects conflicting options."""
+    """The parsed options of SET, MSETEX or GETEX; the constructor rejects conflicting options."""
 
-    __slots__ = ("_life", "flags")
+    __slots__ = ("_life", "comparisons", "flags")
 
     def __init__(self, args: Args, known: frozenset[bytes]) -> None:
         self.flags: set[bytes] = set()
+        self.comparisons: dict[bytes, bytes] = {}
+        """At most one option such as IFEQ, with its operand."""
         self._life: dict[bytes, bytes] = {}
         rest = iter(args)
         for arg in rest:
@@ -41,12 +45,14 @@ class SetOptions:
             amount = next(rest, None) if option in MS_PER_UNIT else None
             if amount is not None:
                 self._life[option] = amount
-            elif option in known:
+            elif option in known and option not in COMPARISONS:
                 self.flags.add(option)
+            elif option in known and (operand := next(rest, None)) is not None:
+                self.comparisons[option] = operand
             else:
                 raise CommandError(SYNTAX_ERROR)
         lives = len(self._life) + len(self.flags & {b"KEEPTTL", b"PERSIST"})
-        if lives > 1 or {b"NX", b"XX"} <= self.flags:
+        if lives > 1 or len(self.comparisons) + len(self.flags & _PRESENCE) > 1:
             raise CommandError(SYNTAX_ERROR)
 
     def deadline_ms(self, db: Keyspace, command: str) -> int | None:
@@ -59,7 +65,10 @@ class SetOptions:
         return None
 
 
-_SET_FLAGS = frozenset({b"NX", b"XX", b"GET", b"KEEPTTL"})
+_PRESENCE = frozenset({b"NX", b"XX"})
+_MSETEX_FLAGS = _PRESENCE | {b"KEEPTTL"}
+_SET_FLAGS = _MSETEX_FLAGS | {b"GET"}
+_SET_OPTIONS = _SET_FLAGS | COMPARISONS
 _GETEX_FLAGS = frozenset({b"PERSIST"})
 _UNITS = {spelling: unit for unit in MS_PER_UNIT for spelling in (unit, unit.lower())}
 
@@ -80,7 +89,10 @@ def _life_of_lock(args: Args) -> tuple[bytes, bytes] | None:
     summary="Sets a key to a string, whatever it held before",
 )  # fmt: skip
 def set_(db: Keyspace, args: Args) -> Reply:
-    """SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
+    """SET key value [condition] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]
+
+    The condition is NX, XX, IFEQ value, IFNE value, IFDEQ digest or IFDNE digest.
+    """
     if len(args) == 3:
         db.put(args[1], args[2])
         return OK
@@ -94,19 +106,28 @@ def set_(db: Keyspace, args: Args) -> Reply:
             return None
         db.put_expiring(key, args[2], until_ms)
         return OK
-    options = SetOptions(args[3:], _SET_FLAGS)
+    options = SetOptions(args[3:], _SET_FLAGS if db.databases.cluster.level < 5 else _SET_OPTIONS)
     deadline_ms = options.deadline_ms(db, "set")
     there = db.value(key) is not None
     old = db.get(key) if b"GET" in options.flags else None
     if (b"NX" in options.flags and there) or (b"XX" in options.flags and not there):
         return old
+    for comparison, operand in options.comparisons.items():
+        if not satisfies(db.get(key), comparison, operand):
+            return old
+    _store(db, key, args[2], options, deadline_ms)
+    return old if b"GET" in options.flags else OK
+
+
+def _store(
+    db: Keyspace, key: bytes, value: bytes, options: SetOptions, deadline_ms: int | None
+) -> None:
     if b"KEEPTTL" in options.flags:
-        db.update(key, args[2])
+        db.update(key, value)
     else:
-        db.put(key, args[2])
+        db.put(key, value)
     if deadline_ms is not None:
         db.expire(key, deadline_ms)
-    return old if b"GET" in options.flags else OK
 
 
 @commands.command(
@@ -254,6 +275,33 @@ def msetnx(db: Keyspace, args: Args) -> Reply:
     if any(db.value(key) is not None for key in args[1::2]):
         return 0
     mset(db, args)
+    return 1
+
+
+_NO_NUMKEYS = Failure("ERR invalid numkeys value")
+_FEWER_PAIRS = Failure("ERR wrong number of key-value pairs")
+
+
+@commands.command(
+    "MSETEX", -4, "write denyoom movablekeys", find=keys_after_count(1, step=2), since="8.4.0",
+    group="string", level=5, summary="Sets several keys at once, with one deadline",
+)  # fmt: skip
+def msetex(db: Keyspace, args: Args) -> Reply:
+    """MSETEX numkeys key value ... [NX | XX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
+    if (count := int32(args[1], _NO_NUMKEYS)) < 1:
+        return _NO_NUMKEYS
+    if (end := 2 + 2 * count) > len(args):
+        return _FEWER_PAIRS
+    options = SetOptions(args[end:], _MSETEX_FLAGS)
+    deadline_ms, keys = options.deadline_ms(db, "msetex"), args[2:end:2]
+    for condition in options.flags & _PRESENCE:
+        if any((db.value(key) is None) == (condition == b"XX") for key in keys):
+            return 0
+    for key, value in zip(keys, args[3:end:2], strict=True):
+        _store(db, key, value, options, deadline_ms)
+        db.note("set", key, "$")
+        if deadline_ms is not None:
+            db.note("expire", key, "g")
     return 1
 
 

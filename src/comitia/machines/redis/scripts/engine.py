@@ -52,6 +52,7 @@ from comitia.machines.redis.scripts.struct_library import (
     unpack,
 )
 from comitia.machines.redis.scripts.tail_calls import without_tail_calls
+from comitia.machines.redis.version import redis_version, version_number
 from comitia.machines.reply import OK, Failure, Reply, TypedReply
 
 STEPS = 100_000_000
@@ -84,9 +85,6 @@ NO_STRINGS = b"ERR Lua redis lib command arguments must be strings or integers",
 TOO_LONG = b"ERR the script was ended: it takes too long; what it has written stays"
 TOO_LARGE = b"ERR the script was ended: it needs too much memory; what it has written stays"
 
-VERSION, VERSION_NUMBER = "7.0.15", 0x7000F
-"""The Redis version that scripts see."""
-
 
 class CompiledScript(NamedTuple):
     """A compiled script."""
@@ -106,11 +104,15 @@ class LuaEngine:
     """A sandboxed Lua interpreter that runs scripts and functions, and caches compiled scripts."""
 
     def __init__(
-        self, commands: CommandTable, run: Callable[[Keyspace, Sequence[bytes]], Reply]
+        self,
+        commands: CommandTable,
+        run: Callable[[Keyspace, Sequence[bytes]], Reply],
+        level: int = 0,
     ) -> None:
         """Create the Lua interpreter.
 
         `commands` are the Redis commands that scripts may call, and `run` executes any of them.
+        The feature `level` determines the version of Redis that scripts see.
         """
         # Imported for the first script: most processes that import this module never run one.
         from lupa.lua51 import LuaRuntime
@@ -159,11 +161,12 @@ class LuaEngine:
             "kilobytes": self._kilobytes, "has_memory": self._has_memory,
             "bits": lua.table_from([name.encode() for name in BITS]),
         }  # fmt: skip
+        version = redis_version(level)
         limits = {
             "steps": STEPS, "ways": MATCH_BUDGET, "kilobytes": MEMORY >> 10, "longest": LONGEST,
             "deepest": DEEPEST, "elements": ELEMENTS, "copied": COPIED,
             "too_long": TOO_LONG, "too_large": TOO_LARGE,
-            "version": VERSION.encode(), "version_number": VERSION_NUMBER,
+            "version": version.encode(), "version_number": version_number(version),
             "bad_name": BAD_NAME.encode(),
             "flags": lua.table_from({flag.encode(): True for flag in FLAGS}),
         }  # fmt: skip

@@ -1,0 +1,102 @@
+"""Raises the feature level of PBFT replicas, with a certificate that all of them support it.
+
+Elsewhere any member may record a higher level, on the word of the others.  A Byzantine replica
+could use that to leave an older, correct replica behind.  So each replica signs that it supports
+the level and sends the signature to the others, and a request for the level must contain the
+signatures of all replicas.
+
+Whether a certificate is valid depends only on the configuration, so no replica can make backups
+wait for a request that a correct primary refuses.  A faulty replica can withhold its signature, and
+so delay the new commands until it is repaired or replaced.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from comitia.bft.replica_votes import decode_canonical
+from comitia.kernel import NodeId, Propose, Record
+from comitia.machines.state_machine import StateMachine
+from comitia.node.application_interface import HostAPI
+from comitia.node.clocks import elapsed_ms
+from comitia.protocols.pbft import PbftReplica
+from comitia.protocols.pbft.state import VOTE_PREFIX
+
+LEVEL_PREFIX = VOTE_PREFIX + b"\xc1level"
+ANNOUNCE_MS = 200
+"""The time between two announcements of a signature, while the level is not recorded."""
+BACKUP_DELAY_MS = 2000
+"""A backup leaves the request to the primary for this long, and waits as long between its own."""
+
+
+class LevelCertificate(Record):
+    """The signatures of replicas that support `level`; an announcement has only its sender's."""
+
+    level: int
+    signatures: tuple[tuple[NodeId, bytes], ...]
+
+
+def decode_certificate(operation: bytes) -> LevelCertificate | None:
+    """Return the certificate in `operation`, or None if it holds none."""
+    return decode_canonical(operation, LEVEL_PREFIX, LevelCertificate)
+
+
+def _encode(level: int, signatures: dict[NodeId, bytes]) -> bytes:
+    certificate = LevelCertificate(level, tuple(sorted(signatures.items())))
+    return LEVEL_PREFIX + msgspec.msgpack.encode(certificate)
+
+
+class LevelCertifier:
+    """Collects the signatures for the level of one replica's version, and checks certificates."""
+
+    def __init__(self, host: HostAPI, node: PbftReplica, machine: StateMachine) -> None:
+        self._host, self._node, self._machine = host, node, machine
+        self._received: dict[NodeId, bytes] = {}  # the latest of each member, not yet verified
+        self._announce_ms = 0
+        self._request_ms: int | None = None
+
+    def _statement(self, level: int) -> bytes:
+        options = self._node.options
+        return LEVEL_PREFIX + msgspec.msgpack.encode((options.cluster, options.epoch, level))
+
+    def is_valid(self, certificate: LevelCertificate) -> bool:
+        """Return whether all current replicas have signed the level of `certificate`."""
+        statement, node = self._statement(certificate.level), self._node
+        return [id for id, _ in certificate.signatures] == sorted(node.members) and all(
+            node.keys.verify(id, statement, signature) for id, signature in certificate.signatures
+        )
+
+    def on_announcement(self, src: NodeId, payload: bytes) -> None:
+        """Keep the signature that the replica `src` has sent."""
+        match decode_certificate(payload):
+            case LevelCertificate(level=self._machine.supported_level, signatures=[(_, signature)]):
+                if src in self._node.members:
+                    self._received[src] = signature
+                    self._host.wake()
+
+    def proposals(self) -> list[Propose]:
+        """Announce this replica's signature, and return the request for the level if it is due."""
+        node, level, now_ms = self._node, self._machine.supported_level, elapsed_ms()
+        if self._machine.level >= level or node.id not in node.members:
+            return []
+        if now_ms >= self._announce_ms:
+            self._announce_ms = now_ms + ANNOUNCE_MS
+            own = self._received[node.id] = node.keys.sign(self._statement(level))
+            for id in node.members:
+                if id != node.id:
+                    self._host.send_application(id, _encode(level, {node.id: own}))
+        if node.leader is None or not all(id in self._received for id in node.members):
+            return []
+        if self._request_ms is None:
+            self._request_ms = now_ms + (0 if node.is_primary else BACKUP_DELAY_MS)
+        if now_ms < self._request_ms or self._has_request_in_flight():
+            return []
+        self._request_ms = now_ms + BACKUP_DELAY_MS
+        signatures = {id: self._received[id] for id in node.members}
+        is_valid = self.is_valid(LevelCertificate(level, tuple(sorted(signatures.items()))))
+        return [Propose(_encode(level, signatures))] if is_valid else []
+
+    def _has_request_in_flight(self) -> bool:
+        return any(
+            request.operation.startswith(LEVEL_PREFIX) for _, request in self._node.waiting.values()
+        )

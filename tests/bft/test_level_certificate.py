@@ -1,0 +1,78 @@
+"""PBFT replicas raise their feature level only when every one of them has signed for it."""
+
+import asyncio
+
+import msgspec
+import pytest
+from test_leases_and_time import MEMBERS, play
+
+from comitia.bft.level_certificate import LEVEL_PREFIX, LevelCertificate
+from comitia.bft.replica_redis import NOT_SIMPLE, SimpleRedis
+from comitia.machines.cluster_state import LEVEL
+from comitia.machines.reply import OK, Failure
+
+
+def levels(cluster):
+    return {replica.service.level for replica in cluster.replicas.values()}
+
+
+def test_conditional_writes_work_once_all_replicas_have_signed():
+    async def scenario(cluster):
+        await asyncio.sleep(0.05)
+        assert levels(cluster) == {LEVEL}
+        call = cluster.owner.call
+        assert await call("SET lock mine NX PX 30000") == OK
+        assert await call("SET lock theirs IFEQ theirs") is None
+        assert await call("SET lock mine IFEQ mine PX 60000") == OK
+        assert await call("DELEX lock IFEQ theirs") == 0
+        assert await call("DELEX lock IFEQ mine") == 1
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("forgery", ["none", "missing", "of another replica", "of another level"])
+def test_an_older_replica_holds_the_level_back_whatever_the_primary_proposes(forgery):
+    async def scenario(cluster):
+        older = cluster.replicas[4].service
+        older.machine.primary.supported_level = LEVEL - 1
+
+        def signature(id, level):
+            replica = cluster.replicas[id]
+            return replica.node.keys.sign(replica.service._certifier._statement(level))
+
+        last = {
+            "missing": [],
+            "of another replica": [(4, signature(1, LEVEL))],
+            "of another level": [(4, signature(4, LEVEL - 1))],
+        }
+        await asyncio.sleep(0.05)
+        if forgery in last:
+            signatures = (*((id, signature(id, LEVEL)) for id in MEMBERS[:3]), *last[forgery])
+            forged = LEVEL_PREFIX + msgspec.msgpack.encode(LevelCertificate(LEVEL, signatures))
+            cluster.primary.node.submit_operation(forged)
+            cluster.primary.turn()
+        await asyncio.sleep(5)
+        assert levels(cluster) == {1}
+        assert await cluster.owner.call("SET k v IFNE w") == Failure("ERR syntax error")
+        assert "unknown command" in (await cluster.owner.call("DELEX k")).text
+
+        older.machine.primary.supported_level = LEVEL
+        await asyncio.sleep(3)
+        assert levels(cluster) == {LEVEL}
+
+    play(scenario)
+
+
+def test_a_backup_requests_the_level_if_the_primary_does_not():
+    async def scenario(cluster):
+        cluster.primary.service._certifier.on_announcement = lambda *_: None
+        await asyncio.sleep(3)
+        assert levels(cluster) == {LEVEL}
+
+    play(scenario)
+
+
+def test_the_keys_beside_an_object_take_conditional_writes_from_level_5_on():
+    release = [b"DELEX", b"lock", b"IFEQ", b"mine"]
+    for level, reply in ((4, NOT_SIMPLE), (5, 1)):
+        assert SimpleRedis(level).apply([[b"SET", b"lock", b"mine"], release]) == [OK, reply]
