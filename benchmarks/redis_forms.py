@@ -4,7 +4,7 @@
 
 64 clients each wait for their reply, at the leader of three nodes and at a redis-server that syncs
 before each reply.  The script prints the median ratio of their rates for each form, and that ratio
-relative to the one of a plain SET.
+relative to the one of a plain SET.  DELEX needs Redis 8.4 on the PATH, and is left out otherwise.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from itertools import cycle
 from pathlib import Path
 from statistics import median
 
+import redis
 from harness import CLIENTS, ComitiaLauncher, argument_parser, loopback
 
 from comitia.bench.drivers.redis import RedisDriver
@@ -36,6 +37,10 @@ FORMS = {
     "SET NX PX, then EVAL": lambda key: [
         [b"SET", key, TOKEN, b"NX", b"PX", b"30000"],
         [b"EVAL", RELEASE, b"1", key, TOKEN],
+    ],
+    "SET NX PX, then DELEX": lambda key: [
+        [b"SET", key, TOKEN, b"NX", b"PX", b"30000"],
+        [b"DELEX", key, b"IFEQ", TOKEN],
     ],
 }
 
@@ -62,6 +67,9 @@ def main() -> None:
         RedisLauncher(Path(directory), 1, RedisLauncher.SYNC_EVERY_WRITE) as theirs,
     ):
         ports = [servers.ports[servers.leader()] for servers in (ours, theirs)]
+        with redis.Redis(port=ports[1]) as client:
+            if b"delex" not in client.command_list():
+                del ratios["SET NX PX, then DELEX"]
         for _ in range(arguments.rounds):
             for form, found in ratios.items():
                 our_rate, their_rate = (rate(port, form, arguments.seconds) for port in ports)

@@ -1,4 +1,4 @@
-"""The last release and this version execute the same log identically until all are upgraded."""
+"""Earlier releases and this version execute the same log identically until all are upgraded."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from io import BytesIO
 from pathlib import Path
 
 import pytest
+from later_payloads import PAYLOADS
 from test_released import extract
 
 ROOT = Path(__file__).parents[2]
-LAST = "922c7a3"
-LEVEL = 1
-"""The features that it knows."""
+RELEASES = {"922c7a3": 1, "16cc166": 4}
+"""The feature level of each."""
 
 SCRIPTS = """
 return cjson.encode({a = {1, 2, {b = 'x/y'}}, c = 1.5})
@@ -28,6 +28,8 @@ while true do cmsgpack.unpack(cmsgpack.pack({1, 'abc', 0.1})) redis.call('incr',
 return redis.acl_check_cmd('hset', 'z', 'f', 1)
 local n = 0 while true do cjson.encode({1, 2, 3, 'a'}) n = n + 1 redis.call('set', 'n', n) end
 local t = {1, 2, 3, 4, 5, 6, 7, 8} while true do cmsgpack.pack(t) redis.call('incr', 'm') end
+return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM, pcall(redis.acl_check_cmd, 'delex', 'a')}
+return {redis.pcall('blpop', 'l', 1), redis.pcall('xread', 'block', 1, 'streams', 's', 0)}
 """
 
 EXECUTE = """
@@ -36,7 +38,7 @@ sys.path[:0] = sys.argv[1:3]
 from comitia.machines.redis import Redis
 from comitia.machines.redis.scripts import engine
 from comitia.machines.reply import pack_replies
-from random_commands import CALLS, calls
+from random_commands import CALLS, LATER_CALLS, calls
 
 engine.STEPS = 5_000_000
 for kind in sorted(CALLS):
@@ -48,6 +50,16 @@ for kind in sorted(CALLS):
             again = [b"RESTORE", b"copy", b"0"]
             told.append([dump, *machine.apply([[*again, dump, b"REPLACE"], [*again, dump + b"x"]])])
         print(kind, seed, hash(b"".join(map(pack_replies, told))), machine.digest().hex())
+for kind in sorted(LATER_CALLS):
+    machine = Redis(int(sys.argv[3]))
+    for args in calls(kind, 300, 1):
+        script = [b"EVAL", b"return redis.pcall(unpack(ARGV))", b"0", *args]
+        transaction = [b"EXEC", b"1", b"%d" % len(args), *args]
+        print(args, hash(pack_replies(machine.apply([args, script, transaction], 1_000_000))))
+    print(kind, machine.digest().hex())
+for payload in sys.argv[5:]:
+    print(machine.apply([[b"RESTORE", b"later", b"0", bytes.fromhex(payload), b"REPLACE"]]))
+    print(machine.digest().hex())
 machine.apply([[b"USER", b"bob", b"on", b"+@scripting", b"~a*"]])
 for script in filter(None, sys.argv[4].splitlines()):
     run = [b"AS", b"bob"] if "acl" in script else []
@@ -57,10 +69,13 @@ print(machine.digest().hex())
 
 
 @pytest.mark.slow
-def test_members_of_two_versions_agree_on_every_reply_and_state(tmp_path: Path) -> None:
-    archive = subprocess.run(["git", "archive", LAST, "src"], cwd=ROOT, capture_output=True)
+@pytest.mark.parametrize("release", RELEASES)
+def test_members_of_two_versions_agree_on_every_reply_and_state(
+    release: str, tmp_path: Path
+) -> None:
+    archive = subprocess.run(["git", "archive", release, "src"], cwd=ROOT, capture_output=True)
     if archive.returncode:
-        pytest.skip(f"the history of this copy does not reach back to {LAST}")
+        pytest.skip(f"the history of this copy does not reach back to {release}")
     with tarfile.open(fileobj=BytesIO(archive.stdout)) as tar:
         extract(tar, tmp_path)
     said = [
@@ -71,8 +86,9 @@ def test_members_of_two_versions_agree_on_every_reply_and_state(tmp_path: Path) 
                 EXECUTE,
                 source,
                 ROOT / "src/comitia/torture/redis",
-                str(LEVEL),
+                str(RELEASES[release]),
                 SCRIPTS,
+                *(payload.hex() for payload in PAYLOADS.values()),
             ],
             capture_output=True,
             text=True,

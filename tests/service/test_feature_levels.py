@@ -78,3 +78,28 @@ def test_what_there_is_keeps_its_level_when_the_next_version_has_another(
     assert (now["GET"], now["RESTORE"], now["SUBSCRIBE"]) == (0, 1, 1)
     monkeypatch.setattr(cluster_state, "LEVEL", cluster_state.LEVEL + 1)
     assert levels() == now
+
+
+@pytest.mark.parametrize(
+    ("read", "reply"),
+    [
+        (b"ZRANK z a WITHSCORE", b"*2\r\n:0\r\n$1\r\n1\r\n"),
+        (b"XREAD BLOCK 1 STREAMS none +", b"*-1\r\n"),
+        (b"EVAL_RO \"return redis.call('digest', 'none')\" 0", b"$-1\r\n"),
+    ],
+)
+def test_the_version_and_new_options_follow_the_last_upgrade_without_a_write(
+    stage: Stage, connect: Callable[[], Peer], read: bytes, reply: bytes
+) -> None:
+    stage.set(lambda cluster: cluster.knows.update({3: 4}))
+    client = connect()
+    assert client.call(b"ZRANK z a\r\n") == b"$-1\r\n"
+    client.call(b"ZADD z 1 a\r\n")
+    assert client.call(read + b"\r\n").startswith(b"-ERR")
+    assert client.call(b"DELEX z\r\n") == b"-%b\r\n" % TOO_NEW.text.encode()
+    assert b"redis_version:7.0.15" in client.call(b"INFO server\r\n")
+    stage.set(lambda cluster: cluster.knows.update({3: 5}))
+    assert client.call(read + b"\r\n") == reply
+    assert b"redis_version:8.4.0" in client.call(b"INFO server\r\n")
+    assert b"version\r\n$5\r\n8.4.0" in client.call(b"HELLO\r\n")
+    assert b"8.4.0" in client.call(b'EVAL "return redis.REDIS_VERSION" 0\r\n')

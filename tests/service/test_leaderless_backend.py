@@ -12,6 +12,7 @@ from comitia.frontends.redis.leaderless_commands import GRACE_MS, CasPaxosRegist
 from comitia.frontends.redis.leaderless_scripts import UNDECLARED_KEY
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.arguments import MAX_STRING, TOO_LONG
+from comitia.machines.redis.command_spec import TOO_NEW
 from comitia.machines.redis.commands.scripts import NO_SCRIPT
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.node.flow_control import FlowControl
@@ -222,20 +223,50 @@ def test_a_register_holds_any_type_of_value(host: Registry) -> None:
 
 
 def test_containers_are_stored_once_all_members_know_them(host: Registry) -> None:
-    service = host.service
-    assert (service.usable, service.level) == (LEVEL, 0)
-    host.common_level = 0  # somebody comes back with an older version
-    assert service.usable == 0
-    host.common_level = LEVEL
-    host.call("HSET h f 1")
+    host.common_level = 0  # somebody has an older version
+    told = host.call("HSET h f 1")
     host.turn()
-    host.common_level = 0  # nobody was heard of yet: but what is stored tells
-    assert (service.usable, service.level) == (1, 1)
+    assert (told, host.values, host.service.level) == ([TOO_NEW], {}, 0)
+    for host.common_level in (4, 0):  # 0: nobody was heard of yet, but what is stored tells
+        told = host.call(f"HSET h f{host.common_level} 1", "HEXPIRE h 9 FIELDS 1 f4")
+        host.turn()
+        assert (told, host.service.level) == ([1, TOO_NEW], 4)
     # Another member finds it in what it stores.
     registers = CasPaxosRegisters()
     host.node.registers = host.node.registers.set(b"h", Register(state=State(host.values[b"h"])))
     registers.expired(host.node, 0, 1)
     assert registers.level == 1
+
+
+def test_conditional_writes_need_no_word_of_the_other_members(host: Registry) -> None:
+    host.common_level = 0
+    told = host.call(
+        "SET lock me NX PX 9", "SET lock you IFEQ you", "SET lock me IFEQ me PX 99", "PTTL lock",
+        "DELEX lock IFEQ you", "DELEX lock IFEQ me", "DELIFEQ lock me",
+    )  # fmt: skip
+    host.turn()
+    assert (told, host.values) == (["OK", None, "OK", 99, 0, 1, 0], {})
+
+
+def test_a_field_that_has_expired_stays_so_for_a_slower_clock(host: Registry) -> None:
+    host.call("HSETEX h PX 100 FIELDS 2 a 1 b 2", "HPEXPIRE h 200 FIELDS 1 b")
+    host.turn()
+    registers = CasPaxosRegisters()
+    host.node.registers = host.node.registers.set(b"h", Register(state=State(host.values[b"h"])))
+    assert registers.expired(host.node, host.now + 99, 9) == [] and registers.level == 5
+    assert registers.expired(host.node, host.now + 60_000, 9) == [[b"GET", b"h"]]
+    for step_ms, left in ((150, [-2, 50]), (-100, [-2, 50]), (150, [-2, -2])):
+        host.now += step_ms
+        told = host.call("HPTTL h FIELDS 2 a b")
+        host.turn()
+        assert told == [left]
+    assert host.values == {}
+
+
+def test_a_sorted_set_keeps_its_order_in_a_register(host: Registry) -> None:
+    told = host.call("ZADD z 2 b 1 a", "ZRANGE z 0 -1", "ZADD z 3 a", "ZRANK z a")
+    host.turn()
+    assert told == [2, [b"a", b"b"], 0, 1]
 
 
 RELEASE = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0"

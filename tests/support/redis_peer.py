@@ -40,6 +40,12 @@ class Peer:
         self.socket.close()
 
 
+def server_of(peer: Peer) -> str:
+    """Return "7.0", "redis" for a current Redis, or "valkey"."""
+    info = peer.call(b"INFO server\r\n")
+    return "valkey" if b"valkey_" in info else "7.0" if b"redis_version:7.0" in info else "redis"
+
+
 @pytest.fixture(scope="session")
 def redis_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     """The port of a redis-server with persistence turned off."""

@@ -62,7 +62,7 @@ PER_MEMBER: dict[str, tuple[float, ...]] = {
     "machines.redis.machine:PIECE": (1, 2),
     "machines.redis.scripts.engine:COMPILED": (1, 2),
     "machines.redis.scripts.engine:FEW": (1, 3),
-    "machines.redis.stored_keyspace:WINDOW": (1, 4),
+    "machines.redis.stored_deadlines:WINDOW": (1, 4),
     "machines.redis.stored_machine:CHECKPOINT_ROWS": (100, 500),
     "machines.redis.stored_machine:TRIM_EVERY": (1, 4),
     "machines.redis.value_cache:DEFERRED_BYTES": (0, 256),

@@ -71,8 +71,8 @@ class RegisterAdapter(Protocol):
 
     def request(self, token: int, args: Command, now_ms: int, level: int = 0) -> Request | Reply:
         """Translate the client command `args` into a protocol request identified by `token`.  If
-        the command can be answered without the protocol, return its reply instead.  `level` is the
-        result of `usable`.
+        the command can be answered without the protocol, return its reply instead.  All members
+        are known to support the feature `level`.
         """
 
     def reply(self, request: Request, result: Any) -> Reply:
@@ -247,7 +247,8 @@ class LeaderlessBackend(BaseService):
         call.requested += 1
         self.intake.waiting -= 1
         self._token += 1
-        request = self.registers.request(self._token, call.commands[index], now_ms, self.usable)
+        args, level = call.commands[index], self.host.common_level
+        request = self.registers.request(self._token, args, now_ms, level)
         if not isinstance(request, Request):
             self._set_reply(call, index, request)
             return None

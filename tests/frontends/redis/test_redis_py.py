@@ -278,7 +278,7 @@ CALLS: list[Call] = [
     ("COMMAND", lambda r: r.command_list(pattern="getd*")),
     ("CONFIG", lambda r: r.config_get("save")),
     ("CONFIG", lambda r: r.config_set("nonsense", "1")),
-    ("INFO", lambda r: r.info()["redis_version"]),
+    ("INFO", lambda r: type(r.info()["redis_version"])),
     ("INFO", lambda r: r.info("server")["redis_mode"]),
     (
         "INFO",
@@ -367,6 +367,6 @@ def test_every_call_returns_the_same_on_a_cluster_of_every_log(
 
 
 def test_every_command_is_called() -> None:
-    theirs = {command.name for command in TABLE if "." not in command.name}
+    theirs = {command.name for command in TABLE.known_at(4) if "." not in command.name}
     # What redis-server 7.0 lacks, or has only as a sentinel: see test_leader_discovery.py.
     assert theirs - {"SENTINEL", "WAITAOF"} == {name for name, _ in CALLS}

@@ -11,11 +11,13 @@ from hypothesis import strategies as st
 from redis_peer import Peer
 
 from comitia.machines.cluster_state import LEVEL
-from comitia.machines.redis import DATA, Redis
+from comitia.machines.redis import Redis
+from comitia.machines.redis.commands import KNOWN
 from comitia.wire.redis.encoder import ENCODERS, bulk_command
 
 pytestmark = pytest.mark.peer("redis-server")
 
+OF_REDIS_7 = KNOWN[4]
 FAR = "99999999999"  # a moment no test lives to see
 
 SCRIPTS = {
@@ -105,8 +107,8 @@ TAIL = len("vvcccccccc\r\n")
 class Pair:
     """The machine and a redis-server, told the same."""
 
-    def __init__(self, peer: Peer, version: int) -> None:
-        self.peer, self.version, self.machine = peer, version, Redis(LEVEL)
+    def __init__(self, peer: Peer, version: int, level: int = LEVEL) -> None:
+        self.peer, self.version, self.machine = peer, version, Redis(level)
         self.peer.call(b"*2\r\n$5\r\nHELLO\r\n$1\r\n%d\r\n" % version)
         self.peer.call(b"*1\r\n$8\r\nFLUSHALL\r\n")
 
@@ -137,7 +139,7 @@ def test_a_script_of_calls_is_answered_alike(
 
 def test_every_command_is_declared_as_redis_declares_it(peer: Callable[[], Peer]) -> None:
     connection = peer()
-    for command in DATA:
+    for command in OF_REDIS_7:
         if "." in command.name:  # named as those of a module: Redis has none of them
             continue
         reply = connection.call(bulk_command([b"COMMAND", b"INFO", command.name.encode()]))
@@ -168,9 +170,9 @@ ARGUMENT = st.one_of(KEYS, VALUES, OPTIONS)
 # Ignored: what differs by design (cursors, randomness, order), what counts down meanwhile, and
 # what waits for other clients.
 COMPARED = sorted(
-    {c.name for c in DATA if "." not in c.name and "blocking" not in c.flags}
-    - {c.name for c in DATA if c.group == "scripting"}
-    - {"SCAN", "RANDOMKEY", "KEYS", "OBJECT", "MEMORY"}
+    {c.name for c in OF_REDIS_7 if "." not in c.name and "blocking" not in c.flags}
+    - {c.name for c in OF_REDIS_7 if c.group == "scripting"}
+    - {"SCAN", "RANDOMKEY", "KEYS", "OBJECT", "MEMORY", "ZRANK", "ZREVRANK"}
     - {"TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME"}
 )
 FIXED = {

@@ -206,7 +206,7 @@ def test_what_has_no_counterpart_here_is_refused_by_its_name() -> None:
     module = "078127 b3 0f dc ad ec 74 01 0201 0503616263 0400000000000000f0 00".replace(" ", "")
     for content, what in ((fields, "fields expire one by one"), (module, "the module type")):
         payload = add_trailer(bytes.fromhex(content))
-        (reply,) = Redis(LEVEL).apply([[b"RESTORE", b"k", b"0", payload]])
+        (reply,) = Redis(4).apply([[b"RESTORE", b"k", b"0", payload]])
         assert isinstance(reply, Failure) and what in reply.text
 
 

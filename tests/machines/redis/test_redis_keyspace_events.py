@@ -34,7 +34,7 @@ SCRIPT = """
     XADD x MINID 13 13 a 1
     XGROUP CREATE x g 0 | XGROUP CREATE x g 0 | XGROUP CREATE new g $ MKSTREAM | XGROUP SETID x g 0
     XGROUP CREATECONSUMER x g c | XGROUP CREATECONSUMER x g c | XGROUP DELCONSUMER x g c
-    XGROUP DELCONSUMER x g c | XREADGROUP GROUP g d STREAMS x > | XREADGROUP GROUP g e STREAMS x >
+    XGROUP DELCONSUMER x g c | XREADGROUP GROUP g d STREAMS x > | XREADGROUP GROUP g d STREAMS x >
     XREADGROUP GROUP g e STREAMS x 0 | XCLAIM x g f 0 13 | XAUTOCLAIM x g h 0 0 | XACK x g 13
     XGROUP DESTROY x g | XGROUP DESTROY x g
 """
@@ -46,13 +46,13 @@ LEFT_OUT = {b"SPOP", b"SORT"}
 class Told:
     """What a machine and a redis-server tell of the same calls."""
 
-    def __init__(self, connect: Callable[[], Peer], events: str) -> None:
+    def __init__(self, connect: Callable[[], Peer], events: str, level: int = LEVEL) -> None:
         self.peer, self._ear = connect(), connect()
         self.peer.call(b"FLUSHALL\r\n")
         self.peer.call(b"CONFIG SET notify-keyspace-events %b\r\n" % events.encode())
         self._ear.call(b"PSUBSCRIBE __key*\r\n")
         self._heard: list[Publication] = []
-        self.machine = Redis(LEVEL)
+        self.machine = Redis(level)
         self.machine.subscribe(lambda published: self._heard.extend(published or ()))
         self.machine.apply([[b"NOTIFY", events.encode()]])
 
@@ -84,7 +84,8 @@ def test_each_command_is_told_alike(peer: Callable[[], Peer]) -> None:
 @pytest.mark.peer("redis-server")
 @pytest.mark.parametrize("kind", CALLS)
 def test_whatever_is_drawn_at_random_is_told_alike(kind: str, peer: Callable[[], Peer]) -> None:
-    told, count = Told(peer, "KA"), 0
+    # From level 5 on, a consumer is created earlier than in Redis 7.0.
+    told, count = Told(peer, "KA", 4 if kind == "group of consumers" else LEVEL), 0
     for args in calls(kind, 500, 1):
         # Except for what depends on randomness, order and the clock.
         if args[0] not in LEFT_OUT and not (args[0] == b"XADD" and b"*" in args):

@@ -5,22 +5,28 @@
 sends 2,000 commands of each type for each of 50 seeds, 1,400,000 in all, instead of a few thousand.
 `-k seed7-` selects one seed, and `--stepwise` resumes at the last difference found.  Another
 1,008,000 commands go through the leader of a cluster.
+
+The server is the `redis-server` on the PATH: Debian's 7.0, or in `.ci/nightly redis` also a current
+Redis and Valkey, which get the later commands too.
 """
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable, Sequence
+from itertools import chain, islice
 from typing import Any, NamedTuple
 
 import hiredis
 import pytest
-from redis_peer import Peer
+from redis_peer import Peer, server_of
 
 from comitia.machines.cluster_state import LEVEL
-from comitia.machines.redis import Redis
+from comitia.machines.redis import DATA, Redis
+from comitia.machines.redis.commands.stream_reads import _parse_options
 from comitia.ops.local_cluster import LocalCluster
-from comitia.torture.redis.random_commands import CALLS, PICKS, UNORDERED, calls
+from comitia.torture.redis.random_commands import CALLS, LATER_CALLS, PICKS, UNORDERED, calls
 from comitia.wire.redis.encoder import ENCODERS, bulk_command
 
 pytestmark = pytest.mark.peer("redis-server")
@@ -31,6 +37,37 @@ TIED = 84
 Calls = list[list[bytes]]
 Asked = Callable[[Calls], list[bytes]]
 """Returns the replies to calls, unparsed."""
+
+CHANGED_LATER = (
+    rb"^OBJECT ENCODING",  # later servers pack small lists and sets, too
+    rb"^XSETID| ENTRIESREAD ",  # they check these counters against each other
+    rb"^(RPUSH|SADD|ZADD) .*(  | $)",  # their SORT does not take an empty element for 0,
+    rb"^SORT .* GET .* STORE ",  # which this stores for a missing key
+    rb"^LSET \S+ 9223372036854775807",  # it overflows there
+    rb"^.?SCAN( \S*)? -",  # they refuse a negative cursor
+)
+NOT_COMPARED = {
+    "7.0": (rb"^Z(REV)?RANK( \S*){3}",),  # it counts the arguments before WITHSCORE existed
+    "redis": (*CHANGED_LATER, rb"^DELIFEQ"),
+    "valkey": (
+        *CHANGED_LATER,
+        rb"^(DELEX|DIGEST|XDELEX|XACKDEL|BITOP (DIFF|ANDOR|ONE))",  # only Redis has these,
+        rb" (IFNE|IFDEQ|IFDNE|KEEPREF|DELREF|ACKED)\b",  # and these
+        rb"^BITCOUNT \S* \S*$",  # only Valkey has this
+        rb"^Z.*(  1|BYLEX.* LIMIT -)",  # it parses these odd ranges in another way
+        rb"^H(P?EXPIRE|P?TTL|PERSIST|GETDEL|[GS]ETEX)(?!.* FIELDS )",  # it ignores that word
+        rb" FIELDS .* (NX|XX|GT|LT)$",  # it wants options first
+        rb" (?P<flag>PERSIST|KEEPTTL|FNX|FXX) (?P=flag) ",  # it lets them repeat
+    ),
+}
+"""The commands that a server does not get, because it differs from Redis 7.0 or from Redis 8."""
+NOT_SHOWN = {
+    "7.0": rb"inactive|active-time|entries-read|lag",
+    "redis": rb"idmp-|[pi]ids-|nacked-",
+    "valkey": rb"entries-read|lag",
+}
+"""The fields of XINFO that one side lacks, or that only Redis 8 counts as Comitia does."""
+LATER_COMMANDS = {command.name for command in DATA if command.level >= 5}
 
 
 class Difference(NamedTuple):
@@ -69,26 +106,57 @@ def timeless(reply: Any) -> Any:
     shown = [timeless(each) for each in reply]
     if len(shown) == 4 and isinstance(shown[2], int):
         shown[2] = 0
-    if b"idle" in shown:
-        shown[shown.index(b"idle") + 1] = 0
+    for name in (b"idle", b"inactive"):
+        if name in shown:
+            shown[shown.index(name) + 1] = min(shown[shown.index(name) + 1], 0)
     return shown
 
 
-def alike(args: Sequence[bytes], got: bytes, want: bytes) -> bool:
+def without(reply: Any, names: re.Pattern[bytes]) -> Any:
+    """Return what `timeless` has made of XINFO, without the fields that match `names`."""
+    if not isinstance(reply, list):
+        return reply
+    left_out = {at for at, each in enumerate(reply) if type(each) is bytes and names.match(each)}
+    return [without(each, names) for at, each in enumerate(reply) if not {at, at - 1} & left_out]
+
+
+def numeric(reply: Any) -> Any:
+    """Return `reply` with numbers for its decimal strings, which servers write in two ways."""
+    if isinstance(reply, list):
+        return [*map(numeric, reply)]
+    return (
+        float(reply) if type(reply) is bytes and re.fullmatch(rb"-?\d[\d.e+-]*", reply) else reply
+    )
+
+
+def is_compared(server: str, args: Sequence[bytes]) -> bool:
+    return not re.search(b"|".join(NOT_COMPARED[server]), b" ".join(args), re.IGNORECASE)
+
+
+def alike(server: str, args: Sequence[bytes], got: bytes, want: bytes) -> bool:
     """Are these replies to `args` the same, as far as Redis guarantees anything?"""
     if got == want:
         return True
     name = args[0].decode().upper()
     if name == "OBJECT" and {parsed(got), parsed(want)} <= {b"int", b"embstr", b"raw"}:
         return True  # Redis remembers how a string came about
+    if server != "7.0" and name in ("BITCOUNT", "BITPOS") and want[:1] == b"-":
+        return got[:1] == b"-" or got in (b":0\r\n", b":-1\r\n")  # a missing key is answered first
     if got[:1] in b"-" or want[:1] in b"-":
-        return False
+        # Errors have the words of Redis 7.0, and for later commands those of Redis 8.
+        is_exact = server == ("redis" if name in LATER_COMMANDS else "7.0")
+        return not is_exact and got[:1] == want[:1]
     if name.endswith("SCAN") and (args[2] != b"0" or parsed(want)[0] != b"0"):
         return True  # cursors are its own, and it returns less than a row at a time
     if name in ("XINFO", "XPENDING"):
-        return timeless(parsed(got)) == timeless(parsed(want))
+        other = re.compile(NOT_SHOWN[server])
+        mine, theirs = (without(timeless(parsed(each)), other) for each in (got, want))
+        return mine == theirs
+    read = parsed if server == "7.0" else lambda data: numeric(parsed(data))
+    if server != "7.0" and got[:1] == want[:1] and read(got) == read(want):
+        return True
     if name in UNORDERED or (name == "SORT" and args[1] == b"set"):
-        return flat(parsed(got)) == flat(parsed(want))
+        return flat(read(got)) == flat(read(want))
     if name == "SPOP" and want[:1] == b":":
         return want == b":%d\r\n" % (len(parsed(got)) if got[:1] in b"*~" else 1)
     if name in PICKS:
@@ -108,6 +176,19 @@ def followed(args: list[bytes], got: bytes) -> list[bytes]:
     picked = parsed(got)
     picked = [picked] if isinstance(picked, bytes) else list(picked or ())
     return [b"SREM", args[1], *picked] if picked else args
+
+
+def created(server: str, args: list[bytes], got: bytes) -> Calls:
+    """Return what makes Redis 7.0 create a consumer that has received nothing, as later ones do."""
+    if server != "7.0" or got[:1] == b"-":
+        return []
+    if args[0] in (b"XCLAIM", b"XAUTOCLAIM"):
+        return [[b"XGROUP", b"CREATECONSUMER", *args[1:4]]]
+    if args[0] == b"XREADGROUP":
+        reading = _parse_options(args)
+        names = reading.group, reading.consumer
+        return [[b"XGROUP", b"CREATECONSUMER", key, *names] for key in reading.keys]
+    return []
 
 
 def machine(version: int) -> Asked:
@@ -132,19 +213,27 @@ def difference(
     peer: Peer, every: Calls, version: int, ours: Callable[[int], Asked] = machine
 ) -> Difference | None:
     """Return the first of these calls that the two answer differently, and what led there."""
-    here, there = ours(version), emptied(peer, version)
+    here, there, server = ours(version), emptied(peer, version), server_of(peer)
+    every = [args for args in every if is_compared(server, args)]
     for start in range(0, len(every), AT_ONCE):
         some = every[start : start + AT_ONCE]
         replies = here(some)
-        wanted = there([followed(args, got) for args, got in zip(some, replies, strict=True)])
+        sent = [
+            [followed(args, got), *created(server, args, got)]
+            for args, got in zip(some, replies, strict=True)
+        ]
+        answers = iter(there([*chain.from_iterable(sent)]))
+        wanted = [reply for reply, *_ in (islice(answers, len(each)) for each in sent)]
         for at, (args, got, want) in enumerate(zip(some, replies, wanted, strict=True), start):
-            if not alike(args, got, want):
+            if not alike(server, args, got, want):
                 return Difference(every[: at + 1], got, want)
     return None
 
 
 def assert_alike(peer: Peer, kind: str, count: int, seed: int, version: int) -> None:
     """Compare `count` calls; a difference is told with as few of them as it takes."""
+    if kind in LATER_CALLS and server_of(peer) == "7.0":
+        pytest.skip("needs a later server than Redis 7.0")
     found = difference(peer, calls(kind, count, seed), version)
     step = len(found.calls) // 2 if found else 0
     while found and step:
@@ -161,7 +250,7 @@ def assert_alike(peer: Peer, kind: str, count: int, seed: int, version: int) -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [2, 3])
-@pytest.mark.parametrize("kind", CALLS)
+@pytest.mark.parametrize("kind", CALLS | LATER_CALLS)
 def test_calls_drawn_at_random_are_answered_alike(
     kind: str, version: int, peer: Callable[[], Peer]
 ) -> None:
@@ -169,7 +258,7 @@ def test_calls_drawn_at_random_are_answered_alike(
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("kind", CALLS)
+@pytest.mark.parametrize("kind", CALLS | LATER_CALLS)
 @pytest.mark.parametrize("seed", range(50), ids="seed{}-".format)
 def test_many_calls_drawn_at_random_are_answered_alike(
     kind: str, seed: int, peer: Callable[[], Peer]
@@ -181,7 +270,7 @@ def assert_cluster_alike(peer: Peer, cluster: LocalCluster, count: int, seed: in
     """The same for a cluster, which would take long to find the fewest calls."""
     leader = Peer(cluster.ports[cluster.leader()].redis)
     version = 2 + seed % 2
-    for kind in CALLS:
+    for kind in CALLS if server_of(peer) == "7.0" else CALLS | LATER_CALLS:
         every = calls(kind, count, seed)
         found = difference(peer, every, version, lambda version: emptied(leader, version))
         assert found is None, f"{kind}: {found.calls[-20:]}\n{found.got!r}\n{found.want!r}"
@@ -189,6 +278,7 @@ def assert_cluster_alike(peer: Peer, cluster: LocalCluster, count: int, seed: in
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("patience")
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_cluster_answers_alike(
     seed: int, peer: Callable[[], Peer], cluster: LocalCluster

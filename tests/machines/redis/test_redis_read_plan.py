@@ -9,7 +9,12 @@ import pytest
 from stores import redis_on_disk
 
 from comitia.cluster_sim import store_database
-from comitia.machines.redis import eviction, only_reads, stored_keyspace, value_cache
+from comitia.machines.redis import (
+    eviction,
+    only_reads,
+    stored_deadlines,
+    value_cache,
+)
 from comitia.machines.redis.commands import DATA
 from comitia.machines.redis.transactions import encode_exec
 from comitia.machines.reply import Failure, pack_replies
@@ -79,7 +84,7 @@ def member(tmp_path, monkeypatch) -> Member:
     monkeypatch.setattr(read_ahead, "PAGE_ROWS", 7)
     monkeypatch.setattr(store_database, "STALLS", 0)
     monkeypatch.setattr(value_cache, "INLINE_BYTES", 20)
-    monkeypatch.setattr(stored_keyspace, "WINDOW", 3)
+    monkeypatch.setattr(stored_deadlines, "WINDOW", 3)
     return Member(tmp_path)
 
 

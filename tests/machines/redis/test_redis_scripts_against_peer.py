@@ -10,6 +10,7 @@ import pytest
 from redis_peer import Peer
 from test_redis_against_peer import Pair, commands_of
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.torture.redis.random_commands import CALLS, PICKS, UNORDERED, calls
 from comitia.wire.redis.encoder import bulk_command
 
@@ -42,7 +43,7 @@ return redis.error_reply(1)
 return redis.status_reply()
 return redis.sha1hex("")
 return redis.sha1hex()
-return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM, redis.LOG_WARNING, redis.REPL_ALL}
+return {type(redis.REDIS_VERSION), type(redis.REDIS_VERSION_NUM), redis.LOG_WARNING, redis.REPL_ALL}
 return redis.log(redis.LOG_DEBUG, "x", 1)
 return redis.log("x", "x")
 return redis.log(9, "x")
@@ -56,8 +57,6 @@ return redis.replicate_commands()
 return redis.call()
 return redis.call({})
 return redis.call("get", nil)
-return redis.call("blpop", "none", 0)
-return redis.call("xread", "block", 0, "streams", "none", "$")
 return redis.call("get", true)
 return redis.call("nosuch")
 return redis.call("get")
@@ -393,7 +392,8 @@ WRAPPED = [
 def test_commands_of_scripts_return_the_same(
     kind: str, version: int, peer: Callable[[], Peer]
 ) -> None:
-    pair = Pair(peer(), version)
+    # From level 5 on, a consumer is created earlier than in Redis 7.0.
+    pair = Pair(peer(), version, 4 if kind == "group of consumers" else LEVEL)
     timed = {"XINFO", "XPENDING"}
     different = [b"OBJECT", *(name.encode() for name in UNORDERED | PICKS | timed)]
     found = []

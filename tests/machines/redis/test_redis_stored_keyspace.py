@@ -13,12 +13,12 @@ from comitia.kernel import DecodeError
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.exactly_once import Batch, decode_batch, encode_batch
 from comitia.machines.redis import machine as in_memory
-from comitia.machines.redis import stored_keyspace, stored_machine, value_cache
+from comitia.machines.redis import stored_deadlines, stored_machine, value_cache
 from comitia.machines.redis.store_choice import HAS_KEYS, USE_DISK
 from comitia.machines.redis.stored_machine import StoredRedis
 from comitia.machines.redis.transactions import encode_exec
 from comitia.machines.reply import OK, Failure, pack_replies
-from comitia.torture.redis.random_commands import CALLS, PICKS, calls
+from comitia.torture.redis.random_commands import CALLS, LATER_CALLS, PICKS, calls
 
 MB = 1 << 20
 
@@ -59,7 +59,7 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(value_cache, "INLINE_BYTES", 12)
     monkeypatch.setattr(value_cache, "DEFERRED_BYTES", 0)
     monkeypatch.setattr(value_cache, "MAX_DEFERRED", 3)
-    monkeypatch.setattr(stored_keyspace, "WINDOW", 2)
+    monkeypatch.setattr(stored_deadlines, "WINDOW", 2)
 
 
 # -- equal members --
@@ -70,7 +70,7 @@ ORDERED = words("SCAN 0 COUNT 2 | RANDOMKEY | KEYS * | DBSIZE | WEIGH 0 | VICTIM
 def assert_sizes_are_exact(machine: StoredRedis) -> None:
     cache = machine._cache
     cache.write_back()
-    rows = [len(name) + len(row) for name, row in cache.store.rows.items() if name[4:5] != b"d"]
+    rows = [len(name) + len(row) for name, row in cache.store.rows.items() if name[4] not in b"df"]
     charges = [entry.charge for shard in cache._young + cache._old for entry in shard.values()]
     deferred = sum(entry.weight for entry in cache._deferred.values())
     assert (cache.live_bytes, cache.size) == (sum(rows), sum(charges) + deferred)
@@ -85,6 +85,9 @@ def assert_members_agree(kind: str, count: int, seed: int) -> None:
         batch = every[start : start + 10]
         if len(keyed := rng.choice(batch)) > 1:
             batch.append([b"PEXPIRE", keyed[1], b"%d" % rng.randrange(1, 9)])
+            if kind == "fields that expire":
+                name, ms = rng.choice((b"x", b"y", b"z")), b"%d" % rng.randrange(1, 9)
+                batch[-1] = [b"HSETEX", keyed[1], b"PX", ms, b"FIELDS", b"1", name, b"1"]
         expected = reference.apply(batch, time_ms)
         list(members[1].prefetch(batch + ORDERED, time_ms, 0))
         found = [member.apply(batch + ORDERED, time_ms) for member in members]
@@ -105,7 +108,7 @@ def assert_members_agree(kind: str, count: int, seed: int) -> None:
 
 
 @pytest.mark.usefixtures("small_limits")
-@pytest.mark.parametrize("kind", CALLS)
+@pytest.mark.parametrize("kind", CALLS | LATER_CALLS)
 def test_members_with_different_caches_give_the_same_replies_and_digests(kind: str) -> None:
     assert_members_agree(kind, 40 if kind == "hyperloglog" else 200, 1)  # its commands are slow
 
@@ -128,13 +131,13 @@ def test_keys_expire_in_the_order_of_memory_although_only_the_soonest_are_there(
             run(each, text.format(key, ms), time_ms)
         assert machine.facts() == reference.facts()
         assert machine._db.soonest(9) == reference._db.soonest(9)
-        assert len(machine._db._queue) <= 4
+        assert len(machine._db._keys._queue) <= 4
         if time_ms % 20 == 0:
             machine = restarted(machine)
 
 
 def test_a_batch_removes_as_many_expired_keys_as_in_memory(monkeypatch) -> None:
-    monkeypatch.setattr(stored_keyspace, "WINDOW", 70)
+    monkeypatch.setattr(stored_deadlines, "WINDOW", 70)
     machine = redis_on_disk(MB)
     fill(machine, 600, b"PX", b"5")
     assert [run(machine, "DBSIZE", 5) for _ in range(2)] == [[100], [0]]

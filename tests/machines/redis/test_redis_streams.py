@@ -65,11 +65,25 @@ def test_no_clock_that_goes_back_makes_an_id_that_is_not_higher() -> None:
 
 
 def test_no_script_waits_for_entries() -> None:
-    machine = Redis(LEVEL)
+    machine = Redis(4)
     script = b"return redis.call('xread', 'BLOCK', '0', 'STREAMS', 's', '0')"
     reply = machine.apply([[b"EVAL", script, b"0"]])[0]
     assert isinstance(reply, Failure)
     assert "xread command is not allowed with BLOCK option from scripts" in reply.text
+    pop = b"return redis.call('blpop', 'none', 0)"
+    calls = [[b"LEVEL", b"5"], [b"EVAL", script, b"0"], [b"EVAL", pop, b"0"]]
+    assert machine.apply(calls) == ["OK", None, None]
+
+
+def test_a_consumer_is_idle_since_it_asked_and_inactive_since_it_received() -> None:
+    machine, restored = Redis(LEVEL), Redis(LEVEL)
+    call(machine, "XGROUP CREATE s g 0 MKSTREAM")
+    call(machine, "XADD s 1 f v")
+    for time_ms, name in ((10, b"busy"), (30, b"busy"), (40, b"late")):
+        machine.apply([[b"XREADGROUP", b"GROUP", b"g", name, b"STREAMS", b"s", b">"]], time_ms)
+    restored.restore(machine.snapshot())
+    (told,) = restored.read([b"XINFO CONSUMERS s g".split()], 100)
+    assert [(each[b"idle"], each[b"inactive"]) for each in told] == [(70, 90), (60, -1)]
 
 
 @pytest.mark.peer("redis-server")
@@ -108,7 +122,8 @@ def test_a_copy_has_consumers_of_its_own() -> None:
     assert call(machine, "XPENDING s g - + 9 one") == []
     assert call(machine, "XPENDING t g - + 9 one") == [[b"1-0", b"one", 0, 1]]
     assert call(machine, "XGROUP DELCONSUMER t g one") == 1
-    assert call(machine, "XINFO CONSUMERS s g") == [{b"name": b"one", b"pending": 0, b"idle": 0}]
+    (consumer,) = call(machine, "XINFO CONSUMERS s g")
+    assert (consumer[b"name"], consumer[b"pending"]) == (b"one", 0)
 
 
 @pytest.mark.parametrize("others", [0, 1, 2, 20])

@@ -70,15 +70,13 @@ def test_a_file_of_every_version_is_read(port: int, client: redis.Redis, file: P
     if file.stem != "redis-6.2":
         assert client.fcall("one", 0) == 1
     told = facts(result)
-    assert told["copied"] == 13
+    has_mortal = file.stem not in ("redis-6.2", "redis-7.0", "redis-7.2")
+    assert told["copied"] == 13 + has_mortal
+    if has_mortal:
+        assert client.hgetall("mortal") == {"a": "1", "b": "2"}
+        assert client.hpexpiretime("mortal", "a", "b") == [FAR_MS, -1]
     missing = {name.split("'")[1] for name in told["reasons"]}
-    if file.stem in ("redis-6.2", "redis-7.0", "redis-7.2"):
-        assert (result.exit_code, missing) == (0, set())
-    else:
-        assert (result.exit_code, missing) == (
-            1,
-            {"mortal", "vectors"} if "8.8" in file.stem else {"mortal"},
-        )
+    assert (result.exit_code, missing) == ((1, {"vectors"}) if "8.8" in file.stem else (0, set()))
 
 
 def test_a_second_run_changes_nothing_unless_it_is_told_to(port: int, client: redis.Redis) -> None:
@@ -140,6 +138,7 @@ def compared(port: int, file: Path) -> tuple[int, Any]:
         ("SET list string", "different", "key 'list'"),
         ("LSET list 3 other", "different", "key 'list'"),
         ("HSET hash a 2", "different", "key 'hash'"),
+        ("HEXPIRE hash 1000 FIELDS 1 a", "different", "key 'hash'"),
         ("SADD set c", "different", "key 'set'"),
         ("ZADD zset 77 c", "different", "key 'zset'"),
         ("XSETID stream 9-9", "different", "key 'stream'"),
@@ -157,6 +156,28 @@ def test_a_comparison_names_each_kind_of_difference(
     code, told = compared(port, file)
     found = [(each, key) for each in ("missing", "different", "extra") for key in told[each]]
     assert code == 1 and [(each, key[: len(name)]) for each, key in found] == [(kind, name)]
+
+
+@pytest.mark.parametrize("large_bytes", [0, importer.LARGE_BYTES])
+def test_fields_keep_their_deadlines_and_those_that_have_expired_are_no_difference(
+    port: int,
+    client: redis.Redis,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    large_bytes: int,
+) -> None:
+    monkeypatch.setattr(importer, "LARGE_BYTES", large_bytes)
+    logged = f"""
+        HSET h kept 1 | HSETEX h PXAT {FAR_MS} FIELDS 1 later 2 | HSETEX h PXAT 9 FIELDS 1 past 3
+        | HSETEX gone PXAT 9 FIELDS 1 a 1
+    """
+    file = tmp_path / "appendonly.aof"
+    file.write_bytes(b"".join(bulk_command(each.encode().split()) for each in logged.split("|")))
+    result = imported(port, file, "-o", "json")
+    assert (result.exit_code, facts(result)["copied"], facts(result)["expired"]) == (0, 1, 1)
+    assert client.hpexpiretime("h", "kept", "later", "past") == [-1, FAR_MS, -2]
+    client.hpersist("h", "later")
+    assert compared(port, file)[1]["different"] == {"key 'h'": "the deadlines of its fields"}
 
 
 def test_a_first_import_may_join_other_keys_but_a_second_one_fails_on_them(

@@ -14,6 +14,7 @@ from comitia.bench.launchers import RedisLauncher
 from comitia.machines.redis import Redis
 from comitia.machines.redis.rdb.reader import RdbEntry, RdbLibrary
 from comitia.machines.redis.rdb.values import UnsupportedValue
+from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.reply import Failure
 from comitia.ops.migrate.redis.aof_replay import AofReplay
 from comitia.ops.migrate.redis.comparison import _of_value
@@ -33,7 +34,8 @@ def contents(items) -> dict[str, object]:
             probes = [(sorted(p.command), p.expected) for p in _of_value(b"", item.value)]
             unordered = getattr(item.value, "kind", "") in ("hash", "zset")
             value = dict(item.value.items()) if unordered else probes
-            found[item.key.decode()] = value, item.deadline_ms
+            deadlines = dict(item.value.expiring()) if isinstance(item.value, Hash) else None
+            found[item.key.decode()] = value, item.deadline_ms, deadlines
     return found
 
 
@@ -68,6 +70,9 @@ GROUP = "XADD s 1 a 1; XADD s 2 a 2; XGROUP CREATE s g 0; XREADGROUP GROUP g c S
         (f"{GROUP}; XDELEX s ACKED IDS 1 1; XDELEX s IDS 1 2", f"{GROUP}; XDEL s 2"),
         ("XADD s IDMP p i 1 a 1; XADD s IDMP p i * a 1", "XADD s 1 a 1"),
         ("HSETEX h PXAT 9 FIELDS 1 a 1; DEL h; HSET h b 2", "HSET h b 2"),
+        ("HSETEX h PXAT 9 FIELDS 1 a 1; HINCRBY h a 1; HPERSIST h FIELDS 1 a", "HSET h a 2"),
+        ("HSET h a 1; HPEXPIREAT h 9 FIELDS 1 a; RENAME h i", "HSETEX i PXAT 9 FIELDS 1 a 1"),
+        (f"{GROUP}; XTRIM s MAXLEN 1 DELREF", f"{GROUP}; XTRIM s MAXLEN 1; XACK s g 1"),
     ],
 )
 def test_a_command_has_the_effect_that_it_had_at_its_server(logged: str, same: str) -> None:
@@ -79,13 +84,13 @@ def test_a_command_has_the_effect_that_it_had_at_its_server(logged: str, same: s
 @pytest.mark.parametrize(
     ("logged", "left_out"),
     [
-        ("HSET h a 1; HPEXPIREAT h 9 FIELDS 1 a; HSET h b 2; SET k v", {"h"}),
-        ("HSETEX h FIELDS 1 a 1 PXAT 9; RENAME h i; COPY i j", {"i", "j"}),
-        ("SET a 1; SET to old; BITOP DIFF to a a; APPEND to x", {"to"}),
+        ("HSET h a 1; HNEW h; HSET h b 2; SET k v", {"h"}),
+        ("HNEW h; RENAME h i; COPY i j", {"i", "j"}),
+        ("SET a 1; SET to old; BITOP NEW to a a; APPEND to x", {"to"}),
         ("SADD s a; SNEW s; SADD t b; SUNIONSTORE u t s", {"s", "u"}),
         ("RPUSH l a; LNEW l; RPUSH m b; LMOVE l m LEFT LEFT", {"l", "m"}),
         ("RPUSH l a; HNEW w_a; SORT l BY w_*->n STORE to", {"w_a", "l", "to"}),
-        (f"{GROUP}; XTRIM s MAXLEN 1 DELREF; XADD s 3 a 3", {"s"}),
+        (f"{GROUP}; XNACK s g FAIL IDS 1 1; XADD s 3 a 3", {"s"}),
     ],
 )
 def test_a_key_whose_value_is_not_known_is_left_out(logged: str, left_out: set[str]) -> None:
@@ -115,6 +120,9 @@ GETDEL s{k}; DELEX s{k} IFEQ {n}; DELIFEQ s{k} {n}; MSETEX 2 s{k} {n} s{j} {m} X
 SETEX s{k} 9000 {n}; EXPIRE s{k} 90{n}0 GT; COPY s{k} s{j} REPLACE; BITOP XOR b{k} s{k} s{j}
 HSET h{k} {n} {m}; HINCRBYFLOAT h{k} {n} 1.5; HINCRBY h{k} {n} 2; HGETDEL h{k} FIELDS 2 {n} {m}
 HSETEX h{k} FNX FIELDS 1 {n} {m}; HGETEX h{k} PERSIST FIELDS 1 {n}; HEXPIRE h{k} 0 FIELDS 1 {n}
+HEXPIRE h{k} 90{m}0 GT FIELDS 2 {n} {m}; HEXPIRE h{k} 9000 FIELDS 1 {n}; HPERSIST h{k} FIELDS 1 {n}
+HSETEX h{k} EX 9000 FIELDS 1 {n} {m}; HGETEX h{k} EX 9100 FIELDS 2 {n} {m}; BITOP ONE b{k} s{k} s{j}
+HSETEX h{k} KEEPTTL FIELDS 1 {n} {m}; XTRIM x{k} MAXLEN 7 {policy}; COPY h{k} h{j} REPLACE
 RPUSH l{k} {n} {m}; LMPOP 1 l{k} LEFT; BLMOVE l{k} l{j} LEFT RIGHT 0.001; SORT l{k} STORE l{j}
 SADD t{k} {n} {m}; SPOP t{k}; SUNIONSTORE t{k} t{k} t{j}; PFADD p{k} {n}; PFMERGE p{k} p{j}
 ZADD z{k} {n} {m}; ZINCRBY z{k} 0.1 {m}; ZMPOP 1 z{k} MIN; ZRANGESTORE z{k} z{j} 0 5

@@ -32,9 +32,13 @@ HELD_TWICE = Lesson(
             goal=lambda state: holders(state) == 2,
             because=Text(
                 "A lock that expires passes to another client, and the paused client does not know "
-                "it. So every holder has a token that grows, and the resource that the lock "
-                "protects refuses older tokens.",
+                "it. Redis' conditional writes, SET with IFEQ and DELEX with IFEQ, keep that "
+                "client from extending or releasing the new holder's lock, but not from writing. "
+                "So every holder has a token that grows, and the resource that the lock protects "
+                "refuses older tokens.",
                 "锁到期后会转给其他客户端，而被暂停的客户端并不知情。"
+                "Redis 的条件写入（带 IFEQ 的 SET 和 DELEX）能防止它续期或释放别人的锁，"
+                "却拦不住它写入。"
                 "因此每个持有者都会获得一个递增的令牌，受锁保护的资源会拒绝较旧的令牌。",
             ),
             hints=(Hint("pause {node}", lambda state: holders(state) == 1),),

@@ -173,9 +173,10 @@ ENDING = Ending(
         ),
         Text(
             "The lock must expire, because n5 will never release it. Only then does n4 write, "
-            "with token 2. Without expiry it would wait for ever.",
-            "要等到锁过期，因为 n5 再也不会释放它了。之后 n4 才能带着令牌 2 写入。锁要是不过期，"
-            "它就得永远等下去。",
+            "with token 2. A holder that lives releases it sooner, with DELEX lock IFEQ secret: "
+            "that deletes the lock only if it is still its own.",
+            "要等到锁过期，因为 n5 再也不会释放它了。之后 n4 才能带着令牌 2 写入。"
+            "持有者若没有崩溃，会用 DELEX lock IFEQ 随机值 提前释放：只有锁还是自己的，才会删除。",
         ),
         does=(Hint("crash 5", has_role(HOLDS, 5)),),
         until=holds("token:2", 6),

@@ -55,8 +55,8 @@ class BlockingOwner(Protocol):
     def db_events(self) -> DatabaseEvents | None:
         """Return the object that reports changed keys; None if the backend has none."""
 
-    def must_record(self, level: int) -> bool:
-        """Return whether all members support the feature `level`, but the log does not say so."""
+    def must_record(self, *levels: int) -> bool:
+        """Return whether all members support one of the feature `levels`, which the log lacks."""
 
     @property
     def stats(self) -> CommandStats:
@@ -143,7 +143,7 @@ class BlockedClients:
         `answered` gets the result, but never before this method returns.
         """
         waiter = BlockedClient(command, args, number, answered)
-        waiter.needs_level = self._server.must_record(max(command.level, command.changed))
+        waiter.needs_level = self._server.must_record(command.level, command.changed)
         if not self._waiters and self._db_events is not None:
             self._db_events.listen(self._on_batch)
         self._waiters[waiter] = None

@@ -3,12 +3,14 @@
 With CASPaxos, a command becomes a change of its key's register: the ordinary command function runs
 on a scratch database that holds only this key.  ABD supports only GET and a plain SET, because it
 has no atomic read-modify-write.
+
+Only the member that has the client runs the command.  So the feature level limits not the commands,
+but the values that they may leave in a register, which any member must be able to read.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import cache
 from heapq import heappop, heappush
 from typing import Any
 from zlib import crc32
@@ -20,10 +22,12 @@ from comitia.kernel import Node, Request, Table
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import DATA
 from comitia.machines.redis.arguments import MAX_STRING
+from comitia.machines.redis.command_spec import TOO_NEW
 from comitia.machines.redis.commands import run
 from comitia.machines.redis.commands.scripts import NO_SCRIPT
 from comitia.machines.redis.database_factory import new_databases
-from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.types.hashes import Hash, first_field_deadline
+from comitia.machines.redis.types.streams import Stream
 from comitia.machines.redis.types.value_base import KINDS, Value
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.machines.state_machine import Command
@@ -31,16 +35,13 @@ from comitia.protocols.abd.messages import ReadRegister, WriteRegister
 from comitia.protocols.caspaxos.messages import Change, Register
 from comitia.protocols.caspaxos.node import CasPaxos
 
-LEAST_LEVEL = 4
-"""The feature level of the last version whose changes name none."""
-
 
 class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The content of one Redis key's register: its value and its expiry time (0: never).
 
-    For a key that can expire, `time_ms` is the highest clock reading that any command on the key
-    has had.  A command from a member with a slower clock uses `time_ms` as its time.  So a key that
-    one member has seen expire never reappears at another.
+    For a key that can expire, or whose fields can, `time_ms` is the highest clock reading that any
+    command on the key has had.  A command from a member with a slower clock uses `time_ms` as its
+    time.  So what one member has seen expire never reappears at another.
     """
 
     value: bytes
@@ -55,14 +56,15 @@ class TimedCommand(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
     time_ms: int
     args: list[bytes]
-    level: int = LEAST_LEVEL
-    """The feature level that all members support, since any of them may have to read the result."""
+    level: int = 0
+    """The feature level that all members are known to support."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 _cell = msgspec.msgpack.Decoder(Cell).decode
 _call = msgspec.msgpack.Decoder(TimedCommand).decode
+_database = new_databases(LEVEL)[0]  # a scratch database, reused because creating one is slow
 
 _TOO_LARGE = Failure(
     f"ERR not executed: a key takes {MAX_STRING} bytes at most where each is a register, for it is "
@@ -70,17 +72,11 @@ _TOO_LARGE = Failure(
 )
 
 
-@cache
-def _scratch(level: int) -> Keyspace:
-    """Return an empty database, which is reused because creating one is slow."""
-    return new_databases(level)[0]
-
-
-def _lua(db: Keyspace) -> SingleKeyEngine:
+def _lua() -> SingleKeyEngine:
     """Return the Lua engine for scripts on a leaderless protocol, creating it on first use."""
-    databases = db.databases
+    databases = _database.databases
     if not isinstance(databases.engine, SingleKeyEngine):
-        databases.engine = SingleKeyEngine(databases.cluster.level)
+        databases.engine = SingleKeyEngine()
     return databases.engine
 
 
@@ -95,14 +91,27 @@ def _value_of(cell: Cell) -> Value:
     return container
 
 
+def _level_of(value: Value) -> int:
+    """Return the feature level that a member needs to read `value` from a register."""
+    return 0 if isinstance(value, bytes) else 1 if first_field_deadline(value) is None else 5
+
+
+def _level_in(cell: Cell) -> int:
+    return 5 if _first_field_deadline_in(cell) else 1 if cell.kind else 0
+
+
+def _first_field_deadline_in(cell: Cell) -> int | None:
+    may_expire = cell.time_ms and cell.kind == Hash.kind
+    return first_field_deadline(_value_of(cell)) if may_expire else None
+
+
 def redis_cell(value: bytes | None, command: bytes) -> tuple[bytes | None, object]:
     """Apply a Redis command to one key's register; this is CASPaxos' change function.
 
     `value` is an encoded `Cell`, or None if the key does not exist, and `command` is an encoded
     `TimedCommand`.  Return the register's new value, and the reply to the command.
     """
-    call = _call(command)
-    db = _scratch(call.level)
+    call, db = _call(command), _database
     cell = Cell(b"") if value is None else _cell(value)
     (key,) = keys_of(call.args)
     db.time_ms = db.now_ms = max(call.time_ms, cell.time_ms)
@@ -110,17 +119,22 @@ def redis_cell(value: bytes | None, command: bytes) -> tuple[bytes | None, objec
         db.put(key, _value_of(cell))
         if cell.deadline_ms:
             db.expire(key, cell.deadline_ms)
+        db.remove_expired_fields(len(cell.value))
     if call.args[0].upper() in SCRIPTS:
-        _lua(db).key = key
+        _lua().key = key
     reply = run(db, call.args)
     after, deadline_ms = db.value(key), db.deadline(key) or 0
     db.remove(key)
     if after is None:
         return None, reply
     # Only a cell that can expire keeps the time, so that reads leave other cells unchanged.
-    time_ms = db.time_ms if deadline_ms else 0
+    time_ms = db.time_ms if deadline_ms or first_field_deadline(after) is not None else 0
     if isinstance(after, bytes):
         return _encode(Cell(after, deadline_ms, time_ms)), reply
+    if call.level < _level_of(after) > _level_in(cell):
+        return value, TOO_NEW
+    if isinstance(after, Stream) and call.level < 5:
+        after.forget_activity()
     packed = _encode(list(after.pieces()))
     if len(packed) > max(MAX_STRING, len(cell.value)):
         return value, _TOO_LARGE
@@ -151,17 +165,13 @@ class CasPaxosRegisters:
         """The highest feature level that the registers are known to use."""
 
     def usable(self, known: int) -> int:
-        """Return the feature level, which decides which newer Redis commands are allowed.
-
-        `known` is the level that all members are known to support.  The result is higher if the
-        stored data shows that a higher level is in use already.
-        """
-        return max(self.level, known)
+        """Return the newest feature level: `redis_cell` refuses what older members cannot read."""
+        return LEVEL
 
     def expired(self, node: Node, now_ms: int, most: int) -> list[Command]:
         """Return up to `most` GET commands, one for each expired key that this member stores.
 
-        Executing them deletes these keys, because any command on an expired key deletes it.
+        Executing them deletes these keys, because any command deletes what has expired at its key.
         """
         assert isinstance(node, CasPaxos)
         _, new = node.registers.difference(self._seen)
@@ -170,8 +180,8 @@ class CasPaxosRegisters:
         for key, register in new:
             if not key:
                 continue  # this register holds the members, and no cell
-            if (value := register.state.value) is not None and _cell(value).kind:
-                self.level = max(self.level, 1)
+            if (value := register.state.value) is not None and self.level < LEVEL:
+                self.level = max(self.level, _level_in(_cell(value)))
             if deadline_ms := _deadline(register):
                 place = members.index(node.id) if node.id in members else 0
                 turn = (crc32(key) + place) % len(members)
@@ -202,13 +212,11 @@ class CasPaxosRegisters:
         if len(keys) != 1:
             return _refusal(self.name, args, "each key is a register of its own")
         (key,) = keys
-        if not isinstance(command, Failure):
-            self.level = max(self.level, command.level)
+        if not isinstance(command, Failure) and command.level:
+            self.level = max(self.level, level)
         if not key:
             return Failure("ERR the empty key is reserved: caspaxos keeps its membership there")
-        return Change(
-            token, key, _encode(TimedCommand(now_ms, list(args), max(level, LEAST_LEVEL)))
-        )
+        return Change(token, key, _encode(TimedCommand(now_ms, list(args), max(self.level, level))))
 
     def reply(self, request: Request, result: Any) -> Reply:
         """Return the `result` of a CASPaxos request unchanged: it is already a Redis reply."""
@@ -217,8 +225,11 @@ class CasPaxosRegisters:
 
 
 def _deadline(register: Register | None) -> int:
-    value = None if register is None else register.state.value
-    return 0 if value is None else _cell(value).deadline_ms
+    """Return when the key of `register`, or the first of its fields, expires; 0 means never."""
+    if register is None or register.state.value is None:
+        return 0
+    cell = _cell(register.state.value)
+    return min(filter(None, (cell.deadline_ms, _first_field_deadline_in(cell))), default=0)
 
 
 class AbdRegisters:

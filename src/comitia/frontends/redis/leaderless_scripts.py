@@ -12,7 +12,7 @@ from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import DATA
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command
-from comitia.machines.redis.commands import KNOWN, run
+from comitia.machines.redis.commands import run
 from comitia.machines.redis.database_factory import new_databases
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.scripts.engine import LuaEngine
@@ -31,9 +31,9 @@ SCRIPTS = frozenset({b"EVAL", b"EVAL_RO"})
 class SingleKeyEngine(LuaEngine):
     """A Lua engine that restricts each Redis script to a single key, `self.key`."""
 
-    def __init__(self, level: int = LEVEL) -> None:
+    def __init__(self) -> None:
         self.key = b""
-        super().__init__(KNOWN[level], self._run_other, level)
+        super().__init__(DATA, self._run_other, LEVEL)
 
     def _check(self, command: Command, args: Sequence[bytes]) -> None:
         if set(command.keys_of(args)) != {self.key}:

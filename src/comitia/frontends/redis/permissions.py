@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Container, Iterable, Mapping, Sequence
 from hmac import compare_digest
+from itertools import count
 from typing import NamedTuple, Protocol
 
 from comitia.frontends.redis.blocked_clients import BlockedClient, BlockedClients
@@ -51,6 +52,8 @@ class AclLogEntry(NamedTuple):
     user: bytes
     at_s: float
     client: str
+    id: int = 0
+    wall_ms: int = 0
 
 
 class AclClient(Protocol):
@@ -117,6 +120,7 @@ class AccessControl:
         """The replicated users, which ACL SETUSER has created or changed."""
         self.refused: deque[AclLogEntry] = deque(maxlen=ACL_LOG_LENGTH)
         """The entries of ACL LOG, the newest first."""
+        self._entry_ids = count()
         self.protected = False
         """Whether a client needs a password to get all permissions."""
         self.services: tuple[str, ...] = ()
@@ -264,10 +268,8 @@ class AccessControl:
     def note(self, connection: AclClient, why: AclDenial, user: bytes) -> None:
         """Add an entry to the ACL LOG for a denied command or a failed login."""
         context = "multi" if connection.transaction.open else "toplevel"
-        address = connection.address
-        self.refused.appendleft(
-            AclLogEntry(why.reason, context, why.object, user, time.monotonic(), address)
-        )
+        what = why.reason, context, why.object, user, time.monotonic(), connection.address
+        self.refused.appendleft(AclLogEntry(*what, next(self._entry_ids), int(1000 * time.time())))
 
 
 def plain_commands(level: int, tight: bool = False) -> dict[bytes, tuple[bool, int, int]]:

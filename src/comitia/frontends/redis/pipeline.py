@@ -116,7 +116,7 @@ class CommandBatch:
                 return None if self._slots else (restore_in_parts(backend, database, args),)
         if not command.local:
             # A read of a new feature level goes as a write, which records that level in the log.
-            writes = command.writes or server.must_record(max(level, command.changed))
+            writes = command.writes or server.must_record(level, command.changed)
             finish = partial(publish_reply, connection, args) if command.group == "pubsub" else None
             return (BackendCommand(for_log(connection, command, args), writes, finish),)
         if self._slots and not command.free:

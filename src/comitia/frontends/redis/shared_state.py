@@ -205,9 +205,12 @@ class ServerState(Listener[ClientState]):
             self.access.refresh()
         return self.loading or level <= self.level or level <= backend.usable
 
-    def must_record(self, level: int) -> bool:
-        """Return whether all members support the feature `level`, but the log does not say so."""
-        return self.allows(level) and level > self.level  # in this order: `allows` updates `level`
+    def must_record(self, *levels: int) -> bool:
+        """Return whether all members support one of the feature `levels`, which the log lacks."""
+        if max(levels) <= self.level:
+            return False
+        # `allows` also brings `self.level` up to date.
+        return any(self.allows(each) and each > self.level for each in levels)
 
     @property
     def redis_version(self) -> str:

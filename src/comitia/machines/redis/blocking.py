@@ -46,7 +46,7 @@ class BlockingSpec:
     )
     """Maps an error of `servable` to the reply for a blocked client; None keeps it blocked."""
     scripts: bool = True
-    """Whether scripts may call it with a timeout; it never blocks in a script."""
+    """Whether scripts may call it with a timeout below feature level 5; it never blocks there."""
 
 
 _NO_TIME = Failure("ERR timeout is not a float or out of range")

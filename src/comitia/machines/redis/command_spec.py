@@ -84,7 +84,10 @@ class Command:
     """How the command blocks; None if it never does."""
     subcommands: dict[bytes, Command] = field(default_factory=dict)
     changed: int = 0
-    """The feature level at which a command that only reads got its latest options or replies."""
+    """The feature level at which this declaration changed, or at which a read got new options.
+
+    Such a read goes through the log until that level is recorded there, which any write does.
+    """
     formerly: Mapping[str, Any] = field(default_factory=dict)
     """The attributes, such as `arity`, that had other values before the level `changed`."""
 

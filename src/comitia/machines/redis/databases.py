@@ -42,7 +42,7 @@ _NUMBERS = {b"%d" % number: number for number in range(1, COUNT)}
 _COORDINATION = COUNT + 3
 """The pseudo-database number under which a snapshot stores the lock state, after the scripts."""
 REMOVALS = 500
-"""The most expired keys that one batch removes, which bounds the time of a batch."""
+"""The most expired keys and fields that one batch removes, which bounds the time of a batch."""
 FORMATS = ("comitia redis 1", "comitia redis 2")
 """The snapshot formats: the first is written at feature level 0, which the first release reads."""
 
@@ -162,7 +162,7 @@ class Databases:
         return COUNT if self.cluster.level else 1
 
     def advance(self, time_ms: int) -> None:
-        """Move time forward, never back, and remove keys whose deadline has passed."""
+        """Move time forward, never back, and remove keys and fields whose deadline has passed."""
         self.cluster.advance(time_ms)
         self.rng, self.loaded_spot = self._replicated_rng, 0
         self.rng.time_ms = self.cluster.time_ms
@@ -171,6 +171,9 @@ class Databases:
             most -= db.advance(self.cluster.time_ms, most)
         if self.notifier is not None:
             self.notifier.expired()
+        for db in self._used.values():
+            if most and db.next_deadline() <= db.time_ms:  # with room left, no key is due
+                most -= db.remove_expired_fields(most)
         lazy_free.free()
 
     def prepare_reads(self, now_ms: int) -> None:
@@ -184,7 +187,7 @@ class Databases:
             db.now_ms = max(now_ms, self.cluster.time_ms)
 
     def next_deadline(self) -> float:
-        """Return the earliest deadline of any key, in ms; infinity if there is none."""
+        """Return the earliest deadline of any key or field, in ms; infinity if there is none."""
         return min([db.next_deadline() for db in self._used.values()], default=math.inf)
 
     def raise_to(self, level: int) -> None:

@@ -62,3 +62,23 @@ class DeadlineQueue:
                 return
             keys = self._keys[deadline_ms]
             yield from sorted(keys) if isinstance(keys, list) else keys
+
+
+class KeyedDeadlines(dict[bytes, int]):
+    """The deadline of each key, and a `queue` of them.  Change it only with `move`."""
+
+    __slots__ = ("queue",)
+
+    def __init__(self) -> None:
+        self.queue = DeadlineQueue()
+
+    def move(self, key: bytes, deadline_ms: int | None) -> None:
+        """Set the deadline of `key`; None removes the key."""
+        old_ms = self.get(key)
+        if old_ms == deadline_ms:
+            return
+        if old_ms is not None:
+            self.queue.remove(self.pop(key), key)
+        if deadline_ms is not None:
+            self[key] = deadline_ms
+            self.queue.add(deadline_ms, key)

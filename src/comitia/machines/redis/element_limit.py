@@ -38,7 +38,7 @@ _GROWING: Final[dict[str, Callable[[Args], Args]]] = {
     **dict.fromkeys(
         (
             "LPUSH", "RPUSH", "LPUSHX", "RPUSHX", "LINSERT", "HSET", "HMSET", "HSETNX", "HINCRBY",
-            "HINCRBYFLOAT", "SADD", "ZADD", "ZINCRBY", "GEOADD", "XADD",
+            "HINCRBYFLOAT", "SADD", "ZADD", "ZINCRBY", "GEOADD", "XADD", "HSETEX",
         ),
         _first,
     ),

@@ -5,7 +5,8 @@ the keys are kept.  `MemoryKeyspace` keeps them in dictionaries, and `StoredKeys
 
 Expiry uses cluster time, which advances only when a batch of commands is applied.  A key whose
 deadline has passed is invisible at once.  Expired keys are removed soon after, a limited number at
-a time, and at the same log position on all members.
+a time, and at the same log position on all members.  So are expired fields of hashes: a keyspace
+indexes each hash by the earliest deadline of its fields (see `field_expiry.py`).
 
 Each command is a function of a `Keyspace` and of its arguments.  String commands use `get`, `put`
 and `update`.  Container commands read with `look`, and write like this:
@@ -24,6 +25,7 @@ from typing import TYPE_CHECKING, TypeVar
 from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
 from comitia.machines.redis.snapshot_chunks import KeyChunk
+from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.redis.types.value_base import Container, Value, type_of
 
 if TYPE_CHECKING:
@@ -288,7 +290,35 @@ class Keyspace(ABC):
 
     @abstractmethod
     def next_deadline(self) -> float:
-        """Return the earliest deadline of any key, in ms; infinity if there is none."""
+        """Return the earliest deadline of any key or field, in ms; infinity if there is none."""
+
+    def remove_expired_fields(self, most: int) -> int:
+        """Remove up to `most` expired fields of hashes, and return their number.
+
+        The expired keys must have been removed before.
+        """
+        removed = 0
+        for key in self._hashes_due(most):
+            if removed < most:
+                fields = self.look(key, Hash)
+                assert fields is not None
+                names = fields.soonest(min(fields.due(self.time_ms), most - removed))
+                self.remove_fields(key, names)
+                removed += len(names)
+        return removed
+
+    @abstractmethod
+    def _hashes_due(self, most: int) -> list[bytes]:
+        """Return up to `most` hashes that have expired fields, by earliest deadline and key."""
+
+    def remove_fields(self, key: bytes, names: Iterable[bytes]) -> None:
+        """Remove the expired fields `names` from the hash at `key`, and report their expiry."""
+        fields = self.writable(key, Hash)
+        for name in names:
+            fields.discard(name)
+        self.wrote(key, fields)
+        if self.databases.notifier is not None:
+            self.databases.notifier.fields_expired()
 
     # -- snapshots and digests --
 

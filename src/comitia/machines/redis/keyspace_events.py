@@ -41,7 +41,7 @@ _NAMES = """
     z zunionstore ZUNIONSTORE | z zinterstore ZINTERSTORE | z zdiffstore ZDIFFSTORE
     z zrangestore ZRANGESTORE | z geosearchstore GEOSEARCHSTORE
     z georadiusstore GEORADIUS GEORADIUSBYMEMBER
-    t xadd XADD | t xdel XDEL | t xtrim XTRIM | t xsetid XSETID
+    t xadd XADD | t xdel XDEL XDELEX XACKDEL | t xtrim XTRIM | t xsetid XSETID
 """
 
 
@@ -112,6 +112,13 @@ class KeyspaceNotifier:
         touched, self._touched = self._touched, []
         for place in touched:
             self._publish("x", "expired", place)
+
+    def fields_expired(self) -> None:
+        """Like `expired`, but for hashes that have just lost expired fields."""
+        touched, self._touched = self._touched, []
+        for place in touched:
+            for event in self._with_end("h", "hexpired", place):
+                self._publish(*event)
 
     def done(self, args: Sequence[bytes]) -> None:
         """Publish the events of the command `args`, which has just been executed."""

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from heapq import merge
 from typing import Final
 
-from comitia.machines.redis.types.hashes import Hash
+from comitia.machines.redis.types.hashes import Hash, first_field_deadline
 from comitia.machines.redis.types.lists import List
 from comitia.machines.redis.types.sets import Set
 from comitia.machines.redis.types.sorted_sets import SortedSet
@@ -35,13 +35,19 @@ def steps(name: bytes, value: Container) -> Iterator[list[Command]]:
         yield [*commands, [b"PEXPIRE", name, b"%d" % ABANDONED_MS]]
 
 
-def count_command(name: bytes, value: Container) -> Command:
-    """Return the command, such as LLEN, that counts the elements at the temporary key `name`.
+def completion_check(name: bytes, value: Container) -> tuple[Command, int]:
+    """Return a command that shows whether the temporary key `name` is complete, and its reply.
 
-    A large `value` is built in several steps under that key, and then renamed.  Send this command
-    before the rename, to check that the value is complete: `maxmemory` may have evicted the
-    temporary key between two steps.
+    Send it before the rename: `maxmemory` may have evicted the temporary key between two steps.
+    Usually it counts the elements.  If fields expire, it removes a marker that the first step adds.
     """
+    if first_field_deadline(value) is not None:
+        return [b"HDEL", name, name], 1
+    return count_command(name, value), len(value)
+
+
+def count_command(name: bytes, value: Container) -> Command:
+    """Return the command, such as LLEN, that counts the elements of `value` at the key `name`."""
     return [_COUNTS[value.kind], name]
 
 
@@ -83,7 +89,7 @@ def _commands(name: bytes, value: Container) -> Iterator[Command]:
         case Set():
             return _added([b"SADD", name], ((member,) for member in value.names()))
         case Hash():
-            return _added([b"HSET", name], value.items())
+            return _hash(name, value)
         case SortedSet():
             scored = ((b"%.17g" % score, member) for member, score in value.items())
             return _added([b"ZADD", name], scored)
@@ -107,6 +113,14 @@ def _added(head: Command, elements: Iterable[Command]) -> Iterator[Command]:
         command += element
         size += length
     yield command
+
+
+def _hash(name: bytes, value: Hash) -> Iterator[Command]:
+    if value.deadlines is not None:
+        yield [b"HSET", name, name, b""]  # see `completion_check`
+    yield from _added([b"HSET", name], value.items())
+    for field, deadline_ms in value.expiring():
+        yield [b"HPEXPIREAT", name, b"%d" % deadline_ms, b"FIELDS", b"1", field]
 
 
 def _stream(name: bytes, value: Stream) -> Iterator[Command]:

@@ -18,10 +18,11 @@ from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.copy_on_write import CopyOnWrite
 from comitia.machines.redis import lazy_free, snapshot_chunks
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
-from comitia.machines.redis.deadline_queue import DeadlineQueue
+from comitia.machines.redis.deadline_queue import DeadlineQueue, KeyedDeadlines
 from comitia.machines.redis.key_contents import key_contents, shard_contents
 from comitia.machines.redis.keyspace import GROUPS, C, Keyspace
 from comitia.machines.redis.snapshot_chunks import Deadlines, KeyChunk, Values
+from comitia.machines.redis.types.hashes import Hash, first_field_deadline
 from comitia.machines.redis.types.value_base import Container, Value, memory_of
 from comitia.machines.snapshot_chunks import as_chunk
 
@@ -40,7 +41,7 @@ _NOTHING: Values = {}
 class MemoryKeyspace(Keyspace):
     """A `Keyspace` whose keys are all in dictionaries.  That class documents the methods."""
 
-    _CONTENTS = ("_shards", "_deadlines", "_by_deadline", "_readers", "_frozen")
+    _CONTENTS = ("_shards", "_deadlines", "_by_deadline", "_hashes", "_readers", "_frozen")
 
     def __init__(self, databases: Databases, number: int) -> None:
         self._readers: CopyOnWrite[int, Values] = CopyOnWrite(_NOTHING)
@@ -54,6 +55,7 @@ class MemoryKeyspace(Keyspace):
         self._shards: list[Values] = [{} for _ in range(SHARDS)]
         self._deadlines: dict[int, Deadlines] = {}  # only for shards that have any
         self._by_deadline = DeadlineQueue()
+        self._hashes = KeyedDeadlines()  # those with fields that expire, by the earliest deadline
 
     def _discard(self) -> None:
         lazy_free.free_later(self._shards)
@@ -141,11 +143,13 @@ class MemoryKeyspace(Keyspace):
         shard[key] = value
         if index in self._deadlines:
             self._clear_deadline(key)
+        if self._hashes or type(value) is Hash:
+            self._hashes.move(key, first_field_deadline(value))
         if self._listeners:
             self._touch(key)
 
     def put_expiring(self, key: bytes, value: Value, deadline_ms: int) -> None:
-        if self._listeners or self._frozen:
+        if self._listeners or self._frozen or self._hashes or type(value) is Hash:
             super().put_expiring(key, value, deadline_ms)
             return
         index = crc32(key) & _MASK
@@ -159,7 +163,7 @@ class MemoryKeyspace(Keyspace):
         self._by_deadline.add(deadline_ms, key)
 
     def put_all(self, entries: Iterable[Sequence[bytes]]) -> None:
-        if self._listeners:
+        if self._listeners or self._hashes:
             super().put_all(entries)
             return
         shards, deadlines, frozen = self._shards, self._deadlines, self._frozen
@@ -186,8 +190,10 @@ class MemoryKeyspace(Keyspace):
         simple cases of the methods `value`, `put` and `remove`.
         """
         shards, deadlines, frozen = self._shards, self._deadlines, self._frozen
+        # The extension leaves all writes to Python while anything listens, and so does an index.
+        listeners = [self._hashes] if self._hashes else self._listeners
         return commands.execute(
-            start, stop, shards, deadlines, frozen, self._listeners, self.time_ms, otherwise
+            start, stop, shards, deadlines, frozen, listeners, self.time_ms, otherwise
         )
 
     def writable(self, key: bytes, kind: type[C]) -> C:
@@ -206,7 +212,10 @@ class MemoryKeyspace(Keyspace):
         index = crc32(key) & _MASK
         if self._shards[index].get(key) is not value:
             self.put(key, value)  # a new one: an expired key must leave no deadline behind
-        elif self._listeners:
+            return
+        if type(value) is Hash and (value.deadlines is not None or self._hashes):
+            self._hashes.move(key, first_field_deadline(value))
+        if self._listeners:
             self._touch(key)
 
     def remove(self, key: bytes) -> bool:
@@ -216,6 +225,8 @@ class MemoryKeyspace(Keyspace):
         was = not self.expired(key)
         del self._writable(index)[key]
         self._clear_deadline(key)
+        if self._hashes:
+            self._hashes.move(key, None)
         if self._listeners:
             self._touch(key)
         return was
@@ -245,7 +256,11 @@ class MemoryKeyspace(Keyspace):
         return len(due)
 
     def next_deadline(self) -> float:
-        return self._by_deadline.earliest()
+        first_ms = self._by_deadline.earliest()
+        return min(first_ms, self._hashes.queue.earliest()) if self._hashes else first_ms
+
+    def _hashes_due(self, most: int) -> list[bytes]:
+        return list(islice(self._hashes.queue.keys(self.time_ms), most))
 
     # The following methods change a shard that is already writable.
 
@@ -308,9 +323,10 @@ class MemoryKeyspace(Keyspace):
 
     def restored(self) -> None:
         for shard in self._shards:
-            for value in shard.values():
+            for key, value in shard.items():
                 if isinstance(value, Container):
                     value.settle()
+                    self._hashes.move(key, first_field_deadline(value))
         self._by_deadline = DeadlineQueue(
             (at, key) for shard in self._deadlines.values() for key, at in shard.items()
         )

@@ -50,3 +50,12 @@ def options(args: Sequence[bytes], *, keys: bool = False) -> tuple[Matches | Non
             case _:
                 raise CommandError(SYNTAX_ERROR)
     return matches, count, kind
+
+
+def without_flag(args: Sequence[bytes], flag: bytes) -> list[bytes]:
+    """Return the options `args` without `flag`, such as NOVALUES; all others take a value."""
+    kept: list[bytes] = []
+    for arg in args:
+        if len(kept) % 2 or arg.upper() != flag:
+            kept.append(arg)
+    return kept

@@ -1,11 +1,12 @@
 """How Redis keys are laid out in a `Store`.
 
 Each database has a prefix of four bytes.  So SWAPDB exchanges two prefixes, and FLUSHDB takes a new
-one.  Under the prefix there are three kinds of rows:
+one.  Under the prefix there are four kinds of rows:
 
     prefix "k" CRC-32 key     ->  `Row`
     prefix "v" CRC-32 key     ->  a long value, which a scan of the keys then need not read
     prefix "d" deadline key   ->  nothing: an index of the keys that expire, soonest first
+    prefix "f" deadline key   ->  nothing: an index of hashes, by the earliest deadline of a field
 
 The name of a key's row is its *address*.  The CRC-32 in it is the cursor of SCAN.  Members may
 choose different prefixes, so neither a reply nor a digest may depend on one.
@@ -39,6 +40,8 @@ NEEDS: Final = 4
 
 Packed = bytes | tuple[str, list[msgspec.Raw]]
 """A string, or the kind and the pieces of a container."""
+
+KEY_INDEX, FIELD_INDEX = b"d", b"f"
 
 _head = Struct(">4scI").pack
 
@@ -118,14 +121,16 @@ def cursor_at(address: bytes) -> int:
     return int.from_bytes(address[PREFIX + 1 : KEY_AT])
 
 
-def index_name(prefix: bytes, deadline: int, key: bytes) -> bytes:
-    """Return the name of the row that lists `key` in the index of deadlines."""
-    return b"%bd%b%b" % (prefix, (deadline - EARLIEST).to_bytes(9), key)
+def index_name(prefix: bytes, deadline: int, key: bytes, index: bytes = KEY_INDEX) -> bytes:
+    """Return the name of the row that lists `key` in an `index` of deadlines."""
+    return b"%b%b%b%b" % (prefix, index, (deadline - EARLIEST).to_bytes(9), key)
 
 
-def index_range(prefix: bytes, deadline: int, key: bytes) -> tuple[bytes, bytes]:
-    """Return the beginning and the end of the index of deadlines from (`deadline`, `key`) on."""
-    return index_name(prefix, deadline, key), prefix + b"e"
+def index_range(
+    prefix: bytes, deadline: int, key: bytes, index: bytes = KEY_INDEX
+) -> tuple[bytes, bytes]:
+    """Return the beginning and the end of an `index` of deadlines from (`deadline`, `key`) on."""
+    return index_name(prefix, deadline, key, index), prefix + index + b"\xff"
 
 
 def indexed(name: bytes) -> tuple[int, bytes]:

@@ -51,5 +51,6 @@ def stored_contents(
     if not part:
         name = f"db{number} totals and index of deadlines"
         yield name, as_chunk(counts)
-        for listed in view.scan(*layout.index_range(prefix, EARLIEST, b"")):
-            yield None if listed is None else (name, listed[0][PREFIX:])
+        for index in (layout.KEY_INDEX, layout.FIELD_INDEX):
+            for listed in view.scan(*layout.index_range(prefix, EARLIEST, b"", index)):
+                yield None if listed is None else (name, listed[0][PREFIX:])

@@ -4,30 +4,29 @@ Keys are read and written through the `ValueCache`.  Scans write the dirty entri
 read the store itself, so their order does not depend on the cache, and they do not fill it.
 
 The numbers of keys and of deadlines are counters.  They are exact, because each write looks up the
-key's earlier entry.  Of the deadlines, memory holds only the soonest, up to a *horizon*; when those
-have passed, the next ones are read from the store's index.
+key's earlier entry.
 """
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 import msgspec
-from sortedcontainers import SortedList
 
 from comitia.machines.contents import ContentQuery, Contents
-from comitia.machines.file_owner import FileDamaged, Loading
+from comitia.machines.file_owner import Loading
 from comitia.machines.redis import snapshot_chunks, value_cache
 from comitia.machines.redis import store_layout as layout
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
 from comitia.machines.redis.keyspace import C, Keyspace
 from comitia.machines.redis.snapshot_chunks import Deadlines, KeyChunk, ValuePart, Values
-from comitia.machines.redis.store_layout import CURSORS, EARLIEST, KEY_AT, address_of
+from comitia.machines.redis.store_layout import CURSORS, KEY_AT, address_of
 from comitia.machines.redis.stored_contents import stored_contents
+from comitia.machines.redis.stored_deadlines import StoredDeadlines
+from comitia.machines.redis.types.hashes import first_field_deadline
 from comitia.machines.redis.types.value_base import Container, Value
 from comitia.machines.redis.value_cache import Entry, ValueCache
 from comitia.machines.snapshot_chunks import as_chunk
@@ -36,8 +35,6 @@ from comitia.machines.store import ReadAhead, View
 if TYPE_CHECKING:
     from comitia.machines.redis.databases import Databases
 
-WINDOW = 1000
-"""How many deadlines are read from the index at once; memory holds at most twice as many."""
 CANDIDATES: Final = 16
 """`pick` chooses among this many neighbours, since the gaps between hashes are uneven."""
 CHUNK_BYTES: Final = 64 << 10
@@ -56,12 +53,15 @@ class Counters(msgspec.Struct, array_like=True):
     """Without the rows of resident values, which a restore writes again."""
     horizon_ms: int | None
     """A time before all deadlines; None if there are none."""
+    hashes: int = 0
+    """The number of hashes with fields that expire."""
+    field_horizon_ms: int | None = None
 
 
 class StoredKeyspace(Keyspace):
     """A `Keyspace` whose keys are in a store.  That class documents the methods."""
 
-    _CONTENTS = ("prefix", "_count", "_volatile", "_queue", "_horizon")
+    _CONTENTS = ("prefix", "_count", "_keys", "_hashes")
 
     def __init__(self, databases: Databases, number: int, cache: ValueCache) -> None:
         self._cache = cache
@@ -70,11 +70,13 @@ class StoredKeyspace(Keyspace):
         super().__init__(databases, number)
 
     def _empty(self) -> None:
-        self.prefix = self._cache.new_prefix()
-        self._count = self._volatile = 0
-        self._queue: SortedList[tuple[int, bytes]] = SortedList()
-        # The queue has every deadline up to the horizon, and all of them if there is none.
-        self._horizon: tuple[int, bytes] | None = None
+        self.use_prefix(self._cache.new_prefix())
+
+    def use_prefix(self, prefix: bytes) -> None:
+        """Begin without any key, under `prefix`."""
+        self.prefix, self._count = prefix, 0
+        self._keys = StoredDeadlines(self._cache, prefix, layout.KEY_INDEX)
+        self._hashes = StoredDeadlines(self._cache, prefix, layout.FIELD_INDEX)
 
     def _discard(self) -> None:
         self._cache.drop(self.prefix)
@@ -102,7 +104,7 @@ class StoredKeyspace(Keyspace):
 
     @property
     def volatile_count(self) -> int:
-        return self._volatile
+        return self._keys.count
 
     def _rows(self, cursor: int) -> Iterator[tuple[bytes, int | None]]:
         """Yield the address and the deadline of each key from `cursor` on, expired or not."""
@@ -145,7 +147,7 @@ class StoredKeyspace(Keyspace):
         return found[:count]
 
     def soonest(self, count: int) -> list[bytes]:
-        return [key for _, key in self._indexed(self._first, count)] if self._volatile else []
+        return self._keys.soonest(count)
 
     def weigh(self, group: int) -> tuple[int, int]:
         return self._cache.weights[self.prefix], self._count
@@ -164,18 +166,13 @@ class StoredKeyspace(Keyspace):
 
     def load_soonest(self, reader: ReadAhead, count: int) -> Loading[None]:
         """Load the first `count` deadlines."""
-        if self._volatile:
-            self._cache.write_back()
-            yield from reader.load(*layout.index_range(self.prefix, *self._first), count)
+        yield from self._keys.load_soonest(reader, count)
 
     def load_advance(self, reader: ReadAhead, time_ms: int, most: int) -> Loading[int]:
-        """Load up to `most` keys that expire by `time_ms`, and return their number."""
-        while len(self._queue) < most and self._horizon and self._horizon[0] <= time_ms:
-            self._cache.write_back()
-            yield from reader.load(*layout.index_range(self.prefix, *self._horizon), WINDOW)
-            self._cache.store.use(reader)
-            self._move_horizon()
-        due = [address_of(self.prefix, key) for key in self._due(time_ms, most)]
+        """Load up to `most` keys that expire, or lose fields, by `time_ms`; return their number."""
+        keys = yield from self._keys.load_due(reader, time_ms, most)
+        keys += yield from self._hashes.load_due(reader, time_ms, most - len(keys))
+        due = [address_of(self.prefix, key) for key in keys]
         yield from self._cache.prefetch(reader, self._cache.missing(due))
         return len(due)
 
@@ -185,7 +182,10 @@ class StoredKeyspace(Keyspace):
         """Give the key at `address`, whose entry is `entry`, a value and a deadline."""
         self._count += (value is not None) - (entry.value is not None)
         if deadline != entry.deadline:
-            self._requeue(address[KEY_AT:], entry.deadline, deadline)
+            self._keys.move(address[KEY_AT:], entry.deadline, deadline)
+        if (first := first_field_deadline(value)) != entry.field_deadline:
+            self._hashes.move(address[KEY_AT:], entry.field_deadline, first)
+            entry.field_deadline = first
         entry.value, entry.deadline = value, deadline
         self._cache.changed(address, entry)
 
@@ -270,57 +270,26 @@ class StoredKeyspace(Keyspace):
 
     # -- time --
 
-    def _requeue(self, key: bytes, old: int | None, new: int | None) -> None:
-        self._volatile += (new is not None) - (old is not None)
-        queue, horizon = self._queue, self._horizon
-        if not self._volatile:
-            self._horizon = None
-        if old is not None and (horizon is None or (old, key) <= horizon):
-            queue.remove((old, key))
-        if new is not None and (horizon is None or (new, key) <= horizon):
-            queue.add((new, key))
-            if len(queue) > 2 * WINDOW:
-                del queue[WINDOW:]
-                self._horizon = queue[-1]
-
-    def _indexed(self, start: tuple[int, bytes], count: int) -> list[tuple[int, bytes]]:
-        """Return the first `count` pairs (deadline, key) of the index, from `start` on."""
-        self._cache.write_back()
-        rows = self._cache.store.scan(*layout.index_range(self.prefix, *start))
-        return [layout.indexed(name) for name, _ in islice(rows, count)]
-
-    def _move_horizon(self) -> None:
-        if (horizon := self._horizon) is not None:
-            found = self._indexed((horizon[0], horizon[1] + b"\0"), WINDOW)
-            self._queue.update(found)
-            self._horizon = found[-1] if len(found) == WINDOW else None
-
-    @property
-    def _first(self) -> tuple[int, bytes]:
-        return self._queue[0] if self._queue else self._horizon or (EARLIEST, b"")
-
     def next_deadline(self) -> float:
         """It reads nothing, so it may be too early; an `advance` to that time corrects it."""
-        return self._first[0] if self._volatile else math.inf
+        return min(self._keys.earliest(), self._hashes.earliest())
 
-    def _due(self, time_ms: int, most: int) -> list[bytes]:
-        return [key for deadline, key in self._queue[:most] if deadline <= time_ms]
+    def _due(self, deadlines: StoredDeadlines, most: int) -> list[bytes]:
+        if deadlines.earliest() > self.time_ms:
+            return []
+        keys = deadlines.due(self.time_ms, most)
+        self._cache.expect([address_of(self.prefix, key) for key in keys])
+        return keys
 
     def advance(self, time_ms: int, most: int) -> int:
         self.time_ms = self.now_ms = time_ms
-        removed = 0
-        # The queue may end before `most` keys, and at another key on each member.
-        while removed < most and self.next_deadline() <= time_ms:
-            if not self._queue:
-                if self._horizon is None:
-                    raise FileDamaged("the store of Redis keys lacks a deadline in its index")
-                self._move_horizon()
-            due = self._due(time_ms, most - removed)
-            self._cache.expect([address_of(self.prefix, key) for key in due])
-            for key in due:
-                self.remove(key)
-            removed += len(due)
-        return removed
+        due = self._due(self._keys, most)
+        for key in due:
+            self.remove(key)
+        return len(due)
+
+    def _hashes_due(self, most: int) -> list[bytes]:
+        return self._due(self._hashes, most)
 
     # -- complete snapshots, which have the same chunks as those of keys in memory --
 
@@ -350,7 +319,7 @@ class StoredKeyspace(Keyspace):
         if not self._count:
             return iter(())
         resident, _ = self._resident()
-        view, counts = self._cache.store.view(), (self._count, self._volatile)
+        view, counts = self._cache.store.view(), (self._count, self._keys.count)
         return stored_contents(view, self.prefix, resident, self.number, counts, query.part)
 
     def restore(self, part: KeyChunk) -> None:
@@ -369,10 +338,8 @@ class StoredKeyspace(Keyspace):
                 value.settle()
             self._cache.add(address_of(self.prefix, key), value, deadline)
             self._count += 1
-            if deadline is not None:
-                self._volatile += 1
-                before = deadline - 1, b""
-                self._horizon = min(self._horizon or before, before)
+            self._keys.add_restored(deadline)
+            self._hashes.add_restored(first_field_deadline(value))
 
     def restored(self) -> None:
         self._add_arrived()
@@ -380,29 +347,28 @@ class StoredKeyspace(Keyspace):
 
     def digest(self) -> bytes:
         """Only the counters: a fork may compute this, where RocksDB's threads do not exist."""
-        return blake2b(as_chunk((self._count, self._volatile)), digest_size=32).digest()
+        return blake2b(as_chunk((self._count, self._keys.count)), digest_size=32).digest()
 
     # -- checkpoints --
 
     def checkpoint(self) -> tuple[Counters, Iterator[bytes]]:
         """Write everything back; return the counters, and the chunks of the resident values."""
         chunks = snapshot_chunks.encode_shard(*self._resident(), self.number)
-        first = self.next_deadline()
-        horizon_ms = None if first == math.inf else int(first) - 1
         sizes = self._cache.weights[self.prefix], self._cache.saved_row_bytes(self.prefix)
         counters = Counters(
-            self.number, self.prefix, self._count, self._volatile, *sizes, horizon_ms
-        )
+            self.number, self.prefix, self._count, self._keys.count, *sizes,
+            self._keys.horizon_ms, self._hashes.count, self._hashes.horizon_ms,
+        )  # fmt: skip
         return counters, chunks
 
     def restore_counters(self, counters: Counters) -> None:
         """Finish loading a checkpoint, whose resident values `restore` has counted again."""
         self._cache.write_back()
-        self._count, self._volatile = counters.keys, counters.volatile
+        self._count = counters.keys
         self._cache.weights[self.prefix] = counters.weight
         self._cache.row_bytes[self.prefix] += counters.row_bytes
-        # A search from the earliest time would pass the traces of all keys that expired lately.
-        self._horizon = None if counters.horizon_ms is None else (counters.horizon_ms, b"")
+        self._keys.restore(counters.volatile, counters.horizon_ms)
+        self._hashes.restore(counters.hashes, counters.field_horizon_ms)
 
 
 def _parts(

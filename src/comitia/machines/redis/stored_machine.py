@@ -336,7 +336,7 @@ class StoredRedis(Redis, FileOwner):
             databases = new_databases(cache=cache)
             saved = [(cast(StoredKeyspace, databases[c.number]), c) for c in record.databases]
             for db, counters in saved:
-                db.prefix = counters.prefix
+                db.use_prefix(counters.prefix)
             databases.restore(header, chunks)
             for db, counters in saved:
                 db.restore_counters(counters)

@@ -30,6 +30,7 @@ import msgspec
 from comitia.machines.file_owner import FileDamaged, Loading
 from comitia.machines.redis import store_layout as layout
 from comitia.machines.redis.store_layout import KEY_AT, PREFIX
+from comitia.machines.redis.types.hashes import first_field_deadline
 from comitia.machines.redis.types.value_base import Container, Value, memory_of, type_of
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.store import DiskSpace, ReadAhead, Store
@@ -52,7 +53,7 @@ MAX_PREFETCH, PREFETCH_BYTES = 256, 8 << 20
 """The limits on one read of the store.  A prefetch may exceed the cache by as many bytes."""
 EXCESS_BYTES = 16 << 20
 """Whenever one command has grown the cache this far beyond its limit, it drops clean strings."""
-ENTRY_BYTES: Final = 160
+ENTRY_BYTES: Final = 176
 """What an entry takes beyond `memory_of` its key and value; measured with CPython 3.11."""
 SHARD_BYTES, MAX_SHARDS = 256 << 10, 256
 
@@ -77,6 +78,10 @@ class Entry(msgspec.Struct, gc=False):
     has_value_row: bool = False
     edits: int = 0
     """How often commands have changed a part of the value lately."""
+    field_deadline: int | None = None
+    """For a hash: the earliest deadline of a field, as of the last `Keyspace.wrote`."""
+    stored_field_deadline: int | None = None
+    """The deadline under which the store's index of hashes lists the key."""
 
 
 class StoreStatistics(NamedTuple):
@@ -306,6 +311,7 @@ class ValueCache:
     def add(self, address: bytes, value: Value, deadline: int | None) -> None:
         """Cache a key of a snapshot, without asking the store for an earlier value."""
         entry = self._young[address[KEY_AT - 1] & self._mask][address] = Entry(value, deadline)
+        entry.field_deadline = first_field_deadline(value)
         self.changed(address, entry)
 
     def changed(self, address: bytes, entry: Entry) -> None:
@@ -443,12 +449,11 @@ class ValueCache:
             value, deadline = entry.value, entry.deadline
             row_bytes = 0
             if deadline != entry.stored_deadline:
-                prefix, key = address[:PREFIX], address[KEY_AT:]
-                if entry.stored_deadline is not None:
-                    changes[layout.index_name(prefix, entry.stored_deadline, key)] = None
-                if deadline is not None:
-                    changes[layout.index_name(prefix, deadline, key)] = b""
+                _reindex(changes, layout.KEY_INDEX, address, entry.stored_deadline, deadline)
                 entry.stored_deadline = deadline
+            if (first := entry.field_deadline) != entry.stored_field_deadline:
+                _reindex(changes, layout.FIELD_INDEX, address, entry.stored_field_deadline, first)
+                entry.stored_field_deadline = first
             packed: layout.Packed | None
             if type(value) is bytes and not entry.edits and address not in self._deferred:
                 packed = value
@@ -514,6 +519,21 @@ class ValueCache:
             self._old[shard], self._young[shard] = kept, {}
 
 
+def _reindex(
+    changes: dict[bytes, bytes | None],
+    index: bytes,
+    address: bytes,
+    old: int | None,
+    new: int | None,
+) -> None:
+    """Add the `changes` that move the key at `address` to a `new` deadline in an `index`."""
+    prefix, key = address[:PREFIX], address[KEY_AT:]
+    if old is not None:
+        changes[layout.index_name(prefix, old, key, index)] = None
+    if new is not None:
+        changes[layout.index_name(prefix, new, key, index)] = b""
+
+
 def _with_values(addresses: list[bytes]) -> list[bytes]:
     """Return the names of both rows of long values, which must be read at the same moment."""
     return [*addresses, *map(layout.value_name, addresses)]
@@ -524,4 +544,7 @@ def _entry_of(row: layout.Row, row_bytes: int) -> Entry:
         raise FileDamaged("the store of Redis keys names a resident value that is not in memory")
     value = packed if isinstance(packed, bytes) else layout.unpack(*packed)
     charge = row.weight + ENTRY_BYTES
-    return Entry(value, row.deadline, row.deadline, row.weight, charge, row_bytes, bool(row.kind))
+    entry = Entry(value, row.deadline, row.deadline, row.weight, charge, row_bytes, bool(row.kind))
+    if value is not packed:
+        entry.field_deadline = entry.stored_field_deadline = first_field_deadline(value)
+    return entry

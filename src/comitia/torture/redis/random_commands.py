@@ -97,6 +97,12 @@ WORDS: dict[str, list[str]] = {
     "AT": ["1-1", "1-2", "2", "2-1", "9", "9-1", "9-2", "9-3", "9-4"],
     "WHO": ["one", "two", "three"],
     "PATTERN": ["*", "x*", "[xyz]", "?", "1*"],
+    "FIELD": [*"xyzxyz", "1", "long" * 20],
+    "WHEN": ["60000000001", "60000000002", "60000000003", "60000000004", "1", "0", "-1", "x"],
+    "IF": ["NX", "XX", "GT", "LT", "gt"],
+    "TOKEN": ["1", "1", "2", "", "word"],
+    "HASHED": ["65cd25028f98f158", "65CD25028F98F158", "fb95a7322f5da314", "x"],
+    "POLICY": ["KEEPREF", "DELREF", "ACKED", "acked"],
 }
 
 CALLS = {
@@ -280,6 +286,50 @@ CALLS["everything"] = "|".join(
 )
 """All types meet in the same keys."""
 
+LATER_CALLS = {
+    "conditional write": """
+        SET KEY TOKEN | SET KEY TOKEN IFEQ TOKEN | SET KEY TOKEN ifne TOKEN | RPUSH c 1 | GET KEY
+        SET KEY TOKEN IFEQ TOKEN GET | SET KEY TOKEN IFEQ TOKEN PX 1000000 | PERSIST KEY
+        SET KEY TOKEN KEEPTTL IFNE TOKEN | SET KEY TOKEN NX IFEQ TOKEN | SET KEY TOKEN IFDEQ HASHED
+        SET KEY TOKEN IFDNE HASHED | DIGEST KEY | DELEX KEY | DELEX KEY IFEQ TOKEN
+        DELEX KEY ifeq TOKEN | DELEX KEY IFNE TOKEN | DELEX KEY IFDEQ HASHED
+        DELEX KEY IFDNE HASHED | DELIFEQ KEY TOKEN | MSETEX 2 KEY TOKEN KEY TOKEN EX 1000000
+        MSETEX 2 KEY TOKEN KEY TOKEN NX | MSETEX 2 KEY TOKEN KEY TOKEN KEEPTTL XX
+        MSETEX INT KEY TOKEN | MSETEX 1 KEY TOKEN EXAT 60000000001 | EXPIREAT KEY 60000000002 NX
+    """,
+    "fields that expire": """
+        HSET KEY FIELD VALUE FIELD VALUE | HSET KEY FIELD VALUE | HSETNX KEY FIELD VALUE
+        HINCRBY KEY FIELD 1 | HINCRBYFLOAT KEY FIELD 0.5 | HDEL KEY FIELD | HGETALL KEY | HLEN KEY
+        HEXPIREAT KEY WHEN FIELDS 2 FIELD FIELD | HEXPIREAT KEY WHEN IF FIELDS 2 FIELD FIELD
+        HEXPIREAT KEY WHEN FIELDS 1 FIELD IF | HPEXPIREAT KEY 60000000001500 FIELDS 1 FIELD
+        HEXPIRE KEY 0 FIELDS 1 FIELD | HPEXPIRE KEY 0 IF FIELDS 1 FIELD | HTTL KEY FIELDS 1 none
+        HEXPIRETIME KEY FIELDS 3 x y z | HPEXPIRETIME KEY FIELDS 2 FIELD FIELD
+        HPERSIST KEY FIELDS 2 FIELD FIELD | HGETDEL KEY FIELDS 2 FIELD FIELD
+        HGETEX KEY FIELDS 1 FIELD | HGETEX KEY EXAT WHEN FIELDS 2 FIELD FIELD
+        HGETEX KEY PERSIST FIELDS 2 FIELD FIELD | HSETEX KEY FIELDS 1 FIELD VALUE
+        HSETEX KEY EXAT WHEN FIELDS 2 FIELD VALUE FIELD VALUE | HSCAN KEY 0 NOVALUES
+        HSETEX KEY FNX EXAT WHEN FIELDS 2 FIELD VALUE FIELD VALUE | HMGET KEY FIELD FIELD
+        HSETEX KEY FXX KEEPTTL FIELDS 1 FIELD VALUE | HSCAN KEY 0 MATCH PATTERN NOVALUES
+    """,
+    "deleting entries": """
+        XADD s 1-* f VALUE | XADD s 2-* f VALUE | XADD s 9-* f VALUE | XADD s 9-* f VALUE | DEL s
+        XGROUP CREATE s g 0 MKSTREAM | XGROUP CREATE s h 0 | XACK s GROUP AT AT | XLEN s
+        XREADGROUP group GROUP WHO COUNT 2 STREAMS s > | XREADGROUP group GROUP WHO STREAMS s >
+        XDELEX s IDS 2 AT AT | XDELEX s POLICY IDS 2 AT AT | XDELEX KEY IDS 1 ID POLICY
+        XACKDEL s GROUP IDS 1 AT | XACKDEL s GROUP POLICY IDS 3 AT AT AT | XPENDING s GROUP
+        XTRIM s MAXLEN INT POLICY | XTRIM s POLICY MINID AT | XTRIM s MAXLEN ~ 0 POLICY
+        XADD s POLICY MAXLEN INT 9-* f VALUE | XRANGE s - + | XREAD STREAMS s KEY + +
+        XINFO CONSUMERS s GROUP | XAUTOCLAIM s GROUP WHO 0 - COUNT 1
+    """,
+    "later options": """
+        SET KEY VALUE | BITOP DIFF KEY KEY KEY KEY | BITOP DIFF1 KEY KEY KEY | BITOP ANDOR KEY KEY
+        BITOP ANDOR KEY KEY KEY KEY | BITOP ONE KEY KEY KEY KEY | BITOP one KEY KEY | GET KEY
+        ZADD z FLOAT NAME | ZRANK z NAME WITHSCORE | ZREVRANK z NAME withscore
+        ZRANK KEY NAME WITHSCORE | ZREVRANK z NAME VALUE
+    """,
+}
+"""What came after Redis 7.0, and needs feature level 5."""
+
 ALL = """
     DEL KEY | COPY KEY KEY | RENAME KEY KEY | TYPE KEY | OBJECT ENCODING KEY | SET text VALUE
     EXISTS KEY
@@ -307,7 +357,7 @@ def templates(text: str) -> list[list[str]]:
 def calls(kind: str, count: int, seed: int) -> list[list[bytes]]:
     """Return `count` random commands for the Redis type `kind`."""
     rng = Random(f"{kind} {seed}")
-    own, common = templates(CALLS[kind]), templates(ALL)
+    own, common = templates((CALLS | LATER_CALLS)[kind]), templates(ALL)
     return [
         draw_command(rng.choice(own if rng.random() < 0.93 else common), rng) for _ in range(count)
     ]
@@ -316,7 +366,7 @@ def calls(kind: str, count: int, seed: int) -> list[list[bytes]]:
 UNSPOILT = [["ZADD", "KEY", "0"], ["GETRANGE", "KEY", "16"]]
 """Equal scores, and what follows the head of a HyperLogLog: Redis keeps its last count there."""
 
-TIMED = {"EX", "PX", "EXPIRE", "SETEX", "PSETEX"}
+TIMED = {"EX", "PX", "EXPIRE", "SETEX", "PSETEX", "HEXPIRE", "HPEXPIRE"}
 """Another number could let a key expire while we look."""
 
 DRAWN: dict[str, Callable[[Random], str]] = {

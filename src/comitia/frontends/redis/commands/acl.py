@@ -267,6 +267,9 @@ def log(connection: ClientState, args: Args) -> Action:
             b"username": each.user,
             b"age-seconds": b"%.3f" % (time.monotonic() - each.at_s),
             b"client-info": f"addr={each.client}".encode(),
+            b"entry-id": each.id,
+            b"timestamp-created": each.wall_ms,
+            b"timestamp-last-updated": each.wall_ms,
         }
         for each in list(access.refused)[: max(most, 0)]
     ]

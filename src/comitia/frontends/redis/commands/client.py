@@ -15,7 +15,7 @@ from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply, Verbatim
 from comitia.system import time
 from comitia.system.login_throttle import TooManyAttempts
 
-CACHING_VERSION = "7.4.0"
+HELLO_VERSION = "7.4.0"
 """The least version that HELLO reports: redis-py and Jedis need it for client-side caching."""
 
 commands = CommandTable(local=True)
@@ -106,7 +106,7 @@ def hello(connection: ClientState, args: Args) -> Action:
     return {
         b"server": b"redis",
         b"version": max(
-            connection.server.redis_version, CACHING_VERSION, key=version_number
+            connection.server.redis_version, HELLO_VERSION, key=version_number
         ).encode(),
         b"proto": version,
         b"id": connection.id,
@@ -319,10 +319,10 @@ def client_reply(connection: ClientState, args: Args) -> Action:
 
 @commands.command(
     "CLIENT|KILL", -3, "admin noscript loading stale", since="2.4.0", group="connection",
-    summary="Closes connections by number, address or type",
+    summary="Closes connections by number, address, type or age",
 )  # fmt: skip
 def client_kill(connection: ClientState, args: Args) -> Action:
-    """CLIENT KILL address | [ID id] [ADDR address] [LADDR address] [TYPE type] [USER name]"""
+    """CLIENT KILL address | [ID id] [ADDR a] [LADDR a] [TYPE type] [USER name] [MAXAGE seconds]"""
     everybody = list(connection.server.connections.values())
     if len(args) == 3:
         found = [each for each in everybody if each.address.encode() == args[2]]
@@ -350,6 +350,12 @@ def client_kill(connection: ClientState, args: Args) -> Action:
                 if value not in connection.server.access.all_users:
                     return Failure(f"ERR No such user '{text_of(value)}'")
                 everybody = [each for each in everybody if _user(each) == value]
+            case b"MAXAGE":
+                age_s = integer(value, Failure("ERR maxage is not an integer or out of range"))
+                if age_s < 1:
+                    return Failure("ERR maxage should be greater than 0")
+                latest_s = time.monotonic() - age_s
+                everybody = [each for each in everybody if each.since_s <= latest_s]
             case b"SKIPME" if value.lower() in (b"yes", b"no"):
                 skip_me = value.lower() == b"yes"
             case _:

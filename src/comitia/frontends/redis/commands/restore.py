@@ -13,13 +13,13 @@ from typing import Final
 
 from comitia.frontends.redis.actions import Action, DeferredReply, ResultCallback
 from comitia.frontends.redis.large_commands import NO_CLIENT, MultipartWrite, failure_in
-from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.commands.dump_restore import BUSY, options_of, ttl_of, value_in
 from comitia.machines.redis.databases import with_database
-from comitia.machines.redis.large_values import count_command, last_step, steps
+from comitia.machines.redis.large_values import completion_check, last_step, steps
 from comitia.machines.redis.rdb.encoding import strip_trailer
 from comitia.machines.redis.transactions import encode_exec
+from comitia.machines.redis.types.hashes import end_of
 from comitia.machines.redis.types.value_base import Container, Value
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.machines.state_machine import Command
@@ -42,9 +42,11 @@ def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> 
         return refusal.failure
 
     def begin(callback: ResultCallback) -> None:
+        level = backend.usable
+
         def read() -> Value | Failure:
             try:
-                return value_in(strip_trailer(args[3]), LEVEL, MAX_VALUE_BYTES)
+                return value_in(strip_trailer(args[3]), max(level, 2), MAX_VALUE_BYTES)
             except CommandError as refusal:
                 return refusal.failure
 
@@ -56,8 +58,8 @@ def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> 
             name = b"comitia:restore:" + random.token_hex(8).encode()
             last = last_step(name, args[1], ttl_ms, replace, after=not absolute)
             if isinstance(value, Container):
-                parts, count = steps(name, value), count_command(name, value)
-                check = with_database(database, count), len(value)
+                parts, (asked, expected) = steps(name, value), completion_check(name, value)
+                check = with_database(database, asked), expected
             else:
                 parts, check = iter([[[b"SET", name, value]]]), None
 
@@ -65,9 +67,10 @@ def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> 
                 return [with_database(database, each) for each in step]
 
             def ended(reply: Reply | FailedOutcomes) -> None:
+                past = end_ms is not None and end_ms <= 1000 * time.time()
                 callback(reply if type(reply) is FailedOutcomes else _final_reply(reply, past))
 
-            past = absolute and ttl_ms is not None and ttl_ms <= 1000 * time.time()
+            end_ms = end_of(value, ttl_ms if absolute else None)
             done = encode_exec(NO_CLIENT, addressed(last))
             MultipartWrite(backend, map(addressed, parts), done, ended, check).begin()
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import reduce
 from operator import and_, or_, xor
 
@@ -142,6 +142,20 @@ def bitpos(db: Keyspace, args: Args) -> Reply:
 
 
 _OPERATIONS: dict[bytes, Callable[[int, int], int]] = {b"AND": and_, b"OR": or_, b"XOR": xor}
+_WITH_THE_REST: dict[bytes, Callable[[int, int], int]] = {
+    b"DIFF": lambda first, rest: first & ~rest,
+    b"DIFF1": lambda first, rest: rest & ~first,
+    b"ANDOR": and_,
+}
+"""Operations on the first string and the union of the others."""
+
+
+def _in_exactly_one(numbers: Iterable[int]) -> int:
+    some = several = 0
+    for number in numbers:
+        several |= some & number
+        some |= number
+    return some & ~several
 
 
 @commands.command(
@@ -149,10 +163,13 @@ _OPERATIONS: dict[bytes, Callable[[int, int], int]] = {b"AND": and_, b"OR": or_,
     summary="Combines strings bit by bit into another key; returns its length",
 )  # fmt: skip
 def bitop(db: Keyspace, args: Args) -> Reply:
-    """BITOP AND | OR | XOR | NOT destkey key [key ...]"""
+    """BITOP AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE destkey key [key ...]"""
     name = args[1].upper()
-    if name != b"NOT" and name not in _OPERATIONS:
+    is_new = (name == b"ONE" or name in _WITH_THE_REST) and db.databases.cluster.level >= 5
+    if name != b"NOT" and name not in _OPERATIONS and not is_new:
         return SYNTAX_ERROR
+    if name in _WITH_THE_REST and len(args) < 5:
+        return Failure(f"ERR BITOP {name.decode()} must be called with at least two source keys.")
     if name == b"NOT" and len(args) != 4:
         return _ONE_SOURCE
     values = [db.get(key) or b"" for key in args[3:]]
@@ -163,6 +180,10 @@ def bitop(db: Keyspace, args: Args) -> Reply:
     numbers = (int.from_bytes(value.ljust(length, b"\0")) for value in values)  # one at a time
     if name == b"NOT":
         result = next(numbers) ^ (1 << 8 * length) - 1
+    elif name == b"ONE":
+        result = _in_exactly_one(numbers)
+    elif name in _WITH_THE_REST:
+        result = _WITH_THE_REST[name](next(numbers), reduce(or_, numbers))
     else:
         result = reduce(_OPERATIONS[name], numbers)
     db.put(args[2], result.to_bytes(length))

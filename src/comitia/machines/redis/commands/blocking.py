@@ -32,9 +32,10 @@ _POPPING = blocking_pop(List, lambda args: args[1:-1], lambda args: parse_timeou
 
 
 @commands.command(
-    "BLPOP", -3, "write noscript blocking", keys=(1, -2, 1), since="2.0.0", group="list",
+    "BLPOP", -3, "write blocking", keys=(1, -2, 1), since="2.0.0", group="list",
     level=1, waits=_POPPING,
     summary="Takes the first element of the first list that has any, or waits for one",
+    changed=5, formerly={"flags": ("write", "noscript", "blocking")},
 )  # fmt: skip
 def blpop(db: Keyspace, args: Args) -> Reply:
     """BLPOP key [key ...] timeout"""
@@ -42,9 +43,10 @@ def blpop(db: Keyspace, args: Args) -> Reply:
 
 
 @commands.command(
-    "BRPOP", -3, "write noscript blocking", keys=(1, -2, 1), since="2.0.0", group="list",
+    "BRPOP", -3, "write blocking", keys=(1, -2, 1), since="2.0.0", group="list",
     level=1, waits=_POPPING,
     summary="Takes the last element of the first list that has any, or waits for one",
+    changed=5, formerly={"flags": ("write", "noscript", "blocking")},
 )  # fmt: skip
 def brpop(db: Keyspace, args: Args) -> Reply:
     """BRPOP key [key ...] timeout"""
@@ -73,9 +75,10 @@ def _move_ms(args: Args) -> int:
 
 
 @commands.command(
-    "BLMOVE", 6, "write denyoom noscript blocking", keys=(1, 2, 1), since="6.2.0", group="list",
+    "BLMOVE", 6, "write denyoom blocking", keys=(1, 2, 1), since="6.2.0", group="list",
     level=1, waits=blocking_pop(List, lambda args: args[1:2], _move_ms),
     summary="Moves an element from one list to another, as LMOVE does, or waits for one",
+    changed=5, formerly={"flags": ("write", "denyoom", "noscript", "blocking")},
 )  # fmt: skip
 def blmove(db: Keyspace, args: Args) -> Reply:
     """BLMOVE source destination LEFT | RIGHT LEFT | RIGHT timeout"""
@@ -84,10 +87,11 @@ def blmove(db: Keyspace, args: Args) -> Reply:
 
 
 @commands.command(
-    "BRPOPLPUSH", 4, "write denyoom noscript blocking", keys=(1, 2, 1), since="2.2.0",
+    "BRPOPLPUSH", 4, "write denyoom blocking", keys=(1, 2, 1), since="2.2.0",
     group="list", level=1,
     waits=blocking_pop(List, lambda args: args[1:2], lambda args: parse_timeout_ms(args[3])),
     summary="Moves the last element of a list to the left end of another, or waits for one",
+    changed=5, formerly={"flags": ("write", "denyoom", "noscript", "blocking")},
 )  # fmt: skip
 def brpoplpush(db: Keyspace, args: Args) -> Reply:
     """BRPOPLPUSH source destination timeout"""
@@ -109,9 +113,10 @@ _ZPOPPING = blocking_pop(
 
 
 @commands.command(
-    "BZPOPMIN", -3, "write noscript blocking fast", keys=(1, -2, 1), since="5.0.0",
+    "BZPOPMIN", -3, "write blocking fast", keys=(1, -2, 1), since="5.0.0",
     group="sorted-set", level=1, waits=_ZPOPPING,
     summary="Removes the lowest member of the first sorted set that has any, or waits for one",
+    changed=5, formerly={"flags": ("write", "noscript", "blocking", "fast")},
 )  # fmt: skip
 def bzpopmin(db: Keyspace, args: Args) -> Reply:
     """BZPOPMIN key [key ...] timeout"""
@@ -119,9 +124,10 @@ def bzpopmin(db: Keyspace, args: Args) -> Reply:
 
 
 @commands.command(
-    "BZPOPMAX", -3, "write noscript blocking fast", keys=(1, -2, 1), since="5.0.0",
+    "BZPOPMAX", -3, "write blocking fast", keys=(1, -2, 1), since="5.0.0",
     group="sorted-set", level=1, waits=_ZPOPPING,
     summary="Removes the highest member of the first sorted set that has any, or waits for one",
+    changed=5, formerly={"flags": ("write", "noscript", "blocking", "fast")},
 )  # fmt: skip
 def bzpopmax(db: Keyspace, args: Args) -> Reply:
     """BZPOPMAX key [key ...] timeout"""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from comitia.machines.redis.arguments import (
     INT64_MAX,
@@ -34,6 +34,16 @@ def _conditions(args: Args) -> frozenset[bytes] | Failure:
     return flags
 
 
+def may_replace_deadline(conditions: Container[bytes], old_ms: int | None, new_ms: int) -> bool:
+    """Return whether the options NX, XX, GT and LT allow a new deadline in place of `old_ms`."""
+    return not (
+        (b"NX" in conditions and old_ms is not None)
+        or (b"XX" in conditions and old_ms is None)
+        or (b"GT" in conditions and (old_ms is None or new_ms <= old_ms))
+        or (b"LT" in conditions and old_ms is not None and new_ms >= old_ms)
+    )
+
+
 def _expire(db: Keyspace, args: Args, scale: int, start_ms: int) -> Reply:
     flags = _conditions(args[3:])
     if isinstance(flags, Failure):
@@ -43,15 +53,7 @@ def _expire(db: Keyspace, args: Args, scale: int, start_ms: int) -> Reply:
         return invalid_expiry(text_of(args[0].lower()))
     deadline_ms += start_ms
     key = args[1]
-    if db.value(key) is None:
-        return 0
-    old = db.deadline(key)
-    if (
-        (b"NX" in flags and old is not None)
-        or (b"XX" in flags and old is None)
-        or (b"GT" in flags and (old is None or deadline_ms <= old))
-        or (b"LT" in flags and old is not None and deadline_ms >= old)
-    ):
+    if db.value(key) is None or not may_replace_deadline(flags, db.deadline(key), deadline_ms):
         return 0
     if db.passed(deadline_ms):
         db.remove(key)

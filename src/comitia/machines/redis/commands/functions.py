@@ -52,6 +52,7 @@ def fcall(db: Keyspace, args: Args) -> Reply:
     "FCALL_RO", -3, "readonly noscript stale skip_monitor no_mandatory_keys movablekeys",
     since="7.0.0", group="scripting", summary="Calls a function that only reads, on one member",
     level=1, find=keys_after_count(2),
+    changed=5,
 )  # fmt: skip
 def fcall_ro(db: Keyspace, args: Args) -> Reply:
     """FCALL_RO function numkeys [key ...] [arg ...]"""

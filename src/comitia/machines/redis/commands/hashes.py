@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from comitia.machines.redis.arguments import INT64_MAX, INT64_MIN, integer
 from comitia.machines.redis.command_spec import CommandTable, wrong_arity
 from comitia.machines.redis.commands.counters import OVERFLOW
+from comitia.machines.redis.field_expiry import has_expired, look_to_read, look_to_write
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.random_elements import parse_count, pick_indexes
-from comitia.machines.redis.scan_arguments import cursor_of, options
+from comitia.machines.redis.scan_arguments import cursor_of, options, without_flag
 from comitia.machines.redis.types.decimals import NOT_A_FLOAT, add_decimals, decimal
 from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.reply import OK, Failure, PairsReply, Reply
@@ -22,9 +23,14 @@ _NO_FLOAT = Failure("ERR hash value is not a float")
 _NOT_FINITE = Failure("ERR value is NaN or Infinity")
 
 
-def _set(db: Keyspace, args: Args) -> int:
+def set_fields(db: Keyspace, args: Args, keeps_deadlines: bool = False) -> int:
     """Store the field-value pairs of the HSET command `args`; return how many fields are new."""
     fields = db.writable(args[1], Hash)
+    if fields.deadlines is not None:
+        look_to_write(db, args[1], args[2::2])
+        fields = db.writable(args[1], Hash)  # a new one, if those were its last fields
+        for name in () if keeps_deadlines else args[2::2]:
+            fields.persist(name)
     put = fields.put
     new = 0
     for position in range(2, len(args), 2):
@@ -39,7 +45,7 @@ def _set(db: Keyspace, args: Args) -> int:
 )  # fmt: skip
 def hset(db: Keyspace, args: Args) -> Reply:
     """HSET key field value [field value ...]"""
-    return wrong_arity("hset") if len(args) % 2 else _set(db, args)
+    return wrong_arity("hset") if len(args) % 2 else set_fields(db, args)
 
 
 @commands.command(
@@ -50,7 +56,7 @@ def hmset(db: Keyspace, args: Args) -> Reply:
     """HMSET key field value [field value ...]"""
     if len(args) % 2:
         return wrong_arity("hmset")
-    _set(db, args)
+    set_fields(db, args)
     return OK
 
 
@@ -60,8 +66,8 @@ def hmset(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def hsetnx(db: Keyspace, args: Args) -> Reply:
     """HSETNX key field value"""
-    fields = db.look(args[1], Hash)
-    return 0 if fields is not None and args[2] in fields else _set(db, args)
+    fields = look_to_write(db, args[1], args[2:3])
+    return 0 if fields is not None and args[2] in fields else set_fields(db, args)
 
 
 @commands.command(
@@ -71,7 +77,9 @@ def hsetnx(db: Keyspace, args: Args) -> Reply:
 def hget(db: Keyspace, args: Args) -> Reply:
     """HGET key field"""
     fields = db.look(args[1], Hash)
-    return None if fields is None else fields.get(args[2])
+    if fields is None or (fields.deadlines is not None and has_expired(db, fields, args[2])):
+        return None
+    return fields.get(args[2])
 
 
 @commands.command(
@@ -80,8 +88,8 @@ def hget(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def hmget(db: Keyspace, args: Args) -> Reply:
     """HMGET key field [field ...]"""
-    fields = db.look(args[1], Hash)
-    return [None if fields is None else fields.get(field) for field in args[2:]]
+    fields = look_to_read(db, args[1], names := args[2:])
+    return [None if fields is None else fields.get(field) for field in names]
 
 
 @commands.command(
@@ -90,11 +98,11 @@ def hmget(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def hdel(db: Keyspace, args: Args) -> Reply:
     """HDEL key field [field ...]"""
-    there = db.look(args[1], Hash)
-    if there is None or not any(field in there for field in args[2:]):
+    there = look_to_write(db, args[1], names := args[2:])
+    if there is None or not any(field in there for field in names):
         return 0
     fields = db.writable(args[1], Hash)
-    removed = sum([fields.discard(field) for field in args[2:]])
+    removed = sum([fields.discard(field) for field in names])
     db.wrote(args[1], fields)
     return removed
 
@@ -105,8 +113,7 @@ def hdel(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def hexists(db: Keyspace, args: Args) -> Reply:
     """HEXISTS key field"""
-    fields = db.look(args[1], Hash)
-    return int(fields is not None and args[2] in fields)
+    return int(hget(db, args) is not None)
 
 
 @commands.command(
@@ -115,7 +122,8 @@ def hexists(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def hlen(db: Keyspace, args: Args) -> Reply:
     """HLEN key"""
-    return len(db.look(args[1], Hash) or ())
+    fields = db.look(args[1], Hash)
+    return 0 if fields is None else len(fields) - fields.due(db.time_ms)
 
 
 @commands.command(
@@ -124,7 +132,7 @@ def hlen(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def hstrlen(db: Keyspace, args: Args) -> Reply:
     """HSTRLEN key field"""
-    fields = db.look(args[1], Hash)
+    fields = look_to_read(db, args[1], args[2:])
     return 0 if fields is None else len(fields.get(args[2]) or b"")
 
 
@@ -134,7 +142,7 @@ def hstrlen(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def hgetall(db: Keyspace, args: Args) -> Reply:
     """HGETALL key"""
-    fields = db.look(args[1], Hash)
+    fields = look_to_read(db, args[1])
     return {} if fields is None else dict(fields.items())
 
 
@@ -144,7 +152,7 @@ def hgetall(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def hkeys(db: Keyspace, args: Args) -> Reply:
     """HKEYS key"""
-    fields = db.look(args[1], Hash)
+    fields = look_to_read(db, args[1])
     return [] if fields is None else [*fields.names()]
 
 
@@ -154,7 +162,7 @@ def hkeys(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def hvals(db: Keyspace, args: Args) -> Reply:
     """HVALS key"""
-    fields = db.look(args[1], Hash)
+    fields = look_to_read(db, args[1])
     return [] if fields is None else [*fields.values()]
 
 
@@ -165,12 +173,12 @@ def hvals(db: Keyspace, args: Args) -> Reply:
 def hincrby(db: Keyspace, args: Args) -> Reply:
     """HINCRBY key field increment"""
     change = integer(args[3])
-    fields = db.look(args[1], Hash)
+    fields = look_to_write(db, args[1], args[2:3])
     old = None if fields is None else fields.get(args[2])
     number = change if old is None else integer(old, _NOT_AN_INTEGER) + change
     if not INT64_MIN <= number <= INT64_MAX:
         return OVERFLOW
-    _set(db, (*args[:3], b"%d" % number))
+    set_fields(db, (*args[:3], b"%d" % number), keeps_deadlines=True)
     return number
 
 
@@ -181,10 +189,10 @@ def hincrby(db: Keyspace, args: Args) -> Reply:
 def hincrbyfloat(db: Keyspace, args: Args) -> Reply:
     """HINCRBYFLOAT key field increment"""
     change = decimal(args[3], NOT_A_FLOAT, _NOT_FINITE)
-    fields = db.look(args[1], Hash)
+    fields = look_to_write(db, args[1], args[2:3])
     old = None if fields is None else fields.get(args[2])
     value = add_decimals(decimal(b"0" if old is None else old, _NO_FLOAT), change)
-    _set(db, (*args[:3], value))
+    set_fields(db, (*args[:3], value), keeps_deadlines=True)
     return value
 
 
@@ -195,11 +203,11 @@ def hincrbyfloat(db: Keyspace, args: Args) -> Reply:
 def hrandfield(db: Keyspace, args: Args) -> Reply:
     """HRANDFIELD key [count [WITHVALUES]]"""
     if len(args) == 2:
-        fields = db.look(args[1], Hash)
-        return None if fields is None else fields.pick(db.databases.rng)[0]
+        fields = look_to_read(db, args[1])
+        return fields.pick(db.databases.rng)[0] if fields else None
     count, with_values = parse_count(args[2:], b"WITHVALUES")
-    fields = db.look(args[1], Hash)
-    if fields is None:
+    fields = look_to_read(db, args[1])
+    if not fields:
         return []
     found = fields.at(pick_indexes(db.databases.rng, count, len(fields)))
     return PairsReply(found) if with_values else [field for field, _ in found]
@@ -207,17 +215,21 @@ def hrandfield(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HSCAN", -3, "readonly", keys=(1, 1, 1), since="2.8.0", group="hash", level=1,
-    summary="Returns some fields with their values, and the cursor to go on with",
+    changed=5, summary="Returns some fields with their values, and the cursor to go on with",
 )  # fmt: skip
 def hscan(db: Keyspace, args: Args) -> Reply:
-    """HSCAN key cursor [MATCH pattern] [COUNT count]"""
+    """HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]"""
     cursor = cursor_of(args[2])
     fields = db.look(args[1], Hash)
     if fields is None:
         return [b"0", []]
-    matches, count, _ = options(args[3:])
+    rest = args[3:] if db.databases.cluster.level < 5 else without_flag(args[3:], b"NOVALUES")
+    matches, count, _ = options(rest)
     cursor, found = fields.scan(cursor, count)
-    return [
-        b"%d" % cursor,
-        [each for pair in found if matches is None or matches(pair[0]) for each in pair],
-    ]
+    if matches is not None:
+        found = [pair for pair in found if matches(pair[0])]
+    if fields.deadlines is not None:
+        found = [pair for pair in found if not has_expired(db, fields, pair[0])]
+    if len(rest) < len(args[3:]):
+        return [b"%d" % cursor, [name for name, _ in found]]
+    return [b"%d" % cursor, [each for pair in found for each in pair]]

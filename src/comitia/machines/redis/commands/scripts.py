@@ -101,6 +101,7 @@ def evalsha(db: Keyspace, args: Args) -> Reply:
     "EVAL_RO", -3, "readonly noscript stale skip_monitor no_mandatory_keys movablekeys",
     since="7.0.0", group="scripting", summary="Runs a script that only reads, on one member",
     find=keys_after_count(2), level=1,
+    changed=5,
 )  # fmt: skip
 def eval_ro(db: Keyspace, args: Args) -> Reply:
     """EVAL_RO script numkeys [key ...] [arg ...]"""
@@ -111,6 +112,7 @@ def eval_ro(db: Keyspace, args: Args) -> Reply:
     "EVALSHA_RO", -3, "readonly noscript stale skip_monitor no_mandatory_keys movablekeys",
     since="7.0.0", group="scripting", summary="Runs a script that only reads, by its SHA-1",
     find=keys_after_count(2), level=1,
+    changed=5,
 )  # fmt: skip
 def evalsha_ro(db: Keyspace, args: Args) -> Reply:
     """EVALSHA_RO sha1 numkeys [key ...] [arg ...]"""

@@ -9,6 +9,7 @@ from math import isnan
 from comitia.machines.memory_check import require_memory
 from comitia.machines.redis.arguments import SYNTAX_ERROR, WRONG_TYPE, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
+from comitia.machines.redis.field_expiry import unexpired
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.doubles import lenient_double
 from comitia.machines.redis.types.hashes import Hash
@@ -55,7 +56,7 @@ def _fetched(db: Keyspace, pattern: bytes, element: bytes) -> bytes | None:
     key, field = _key_and_field(pattern, element)
     value = db.value(key)
     if field:
-        return value.get(field) if isinstance(value, Hash) else None
+        return unexpired(db, value, [field]).get(field) if isinstance(value, Hash) else None
     return value if isinstance(value, bytes) else None
 
 

@@ -12,7 +12,7 @@ from comitia.machines.redis.arguments import (
     at_least,
     positive,
 )
-from comitia.machines.redis.command_spec import CommandTable, keys_after_count
+from comitia.machines.redis.command_spec import CommandTable, keys_after_count, wrong_arity
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.random_elements import parse_count, pick_indexes
 from comitia.machines.redis.scan_arguments import cursor_of, options
@@ -132,36 +132,38 @@ def zmscore(db: Keyspace, args: Args) -> Reply:
     return [None if members is None else members.get(member) for member in args[2:]]
 
 
-def _rank(db: Keyspace, args: Args) -> tuple[int, int] | None:
-    """Return (rank of the member `args[2]`, size of the sorted set at `args[1]`).
-
-    Returns None if the set or the member does not exist.
-    """
+def _rank(db: Keyspace, args: Args, backwards: bool) -> Reply:
+    with_score = len(args) > 3
+    if with_score and len(args) > 4:
+        return wrong_arity("zrevrank" if backwards else "zrank")
+    if with_score and args[3].upper() != b"WITHSCORE":
+        return SYNTAX_ERROR
     members = db.look(args[1], SortedSet)
     score = None if members is None else members.get(args[2])
     if members is None or score is None:
-        return None
-    return members.order.below((score, args[2])), len(members)
+        return NULL_ARRAY if with_score else None
+    rank = members.order.below((score, args[2]))
+    if backwards:
+        rank = len(members) - 1 - rank
+    return [rank, score] if with_score else rank
 
 
 @commands.command(
-    "ZRANK", 3, "readonly fast", keys=(1, 1, 1), since="2.0.0", group="sorted-set", level=1,
-    summary="Counts the members before one",
+    "ZRANK", -3, "readonly fast", keys=(1, 1, 1), since="2.0.0", group="sorted-set", level=1,
+    changed=5, formerly={"arity": 3}, summary="Counts the members before one",
 )  # fmt: skip
 def zrank(db: Keyspace, args: Args) -> Reply:
-    """ZRANK key member"""
-    found = _rank(db, args)
-    return None if found is None else found[0]
+    """ZRANK key member [WITHSCORE]"""
+    return _rank(db, args, backwards=False)
 
 
 @commands.command(
-    "ZREVRANK", 3, "readonly fast", keys=(1, 1, 1), since="2.0.0", group="sorted-set", level=1,
-    summary="Counts the members behind one",
+    "ZREVRANK", -3, "readonly fast", keys=(1, 1, 1), since="2.0.0", group="sorted-set", level=1,
+    changed=5, formerly={"arity": 3}, summary="Counts the members behind one",
 )  # fmt: skip
 def zrevrank(db: Keyspace, args: Args) -> Reply:
-    """ZREVRANK key member"""
-    found = _rank(db, args)
-    return None if found is None else found[1] - 1 - found[0]
+    """ZREVRANK key member [WITHSCORE]"""
+    return _rank(db, args, backwards=True)
 
 
 def pop_members(

@@ -20,7 +20,7 @@ from comitia.machines.redis.command_spec import CommandTable, subcommand_syntax_
 from comitia.machines.redis.commands.streams import entries
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.stream_index import bound, format_id, id_of, lower_end, upper_end
-from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Pending, Stream
+from comitia.machines.redis.types.streams import NEVER, UNKNOWN, ConsumerGroup, Pending, Stream
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
 commands = CommandTable()
@@ -51,11 +51,20 @@ def _group(db: Keyspace, key: bytes, name: bytes) -> tuple[Stream, ConsumerGroup
     return stream, stream.groups[name]
 
 
-def touch_consumer(db: Keyspace, key: bytes, group: ConsumerGroup, consumer: bytes) -> None:
-    """Record that a consumer is active now; create it, with a keyspace event, if it is new."""
-    if group.consumer(consumer) is None:
+def touch_consumer(
+    db: Keyspace, key: bytes, group: ConsumerGroup, consumer: bytes, receives: bool = True
+) -> None:
+    """Record that a consumer is seen now, and whether it `receives` entries.
+
+    A new one is created, with a keyspace event.
+    """
+    known = group.consumer(consumer)
+    if known is None:
         db.note("xgroup-createconsumer", key)
-    group.touch(consumer, db.time_ms)
+    if receives or db.databases.cluster.level < 5:
+        group.touch(consumer, db.time_ms)
+    else:
+        group.touch(consumer, db.time_ms, NEVER if known is None else known.active_ms)
 
 
 # -- XGROUP --
@@ -161,7 +170,7 @@ def xgroup_createconsumer(db: Keyspace, args: Args) -> Reply:
     _, group = _changed(db, args)
     if group.consumer(args[4]) is not None:
         return 0
-    touch_consumer(db, args[2], group, args[4])
+    touch_consumer(db, args[2], group, args[4], receives=False)
     return 1
 
 
@@ -246,7 +255,7 @@ def xpending(db: Keyspace, args: Args) -> Reply:
 class _Claim:
     """One XCLAIM or XAUTOCLAIM in progress, which assigns entries to a consumer.
 
-    A new consumer is created only when the first entry is assigned to it.
+    Below feature level 5, a new consumer is created only when the first entry is assigned to it.
     """
 
     def __init__(self, db: Keyspace, args: Args, just_ids: bool) -> None:
@@ -255,6 +264,8 @@ class _Claim:
         self.group = self._stream.groups[args[2]]
         self._name, self._just_ids = args[3], just_ids
         self.claimed: list[Reply] = []
+        if db.databases.cluster.level >= 5:
+            touch_consumer(db, self._key, self.group, self._name, receives=False)
 
     def take(self, id: int, delivered_ms: int, times: int) -> None:
         """Make the stream entry `id` pending for the claiming consumer, and add it to the reply.
@@ -398,27 +409,31 @@ def _signed(count: int) -> int:
     return (count + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
-def _lag(stream: Stream, group: ConsumerGroup) -> int | None:
+def _lag(db: Keyspace, stream: Stream, group: ConsumerGroup) -> int | None:
     """Return how many entries the consumer `group` has yet to receive; None if unknown."""
     if not stream.added:
         return 0
+    if db.databases.cluster.level >= 5 and (
+        not len(stream) or max(group.last, stream.deleted) < stream.lowest
+    ):
+        return len(stream)  # trimming has overtaken the group
     read = group.read
     if read == UNKNOWN or stream.has_gap(group.last):
         read = stream.position(group.last)
     return None if read == UNKNOWN else _signed(stream.added - read)
 
 
-def _progress(stream: Stream, group: ConsumerGroup) -> dict[bytes, Reply]:
+def _progress(db: Keyspace, stream: Stream, group: ConsumerGroup) -> dict[bytes, Reply]:
     return {
         b"last-delivered-id": format_id(group.last),
         b"entries-read": None if group.read == UNKNOWN else _signed(group.read),
-        b"lag": _lag(stream, group),
+        b"lag": _lag(db, stream, group),
     }
 
 
 @commands.command(
     "XINFO|STREAM", -3, "readonly", keys=(2, 2, 1), since="5.0.0", group="stream", level=1,
-    summary="Describes a stream",
+    changed=5, summary="Describes a stream",
 )  # fmt: skip
 def xinfo_stream(db: Keyspace, args: Args) -> Reply:
     """XINFO STREAM key [FULL [COUNT count]]"""
@@ -446,11 +461,13 @@ def xinfo_stream(db: Keyspace, args: Args) -> Reply:
         }  # fmt: skip
     count = integer(args[5]) if len(args) == 6 else 10
     most = None if count == 0 else 10 if count < 0 else count
-    groups = [_full(stream, *each, most) for each in sorted(stream.groups.items())]
+    groups = [_full(db, stream, *each, most) for each in sorted(stream.groups.items())]
     return facts | {b"entries": entries(islice(stream.between(0), most)), b"groups": groups}
 
 
-def _full(stream: Stream, name: bytes, group: ConsumerGroup, most: int | None) -> Reply:
+def _full(
+    db: Keyspace, stream: Stream, name: bytes, group: ConsumerGroup, most: int | None
+) -> Reply:
     """Return the part of an XINFO STREAM FULL reply that describes one consumer group.
 
     It lists at most `most` pending entries for the group, and as many for each consumer.
@@ -462,12 +479,13 @@ def _full(stream: Stream, name: bytes, group: ConsumerGroup, most: int | None) -
             {
                 b"name": each,
                 b"seen-time": consumer.seen_ms,
+                **({b"active-time": consumer.active_ms} if db.databases.cluster.level >= 5 else {}),
                 b"pel-count": len(consumer.pending),
                 b"pending": [[format_id(id), *group.delivery_of(id)[1:]] for id in ids],
             }
         )
     pending = islice(group.pending.between(0), most)
-    return {b"name": name} | _progress(stream, group) | {
+    return {b"name": name} | _progress(db, stream, group) | {
         b"pel-count": len(group.pending),
         b"pending": [[format_id(id), *each] for id, each in pending],
         b"consumers": consumers,
@@ -476,7 +494,7 @@ def _full(stream: Stream, name: bytes, group: ConsumerGroup, most: int | None) -
 
 @commands.command(
     "XINFO|GROUPS", 3, "readonly", keys=(2, 2, 1), since="5.0.0", group="stream", level=1,
-    summary="Describes the groups of a stream",
+    changed=5, summary="Describes the groups of a stream",
 )  # fmt: skip
 def xinfo_groups(db: Keyspace, args: Args) -> Reply:
     """XINFO GROUPS key"""
@@ -484,27 +502,27 @@ def xinfo_groups(db: Keyspace, args: Args) -> Reply:
     told: list[Reply] = []
     for name, group in sorted(stream.groups.items()):
         counts = {b"consumers": len(group.consumers()), b"pending": len(group.pending)}
-        told.append({b"name": name, **counts, **_progress(stream, group)})
+        told.append({b"name": name, **counts, **_progress(db, stream, group)})
     return told
 
 
 @commands.command(
     "XINFO|CONSUMERS", 4, "readonly", keys=(2, 2, 1), since="5.0.0", group="stream", level=1,
-    summary="Describes the consumers of a group",
+    changed=5, summary="Describes the consumers of a group",
 )  # fmt: skip
 def xinfo_consumers(db: Keyspace, args: Args) -> Reply:
     """XINFO CONSUMERS key group"""
     stream = _known(db, args[2])
     if args[3] not in stream.groups:
         raise _no_group(args[2], args[3])
-    return [
-        {
-            b"name": name,
-            b"pending": len(consumer.pending),
-            b"idle": max(db.now_ms - consumer.seen_ms, 0),
-        }
-        for name, consumer in stream.groups[args[3]].consumers()
-    ]
+    told: list[Reply] = []
+    for name, consumer in stream.groups[args[3]].consumers():
+        times = {b"idle": max(db.now_ms - consumer.seen_ms, 0)}
+        if db.databases.cluster.level >= 5:
+            active_ms = consumer.active_ms
+            times[b"inactive"] = NEVER if active_ms == NEVER else max(db.now_ms - active_ms, 0)
+        told.append({b"name": name, b"pending": len(consumer.pending), **times})
+    return told
 
 
 commands.help("XINFO", since="5.0.0")

@@ -35,6 +35,7 @@ _NO_LAST = Failure(
     "this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would "
     "just return an empty result set."
 )
+_NO_NEWEST = Failure(_NO_LAST.text.replace("$", "+"))
 _NO_GROUP = Failure("ERR Missing GROUP option for XREADGROUP")
 _KEY_GONE = Failure("UNBLOCKED the stream key no longer exists")
 _GROUP_GONE = Failure("NOGROUP the consumer group this client was blocked on no longer exists")
@@ -121,6 +122,10 @@ def _after(db: Keyspace, reading: ReadOptions) -> list[int]:
             if reading.group is not None:
                 raise CommandError(_NO_LAST)
             after.append(0 if stream is None else stream.last)
+        elif data == b"+" and db.databases.cluster.level >= 5:
+            if reading.group is not None:
+                raise CommandError(_NO_NEWEST)
+            after.append(0 if stream is None else max(stream.highest - 1, 0))
         elif data == b">":
             if reading.group is None:
                 raise CommandError(_ONLY_NEW)
@@ -143,14 +148,19 @@ def _found(db: Keyspace, reading: ReadOptions) -> list[tuple[bytes, Stream, int]
 
 
 def _resolve_last_ids(db: Keyspace, args: Args) -> Args:
-    """Return the XREAD command `args` with each `$` replaced by that stream's current last ID."""
-    after = _after(db, _parse_options(args))
-    return [*args[: -len(after)], *map(format_id, after)]
+    """Return the XREAD command `args` with each `$` replaced by that stream's current last ID.
+
+    `+` stays if its stream has entries, since the last of them may change before the command runs.
+    """
+    reading = _parse_options(args)
+    after = zip(reading.after, _after(db, reading), strict=True)
+    ids = [data if data == b"+" and id else format_id(id) for data, id in after]
+    return [*args[: -len(ids)], *ids]
 
 
 @commands.command(
     "XREAD", -4, "readonly blocking movablekeys", since="5.0.0", group="stream", level=1,
-    find=_keys,
+    find=_keys, changed=5,
     waits=BlockingSpec(
         ms=lambda args: _parse_options(args).ms,
         keys=_keys,
@@ -209,8 +219,10 @@ def _new(db: Keyspace, stream: Stream, group: ConsumerGroup, reading: ReadOption
     Return them formatted for the reply.  Unless NOACK is set, they become pending.
     """
     found = [*islice(stream.between(group.last + 1), reading.most)]
+    is_exact = db.databases.cluster.level >= 5  # before, trimmed entries were not counted
     for id, _ in found:
-        if group.read != UNKNOWN and not stream.has_gap(id):
+        follows = stream.counts_from(group.last) if is_exact else not stream.has_gap(id)
+        if group.read != UNKNOWN and follows:
             group.read += 1
         elif stream.added:
             group.read = stream.position(id)
@@ -259,13 +271,14 @@ def xreadgroup(db: Keyspace, args: Args) -> Reply:
     for key, id in zip(reading.keys, _after(db, reading), strict=True):
         there = db.look(key, Stream)
         assert there is not None
-        if id == NEW and there.highest <= there.groups[reading.group].last:
+        receives = id == NEW and there.highest > there.groups[reading.group].last
+        if id == NEW and not receives and db.databases.cluster.level < 5:
             continue
         stream = db.writable(key, Stream)
         group = stream.groups[reading.group]
-        touch_consumer(db, key, group, reading.consumer)
-        if id == NEW:
+        touch_consumer(db, key, group, reading.consumer, receives and not reading.noack)
+        if receives:
             found.append((key, _new(db, stream, group, reading)))
-        else:
+        elif id != NEW:
             found.append((key, _old(db, stream, group, reading, id)))
     return KeyedReply(found) if found else NULL_ARRAY

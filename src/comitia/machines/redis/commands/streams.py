@@ -16,7 +16,7 @@ from comitia.machines.redis.types.stream_index import (
     lower_end,
     upper_end,
 )
-from comitia.machines.redis.types.streams import Fields, Stream
+from comitia.machines.redis.types.streams import KEEPREF, POLICIES, Fields, Stream
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
 commands = CommandTable()
@@ -51,15 +51,16 @@ class TrimOptions(NamedTuple):
     lowest: int = 0
     exact: bool = True
     limit: int = 0
+    policy: bytes = KEEPREF
 
 
-def _options(args: Args, adding: bool) -> tuple[int, bool, TrimOptions | None]:
+def _options(db: Keyspace, args: Args, adding: bool) -> tuple[int, bool, TrimOptions | None]:
     """Parse the options of XADD (if `adding`) or of XTRIM.
 
     Return a tuple: the index in `args` after the options, whether a missing stream may be created,
     and the trimming options or None.
     """
-    create, trimming, limit = True, None, None
+    create, trimming, limit, policy = True, None, None, None
     at = 2
     while at < len(args):
         name, last = args[at].upper(), at == len(args) - 1
@@ -76,6 +77,8 @@ def _options(args: Args, adding: bool) -> tuple[int, bool, TrimOptions | None]:
                 raise CommandError(Failure("ERR The LIMIT argument must be >= 0."))
         elif name == b"NOMKSTREAM" and adding:
             create = False
+        elif name in POLICIES and policy is None and db.databases.cluster.level >= 5:
+            policy = name
         elif adding:
             _next(0, 0, args[at])  # refuses an invalid ID
             break
@@ -88,6 +91,8 @@ def _options(args: Args, adding: bool) -> tuple[int, bool, TrimOptions | None]:
         trimming = trimming._replace(limit=LIMIT if limit is None else limit)
     elif limit is not None:
         raise CommandError(_LIMIT_EXACT)
+    if trimming is not None and policy is not None:
+        trimming = trimming._replace(policy=policy)
     return at, create, trimming
 
 
@@ -119,8 +124,8 @@ def _next(time_ms: int, last: int, data: bytes) -> int:
     summary="Adds an entry to a stream; returns its ID",
 )  # fmt: skip
 def xadd(db: Keyspace, args: Args) -> Reply:
-    """XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] limit [LIMIT n]] * | id field value ..."""
-    at, create, trimming = _options(args, adding=True)
+    """XADD key [NOMKSTREAM] [options of XTRIM] * | id field value [field value ...]"""
+    at, create, trimming = _options(db, args, adding=True)
     fields = args[at + 1 :]
     if not fields or len(fields) % 2:
         return wrong_arity("xadd")
@@ -147,8 +152,8 @@ def xadd(db: Keyspace, args: Args) -> Reply:
     summary="Removes the first entries of a stream; returns how many",
 )  # fmt: skip
 def xtrim(db: Keyspace, args: Args) -> Reply:
-    """XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]"""
-    trimming = _options(args, adding=False)[2]
+    """XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]"""
+    trimming = _options(db, args, adding=False)[2]
     if trimming is None or db.look(args[1], Stream) is None:
         return 0
     stream = db.writable(args[1], Stream)

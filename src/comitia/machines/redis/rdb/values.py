@@ -1,8 +1,8 @@
 """Encodes and decodes values of every type in RDB, the format of DUMP and of saved files.
 
-Containers are written in their plain forms, which every Redis reads, and streams in the form of
-Redis 7.  Everything that Redis 5 to 8 and Valkey write can be read, except for values without a
-counterpart here: those of modules, and hashes whose fields expire individually.
+Containers are written in their plain forms, which every Redis reads, streams in the form of Redis
+7.0, and hashes whose fields expire in that of Redis 7.4.  Everything that Redis 5 to 8 and Valkey
+write can be read, except for values without a counterpart here, such as those of modules.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from math import isnan
 
-from comitia.machines.redis.arguments import MAX_STRING
+from comitia.machines.redis.arguments import MAX_STRING, is_integer
 from comitia.machines.redis.rdb.encoding import VERSION, RdbDecoder, ValueTooLarge, length, string
 from comitia.machines.redis.rdb.listpacks import listpack, read_intset, read_listpack, read_ziplist
-from comitia.machines.redis.types.hashes import Hash
+from comitia.machines.redis.types.hashes import LATEST_MS, Hash, first_field_deadline
 from comitia.machines.redis.types.lists import List
 from comitia.machines.redis.types.sets import Set
 from comitia.machines.redis.types.sorted_sets import SortedSet
-from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Stream
+from comitia.machines.redis.types.streams import NEVER, UNKNOWN, ConsumerGroup, Stream
 from comitia.machines.redis.types.value_base import Value
 from comitia.machines.sliced_work import sorted_in_runs
 
@@ -42,7 +42,7 @@ class UnsupportedValue(ValueError):
 
 def version_of(content: bytes) -> int:
     """Return the lowest RDB version that can hold `content`, a result of `encode_value`."""
-    return {5: 8, 19: VERSION}.get(content[0], 6)
+    return {5: 8, 19: VERSION, 24: 12}.get(content[0], 6)
 
 
 def encode_value(value: Value) -> bytes:
@@ -54,6 +54,8 @@ def encode_value(value: Value) -> bytes:
             return b"\x01" + _strings(len(value), value)
         case Set():
             return b"\x02" + _strings(len(value), value.names())
+        case Hash() if (first_ms := first_field_deadline(value)) is not None:
+            return b"\x18" + b"".join(_with_deadlines(value, first_ms))
         case Hash():
             return b"\x04" + _strings(len(value), (each for pair in value.items() for each in pair))
         case SortedSet():
@@ -70,6 +72,14 @@ def _strings(count: int, strings: Iterable[bytes]) -> bytes:
     return length(count) + b"".join(map(string, strings))
 
 
+def _with_deadlines(fields: Hash, first_ms: int) -> Iterator[bytes]:
+    yield first_ms.to_bytes(8, "little") + length(len(fields))
+    for name, value in fields.items():
+        deadline_ms = fields.deadline(name)
+        offset = 0 if deadline_ms is None else deadline_ms - first_ms + 1
+        yield length(offset) + string(name) + string(value)
+
+
 def decode_value(content: bytes, level: int, most: int) -> Value:
     """Decode a value from the content of a DUMP payload, decompressing at most `most` bytes.
 
@@ -81,6 +91,10 @@ def decode_value(content: bytes, level: int, most: int) -> Value:
     if level < 2 and kind > _KNOWN_FIRST:
         raise ValueError(f"no value has type {kind}")
     value = value_of(reader, kind)
+    if level < 5 and first_field_deadline(value) is not None:
+        raise UnsupportedValue(EXPIRING_FIELDS)
+    if level < 5 and isinstance(value, Stream):
+        value.forget_activity()
     if reader or not (value or isinstance(value, bytes | Stream)):
         raise ValueError("something is left over, or nothing there")
     if level > 1 and reader.unpacked + len(content) > MAX_STRING and longest(value) > MAX_STRING:
@@ -168,48 +182,38 @@ def _binary_sorted_set(reader: RdbDecoder) -> SortedSet:
     return _sorted_set([(reader.string(), score()) for _ in range(reader.length())])
 
 
-def _expiring_hash(reader: RdbDecoder) -> Hash:
-    """Read a hash in the RDB format that allows an expiry time for each field.
-
-    Raises UnsupportedValue if any field has an expiry time.
-    """
-    reader.take(8)  # the first deadline
+def _hash_of(fields: Iterable[tuple[bytes, bytes, int | None]]) -> Hash:
+    """Build a hash from names, values and deadlines.  Valkey allows later deadlines than Redis."""
     made = Hash()
-    expiring = False
-    for _ in range(reader.length()):
-        expiring |= reader.length() > 0
-        made.put(reader.string(), reader.string())
-    return _unless_expiring(made, expiring)
+    for name, value, deadline_ms in fields:
+        made.put(name, value)
+        if deadline_ms is not None:
+            made.expire(name, min(max(deadline_ms, 1), LATEST_MS))
+    return made
+
+
+def _expiring_hash(reader: RdbDecoder) -> Hash:
+    """Read a hash whose fields have deadlines, as offsets from the first one; 0 stands for none."""
+    before_ms = int.from_bytes(reader.take(8), "little") - 1
+    rows = ((reader.length(), reader.string(), reader.string()) for _ in range(reader.length()))
+    return _hash_of((name, value, before_ms + at if at else None) for at, name, value in rows)
 
 
 def _expiring_listpack_hash(reader: RdbDecoder) -> Hash:
-    reader.take(8)
+    reader.take(8)  # the first deadline
     words = read_listpack(reader.string())
-    made = Hash()
-    expiring = False
-    for name, value, moment in zip(words, words, words, strict=True):
-        expiring |= moment != b"0"
-        made.put(name, value)
-    return _unless_expiring(made, expiring)
+    rows = [*zip(words, words, words, strict=True)]
+    if not all(is_integer(at) for _, _, at in rows):
+        raise UnsupportedValue(EXPIRING_FIELDS)  # as members below feature level 5 answer
+    return _hash_of((name, value, int(at) or None) for name, value, at in rows)
 
 
 def _expiring_valkey_hash(reader: RdbDecoder) -> Hash:
-    """Read a hash in the Valkey format that allows an expiry time for each field.
+    def deadline() -> int | None:
+        deadline_ms = int.from_bytes(reader.take(8), "little", signed=True)
+        return None if deadline_ms == -1 else deadline_ms
 
-    Raises UnsupportedValue if any field has an expiry time.
-    """
-    made = Hash()
-    expiring = False
-    for _ in range(reader.length()):
-        made.put(reader.string(), reader.string())
-        expiring |= reader.take(8) != b"\xff" * 8
-    return _unless_expiring(made, expiring)
-
-
-def _unless_expiring(made: Hash, expiring: bool) -> Hash:
-    if expiring:
-        raise UnsupportedValue(EXPIRING_FIELDS)
-    return made
+    return _hash_of((reader.string(), reader.string(), deadline()) for _ in range(reader.length()))
 
 
 _MODULE_STRING, _MODULE_SIZES = 5, {3: 4, 4: 8}
@@ -382,9 +386,10 @@ def _read_pending(reader: RdbDecoder, group: ConsumerGroup, version: int) -> Non
     delivered = {id(): (ms(), _checked_counter(reader.length())) for _ in range(reader.length())}
     for _ in range(reader.length()):
         name = reader.string()
-        group.touch(name, ms())
+        seen_ms = active_ms = ms()
         if version > 2:
-            reader.take(8)  # the time of its last delivery
+            active_ms = int.from_bytes(reader.take(8), "little", signed=True)
+        group.touch(name, seen_ms, max(active_ms, NEVER))
         for _ in range(reader.length()):
             group.assign(each := id(), (name, *delivered.pop(each)))
     for _ in range(reader.length() if version > 4 else 0):

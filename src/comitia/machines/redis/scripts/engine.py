@@ -208,15 +208,15 @@ class LuaEngine:
     def function_of(self, command: Command) -> Callable[[Keyspace, Sequence[bytes]], Reply]:
         """Return the function that executes `command` when a script calls it.
 
-        For a command such as XREAD, that function rejects the BLOCK option, as Redis does in
-        scripts.
+        For a command such as XREAD, that function rejects the BLOCK option below feature level 5,
+        as Redis 7.0 does.
         """
         waits = command.waits
         if waits is None or waits.scripts:
             return command.function
 
         def function(db: Keyspace, args: Sequence[bytes]) -> Reply:
-            if waits.ms(args) is not None:
+            if db.databases.cluster.level < 5 and waits.ms(args) is not None:
                 return Failure(f"ERR {text_of(args[0])} command {_NO_BLOCK}")
             reply: Reply = command.function(db, args)
             return reply

@@ -2,29 +2,136 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from typing import Any, Self
+
 from comitia.machines.redis.types.chunked_dict import ChunkedDict
+from comitia.machines.redis.types.sorted_sets import SortedSet
+from comitia.machines.redis.types.value_base import PIECE, Value
 
 SMALL = 512
 SHORT = 64
+LATEST_MS = (1 << 46) - 1
+"""The latest deadline of a field, as in Redis.  A float holds every time up to it exactly."""
+DEADLINE_BYTES = 200
+"""The approximate memory of one field's deadline."""
+_DEADLINES = "deadlines"
+"""The first of the two items of a piece that holds deadlines; a piece of fields has three."""
 
 
 class Hash(ChunkedDict[bytes]):
-    """A Redis hash; while it is small, its fields keep their insertion order."""
+    """A Redis hash; while it is small, its fields keep their insertion order.
 
-    __slots__ = ()
+    It holds the deadlines of fields, but has no clock: see `field_expiry.py`.
+    """
+
+    __slots__ = ("deadlines",)
 
     kind = "hash"
 
+    def __init__(self) -> None:
+        super().__init__()
+        self.deadlines: SortedSet | None = None
+        """The fields that expire, scored by their deadlines in ms; never empty.  Only read it."""
+
     def put(self, name: bytes, value: bytes) -> bool:
-        """Set the field `name` to `value`; return whether the field is new."""
+        """Set the field `name` to `value`, and keep its deadline; return whether it is new."""
         new = super().put(name, value)
         if self.small and (len(name) > SHORT or len(value) > SHORT or self._count > SMALL):
             self.small = False
         return new
 
+    def discard(self, name: bytes) -> bool:
+        """Remove a field with its deadline; return whether it was there."""
+        if self.deadlines is not None:
+            self.persist(name)
+        return super().discard(name)
+
+    # -- deadlines --
+
+    def deadline(self, name: bytes) -> int | None:
+        """Return the deadline of the field `name` in ms, or None if it has none."""
+        score = None if self.deadlines is None else self.deadlines.get(name)
+        return None if score is None else int(score)
+
+    def expire(self, name: bytes, deadline_ms: int) -> None:
+        """Set the deadline of the field `name`, which must exist."""
+        if self.deadlines is None:
+            self.deadlines = SortedSet()
+        self.deadlines.put(name, float(deadline_ms))
+
+    def persist(self, name: bytes) -> bool:
+        """Remove the deadline of the field `name`; return whether it had one."""
+        if self.deadlines is None or not self.deadlines.discard(name):
+            return False
+        if not self.deadlines:
+            self.deadlines = None
+        return True
+
+    def due(self, time_ms: int) -> int:
+        """Return how many fields have a deadline up to `time_ms`."""
+        return 0 if self.deadlines is None else self.deadlines.order.below((time_ms + 1,))
+
+    def soonest(self, count: int) -> list[bytes]:
+        """Return the `count` fields with the earliest deadlines, ordered by deadline and name."""
+        found = [] if self.deadlines is None else self.deadlines.order.part(0, count)
+        return [name for _, name in found]
+
+    def expiring(self) -> Iterator[tuple[bytes, int]]:
+        """Yield each field that has a deadline, with that deadline, in the order of `soonest`."""
+        for deadline_ms, name in () if self.deadlines is None else self.deadlines.order:
+            yield name, int(deadline_ms)
+
+    # -- copies and snapshots --
+
+    def copy(self) -> Self:
+        made = super().copy()
+        made.deadlines = None if self.deadlines is None else self.deadlines.copy()
+        return made
+
+    def pieces(self) -> Iterator[Any]:
+        """Yield the fields, and then their deadlines in an order that no history affects."""
+        yield from super().pieces()
+        part: dict[bytes, int] = {}
+        size = 0
+        for name, deadline_ms in self.expiring():
+            part[name] = deadline_ms
+            if (size := size + len(name) + 12) >= PIECE:
+                yield _DEADLINES, part
+                part, size = {}, 0
+        if part:
+            yield _DEADLINES, part
+
+    def add(self, piece: Sequence[Any]) -> None:
+        if piece[0] != _DEADLINES:
+            super().add(piece)
+            return
+        for name, deadline_ms in piece[1].items():
+            self.expire(name, deadline_ms)
+
     def encoding(self) -> bytes:
         """Return the encoding that Redis would report."""
-        return b"listpack" if self.small else b"hashtable"
+        if not self.small:
+            return b"hashtable"
+        return b"listpack" if self.deadlines is None else b"listpackex"
+
+    def size(self) -> int:
+        return super().size() + DEADLINE_BYTES * len(self.deadlines or ())
 
     def _bytes(self, row: dict[bytes, bytes]) -> int:
         return super()._bytes(row) + sum(map(len, row.values()))
+
+
+def first_field_deadline(value: Value | None) -> int | None:
+    """Return the earliest deadline of a field, if `value` is a hash that has any."""
+    if type(value) is not Hash or value.deadlines is None:
+        return None
+    return int(next(iter(value.deadlines.order))[0])
+
+
+def end_of(value: object, deadline_ms: int | None) -> int | None:
+    """Return when a key ends: at its `deadline_ms`, or when all fields of its hash have expired."""
+    if not isinstance(value, Hash) or len(value.deadlines or ()) < len(value):
+        return deadline_ms
+    ends = [at for _, at in value.expiring()][-1:]
+    return min(ends if deadline_ms is None else [*ends, deadline_ms], default=None)

@@ -6,7 +6,8 @@ Entries are stored in copy-on-write chunks ("rows" in the code) of at most `ROW`
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import chain
 from operator import itemgetter
 
 from comitia.machines.redis.lazy_free import LazilyFreed
@@ -46,6 +47,9 @@ class ScoreIndex(LazilyFreed):
         made._shared = bytearray(b"\1") * len(self._rows)
         self._shared = made._shared.copy()
         return made
+
+    def __iter__(self) -> Iterator[Entry]:
+        return chain.from_iterable(self._rows)
 
     def below(self, entry: Entry | tuple[float]) -> int:
         """Return how many entries sort before `entry`, which is (score, name) or just (score,)."""

@@ -22,6 +22,14 @@ has at most 100 entries.  As in Redis, `MAXLEN ~` removes whole rows.
 UNKNOWN = -1
 """The value of a group's entries-read counter if that cannot be determined."""
 
+NEVER = -1
+"""The time of the last delivery to a consumer that has had none."""
+
+KEEPREF, DELREF, ACKED = POLICIES = b"KEEPREF", b"DELREF", b"ACKED"
+"""What a deletion does about consumer groups: leave the entry pending, acknowledge it in all of
+them, or skip an entry that one of them has not acknowledged yet.
+"""
+
 _owners = count()
 
 
@@ -32,10 +40,12 @@ class Consumer:
     `owner` may change this object in place.
     """
 
-    __slots__ = ("owner", "pending", "seen_ms")
+    __slots__ = ("active_ms", "owner", "pending", "seen_ms")
 
-    def __init__(self, owner: int, seen_ms: int) -> None:
+    def __init__(self, owner: int, seen_ms: int, active_ms: int | None = None) -> None:
         self.owner, self.seen_ms = owner, seen_ms
+        self.active_ms = seen_ms if active_ms is None else active_ms
+        """When it last received an entry; `seen_ms` is when it last asked for one."""
         self.pending: StreamIndex[None] = StreamIndex()
 
 
@@ -93,17 +103,22 @@ class ConsumerGroup:
         assert pending is not None
         return pending
 
-    def touch(self, name: bytes, now_ms: int) -> None:
-        """Record that a consumer is active at `now_ms`; create it if it is new."""
+    def touch(self, name: bytes, now_ms: int, active_ms: int | None = None) -> None:
+        """Record that a consumer was seen at `now_ms`; create it if it is new.
+
+        It has received an entry just now, unless `active_ms` says when.
+        """
         if name in self._consumers:
-            self._own(name).seen_ms = now_ms
+            consumer = self._own(name)
+            consumer.seen_ms = now_ms
+            consumer.active_ms = now_ms if active_ms is None else active_ms
         else:
-            self._consumers[name] = Consumer(self._owner, now_ms)
+            self._consumers[name] = Consumer(self._owner, now_ms, active_ms)
 
     def _own(self, name: bytes) -> Consumer:
         consumer = self._consumers[name]
         if consumer.owner != self._owner:
-            shared, consumer = consumer, Consumer(self._owner, consumer.seen_ms)
+            shared, consumer = consumer, Consumer(self._owner, consumer.seen_ms, consumer.active_ms)
             consumer.pending = shared.pending.copy()
             self._consumers[name] = consumer
         return consumer
@@ -197,13 +212,25 @@ class Stream(StreamIndex[Fields], Container):
         self.deleted = max(self.deleted, id)
         return True
 
-    def trim(self, most: int | None, lowest: int, exact: bool, limit: int) -> int:
+    def release_for(self, policy: bytes, id: int) -> bool:
+        """Prepare the groups for deleting the entry `id`; return whether `policy` allows that."""
+        groups = self.groups.values()
+        if policy == DELREF:
+            for group in groups:
+                group.release(id)
+        return policy != ACKED or not any(id > each.last or id in each.pending for each in groups)
+
+    def trim(
+        self, most: int | None, lowest: int, exact: bool, limit: int, policy: bytes = KEEPREF
+    ) -> int:
         """Remove the oldest entries, as XTRIM does; return how many were removed.
 
         If `most` is given, trim the stream to that length (MAXLEN).  Otherwise remove the entries
         with IDs below `lowest` (MINID).  If `exact` is false, trimming is approximate: it removes
         only whole chunks of entries, and no more than `limit` entries (0 means no limit).
         """
+        if policy != KEEPREF and self.groups:
+            return self._trim_singly(most, lowest, exact, limit, policy)
         before = left = len(self)
         rows = 0
         for row in self._rows:
@@ -224,6 +251,27 @@ class Stream(StreamIndex[Fields], Container):
                 self.discard(id)
         return before - len(self)
 
+    def _trim_singly(
+        self, most: int | None, lowest: int, exact: bool, limit: int, policy: bytes
+    ) -> int:
+        """Like `trim`, but apply `policy` to each entry.  Later ones replace those it keeps."""
+        delivered = min(group.last for group in self.groups.values())
+        surplus: list[int] = []
+        for row in self._rows:
+            left = len(self) - len(surplus)
+            whole = next(reversed(row)) < lowest if most is None else left - len(row) >= most
+            if not (whole or exact) or (limit and len(surplus) + len(row) > limit):
+                break
+            if policy == ACKED and next(iter(row)) > delivered:
+                break  # it keeps all others, and a long backlog must not slow each XADD down
+            for id in row:
+                is_old = id < lowest if most is None else len(self) - len(surplus) > most
+                if is_old and self.release_for(policy, id):
+                    surplus.append(id)
+            if not whole:
+                break
+        return sum(map(self.discard, surplus))
+
     def _remove(self, start: int, stop: int | None = None) -> None:
         super()._remove(start, stop)
         if start == len(self._rows):
@@ -231,9 +279,19 @@ class Stream(StreamIndex[Fields], Container):
 
     # -- groups --
 
+    def forget_activity(self) -> None:
+        """Let each consumer count as active when it was seen, as below feature level 5."""
+        for group in self.groups.values():
+            for name, consumer in group.consumers():
+                group.touch(name, consumer.seen_ms)
+
     def has_gap(self, after: int) -> bool:
         """Return whether XDEL may have removed an entry whose ID is at least `after`."""
         return len(self) > 0 and self.lowest <= self.deleted and after <= self.deleted
+
+    def counts_from(self, id: int) -> bool:
+        """Return whether the stream still has every entry that was added after `id`."""
+        return id >= self.lowest and (not self.deleted or id > self.deleted)
 
     def position(self, id: int) -> int:
         """Return how many entries were ever added up to and including `id`, even if since removed.
@@ -283,7 +341,9 @@ class Stream(StreamIndex[Fields], Container):
         for name, group in sorted(self.groups.items(), key=lambda item: item[0]):
             yield 50, ("group", name, _packed(group.last), group.read)
             for each, consumer in group.consumers():
-                yield 20 + len(each), ("consumer", each, consumer.seen_ms)
+                # The times differ only from feature level 5 on; older members read one.
+                times = dict.fromkeys((consumer.seen_ms, consumer.active_ms))
+                yield 20 + len(each), ("consumer", each, *times)
             for id, pending in group.pending.between(0):
                 yield 40, ("pending", _packed(id), pending)
 
@@ -303,8 +363,8 @@ class Stream(StreamIndex[Fields], Container):
                     self._count += len(row)
                 case "group", [name, last, read]:
                     self.groups[name] = ConsumerGroup(_unpacked(last), read)
-                case "consumer", [name, seen_ms]:
-                    self._newest().touch(name, seen_ms)
+                case "consumer", [name, seen_ms, *active_ms]:
+                    self._newest().touch(name, seen_ms, *active_ms)
                 case "pending", [id, [name, delivered_ms, times]]:
                     self._newest().assign(_unpacked(id), (name, delivered_ms, times))
                 case _:

@@ -1,7 +1,7 @@
 """Replays the commands of an append-only file in memory, as Redis does when it loads one.
 
-No key expires during the replay: the server ran each command while its keys were alive, and a later
-command may have extended their time to live.  If a command cannot be executed here, the keys that
+No key or field expires during the replay: the server ran each command while they were alive, and a
+later one may have extended their time to live.  If a command cannot be executed here, the keys that
 it writes get an `UnknownValue`.  They are left out of the import and reported, so that no outdated
 value is taken for the current one.
 """
@@ -29,7 +29,7 @@ Args = Sequence[bytes]
 
 ADVICE: Final = "a saved file (dump.rdb) may have its value"
 _ANY_VALUE: Final = frozenset(
-    b"DEL UNLINK SET SETEX PSETEX MSET RENAME COPY MOVE RESTORE PERSIST "
+    b"DEL UNLINK SET SETEX PSETEX MSET MSETEX RENAME COPY MOVE RESTORE PERSIST "
     b"EXPIRE PEXPIRE EXPIREAT PEXPIREAT".split()
 )
 """Commands that delete, replace or move a value without reading it."""

@@ -7,6 +7,7 @@ Large values are read in pages, so that no probe blocks the cluster for long.
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -35,6 +36,7 @@ from comitia.ops.migrate.redis.importer import (
     RetryableError,
     check_reply,
     cluster_time_ms,
+    has_ended,
     name_of,
     why_unsupported,
 )
@@ -48,6 +50,8 @@ PAGE: Final = 1000
 NO_KEY, NO_DEADLINE = -2, -1
 """Replies to PEXPIRETIME."""
 _DEADLINE: Final = "its time to live"
+CLOCK_SLACK_MS: Final = 1000
+"""How far the time by which fields expire may lag behind the reply to TIME."""
 
 
 class Probe(NamedTuple):
@@ -63,6 +67,8 @@ class Probe(NamedTuple):
     """The approximate size of the reply, in bytes."""
     view: Callable[[Any], Any] = lambda reply: reply
     """Extracts the part of the reply that is compared with `expected`."""
+    excuses: Callable[[Any, int, int], bool] = lambda reply, begun_ms, ended_ms: False
+    """Returns whether another reply, given between two times, is right too."""
 
 
 class RedisComparison:
@@ -121,19 +127,22 @@ class RedisComparison:
         differs from the expected one.
         """
         commands = [probe.command for _, probe in batch]
-        *replies, now = await self._ask(batch[0][0].database, *commands, [b"TIME"])
-        found, now_ms = self.found, cluster_time_ms(now)
+        database = batch[0][0].database
+        begun, *replies, now = await self._ask(database, [b"TIME"], *commands, [b"TIME"])
+        found, begun_ms, now_ms = self.found, cluster_time_ms(begun), cluster_time_ms(now)
         for (entry, probe), reply in zip(batch, replies, strict=True):
             failed, of_deadline = isinstance(reply, hiredis.ReplyError), probe.aspect == _DEADLINE
             if failed and of_deadline and probe.expected == NO_DEADLINE:
                 continue  # ABD's registers do not support expiry
             if not failed and probe.view(reply) == probe.expected:
                 continue
+            if probe.excuses(reply, begun_ms, now_ms):
+                continue
             name, keys = name_of(entry), self._keys[entry.database]
             if name in found.missing or name in found.different or entry.key not in keys:
                 continue
             found.equal -= 1
-            if entry.deadline_ms is not None and entry.deadline_ms <= now_ms:
+            if has_ended(entry, now_ms):
                 keys.discard(entry.key)  # it has expired at the source too
             elif of_deadline and reply == NO_KEY:
                 found.missing[name] = ""
@@ -255,10 +264,7 @@ def _of_value(key: bytes, value: object) -> Iterator[Probe]:
             for page, size in _pages(value.names(), len):
                 yield Probe(aspect, [b"SMISMEMBER", key, *page], [1] * len(page), size)
         case Hash():
-            yield Probe(aspect, [b"HLEN", key], len(value))
-            for pairs, size in _pages(value.items(), lambda pair: len(pair[0]) + len(pair[1])):
-                fields = dict(pairs)
-                yield Probe(aspect, [b"HMGET", key, *fields], [*fields.values()], size)
+            yield from _of_hash(key, value)
         case SortedSet():
             yield Probe(aspect, [b"ZCARD", key], len(value))
             for scored, size in _pages(value.items(), lambda pair: len(pair[0])):
@@ -268,6 +274,35 @@ def _of_value(key: bytes, value: object) -> Iterator[Probe]:
             yield from _of_stream(key, value)
         case _:
             raise AssertionError(f"no probes for {type(value)}")
+
+
+def _of_hash(key: bytes, fields: Hash) -> Iterator[Probe]:
+    """Yield the probes for a hash; a field may be missing once its deadline has passed."""
+
+    def counts_the_rest(reply: Any, begun_ms: int, ended_ms: int) -> bool:
+        least, most = fields.due(begun_ms - CLOCK_SLACK_MS), fields.due(ended_ms)
+        return isinstance(reply, int) and reply > 0 and least <= len(fields) - reply <= most
+
+    def probe(
+        aspect: str, head: Command, names: list[bytes], expected: list[Any], gone: Any
+    ) -> Probe:
+        def excuses(reply: Any, begun_ms: int, ended_ms: int) -> bool:
+            if isinstance(reply, hiredis.ReplyError):  # older members know no such deadlines
+                return gone == NO_KEY and fields.deadlines is None
+            return all(
+                got == want or (got == gone and (fields.deadline(name) or math.inf) <= ended_ms)
+                for name, got, want in zip(names, reply, expected, strict=True)
+            )
+
+        return Probe(aspect, [*head, *names], expected, excuses=excuses)
+
+    yield Probe("its value", [b"HLEN", key], len(fields), excuses=counts_the_rest)
+    for pairs, size in _pages(fields.items(), lambda pair: len(pair[0]) + len(pair[1])):
+        names, values = map(list, zip(*pairs, strict=True))
+        yield probe("its value", [b"HMGET", key], names, values, None)._replace(size=size)
+        deadlines = [fields.deadline(name) or NO_DEADLINE for name in names]
+        head = [b"HPEXPIRETIME", key, b"FIELDS", b"%d" % len(names)]
+        yield probe("the deadlines of its fields", head, names, deadlines, NO_KEY)
 
 
 def _of_stream(key: bytes, stream: Stream) -> Iterator[Probe]:

@@ -21,10 +21,11 @@ import hiredis
 from comitia.clients.redis import RedisConnection
 from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.databases import COUNT
-from comitia.machines.redis.large_values import count_command, last_step, steps
+from comitia.machines.redis.large_values import completion_check, last_step, steps
 from comitia.machines.redis.rdb.encoding import add_trailer
 from comitia.machines.redis.rdb.reader import RdbEntry, RdbLibrary, RdbScript
 from comitia.machines.redis.rdb.values import UnsupportedValue, encode_value, version_of
+from comitia.machines.redis.types.hashes import end_of
 from comitia.machines.redis.types.value_base import Container
 from comitia.ops.migrate.differences import key_name
 from comitia.ops.migrate.redis.aof_replay import Item
@@ -100,7 +101,7 @@ class RedisImporter:
                 if (why := why_unsupported(item)) is not None:
                     self._report.leave_out(name_of(item), why)
                     continue
-                if item.deadline_ms is not None and item.deadline_ms <= self._now_ms:
+                if has_ended(item, self._now_ms):
                     self._report.counts["expired"] += 1
                     continue
                 if item.database != database and batch:
@@ -221,8 +222,8 @@ class RedisImporter:
             built = await self._execute(client, some)
             if isinstance(built, hiredis.ReplyError):
                 return built
-        (count,) = await client.execute(count_command(name, entry.value))
-        if count != len(entry.value):
+        check, expected = completion_check(name, entry.value)
+        if await client.execute(check) != [expected]:
             raise MigrationError(
                 "the cluster removes keys to make room: it needs a higher `maxmemory`"
             )
@@ -293,6 +294,12 @@ async def check_reachable(targets: Sequence[Address]) -> int:
 def cluster_time_ms(reply: Any) -> int:
     """Convert the `reply` to a Redis TIME command to milliseconds; return 0 for an error reply."""
     return 1000 * int(reply[0]) + int(reply[1]) // 1000 if isinstance(reply, list) else 0
+
+
+def has_ended(entry: RdbEntry, now_ms: int) -> bool:
+    """Return whether the key `entry`, or every field of it, has expired by `now_ms`."""
+    end_ms = end_of(entry.value, entry.deadline_ms)
+    return end_ms is not None and end_ms <= now_ms
 
 
 def why_unsupported(entry: RdbEntry) -> str | None:
