@@ -45,5 +45,7 @@ def test_the_refusal_names_the_option_that_saves_the_rest(tmp_path):
     assert "--without sql" in comitia(*rescue, code=1)
     (data / "damage").unlink()  # the rescue finds the bad page by itself
     assert "--without sql" in comitia(*rescue, code=1)
+    (data / "sql" / "main.sqlite").unlink()
+    assert "--without sql" in comitia(*rescue, code=1)
     said = comitia(*rescue, "--without", "sql")
     assert "2 keys are left" in said and "sql is LEFT OUT" in said

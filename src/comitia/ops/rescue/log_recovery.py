@@ -148,8 +148,14 @@ class LogRecovery(Bootstrap):
             raise BootstrapError(
                 f"the surviving nodes did not recover their log in {TIMEOUT_S:.0f} s"
             ) from error
-        except (OSError, SnapshotBusy):
+        except (OSError, SnapshotBusy) as error:
             await self._pause()  # if the copy has met damage, this names the service
+            unreadable = {name for each in self._hosts.values() for name in each.repair.unreadable}
+            if not unreadable.issubset(self._without):
+                options = without_options(unreadable.union(self._without))
+                raise BootstrapError(
+                    f"{error}: put them back, or give them up with {options}"
+                ) from error
             raise
         finally:
             if self._stalls is not None:
