@@ -28,8 +28,8 @@ def digests(machine, part=""):
     return finish(begin(machine, part))
 
 
-def redis_after(*lines):
-    machine = Redis(LEVEL)
+def redis_after(*lines, level=LEVEL):
+    machine = Redis(level)
     machine.apply([line.encode().split() for line in lines], 1000)
     return machine
 
@@ -91,9 +91,12 @@ def test_an_interrupted_compaction_of_etcd_changes_no_digest():
 
 
 def test_the_encodings_change_only_together_with_their_format():
-    """Otherwise members of two releases would take each other for damaged."""
+    """Otherwise members of two releases would take each other for damaged.
+
+    The feature level is part of the contents.  Such members share that of the older release.
+    """
     locks = "COORDINATION.DO OPEN me 5000 title", "COORDINATION.DO HOLD me 1 lock 1 v"
-    machines = redis_after(*VALUES, "EXPIRE s 9", *locks), compacted_etcd(), ZooKeeper()
+    machines = redis_after(*VALUES, "EXPIRE s 9", *locks, level=4), compacted_etcd(), ZooKeeper()
     found = [
         (d.format, sum(map(int.from_bytes, d.parts.values())) % 10**9)
         for d in map(digests, machines)
