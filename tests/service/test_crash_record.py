@@ -52,7 +52,10 @@ def test_one_death_stalls_the_service_once_and_is_then_forgotten(start):
     run(start(), 0, 3)
 
 
-def test_a_fatal_command_is_refused_at_each_start_until_there_is_more_memory(start, monkeypatch):
+@pytest.mark.parametrize(("changed", "value"), [("memory_limit", 1 << 50), ("build_id", "new")])
+def test_a_fatal_command_is_refused_until_there_is_more_memory_or_another_build(
+    start, monkeypatch, changed, value
+):
     run(start(), 0, 3, dies=True)
     run(start(), 1, 1, searches=True, dies=True)
     for _ in range(2):
@@ -60,5 +63,5 @@ def test_a_fatal_command_is_refused_at_each_start_until_there_is_more_memory(sta
             run(record := start(), 0, 3)
         run(record, 0, 1)  # as after its skip
         run(record, 2, 1)
-    monkeypatch.setattr(crash_record, "memory_limit", lambda: 1 << 50)
+    monkeypatch.setattr(crash_record, changed, lambda: value)
     run(start(), 0, 3)

@@ -19,6 +19,7 @@ from pathlib import Path
 import msgspec
 
 from comitia import __version__
+from comitia.build_id import build_id, full_version
 from comitia.kernel import Slot
 from comitia.service.stalls.runaway import Runaway
 from comitia.system import disk, time
@@ -62,7 +63,7 @@ class CrashRecord:
 
     def __init__(self, path: Path, line: int, now_ms: Callable[[], int]) -> None:
         self._path, self._offset, self._now_ms = path, line * LINE_BYTES, now_ms
-        self._conditions = f"{__version__} {memory_limit() >> 20} MiB"
+        self._conditions = f"{full_version(__version__, build_id())} {memory_limit() >> 20} MiB"
         self._file: int | None = None
         self._started_s = time.monotonic()
         self._started_ms: int | None = None
