@@ -30,6 +30,7 @@ from timeouts import wait
 
 from comitia.machines.file_owner import FileDamaged, FileError, FileUnreadable
 from comitia.machines.store import Checkpoint, StoreFailed
+from comitia.system import suspension
 from comitia.system.memory_limit import shared_limit
 from comitia.system.rocksdb import checkpoints, database, process, space, waiting
 from comitia.system.rocksdb import store as rocks_store
@@ -181,6 +182,21 @@ def test_a_read_that_hangs_ends_the_store_and_the_next_gets_longer(bench, child,
     successor._waiter = store._waiter
     assert receipt_of(successor.checkpoint(bench.path("checkpoint")))
     assert (store._waiter.read_s, store._waiter.background_s) == (60, 720)
+
+
+@pytest.mark.heavy
+def test_a_replay_lets_the_event_loop_run_until_its_read_ends_or_hangs(bench, child, monkeypatch):
+    def get(meanwhile):
+        suspend(store)
+        return asyncio.run(suspension.run_suspendable(lambda: store.get([b"k"]), meanwhile))
+
+    store = bench.open()
+    store.write({b"k": b"v"})
+    store.drain()
+    assert get(lambda: os.kill(store.pid, signal.SIGCONT)) == [b"v"]
+    monkeypatch.setattr(waiting, "HUNG_S", 0.01)
+    with pytest.raises(StoreFailed, match="has not answered"):
+        get(lambda: None)
 
 
 def test_other_services_do_not_wait_for_the_timeout_of_a_read(bench, child, monkeypatch) -> None:

@@ -255,7 +255,7 @@ class Multiplexer(FileOwner):
         try:
             for awaited in primary.prefetch(commands, time_ms, origin):
                 yield partial(self._may_continue, awaited)
-                if self.is_stalled(b""):  # a thread may be using it
+                if self.is_stalled(b""):  # a replay may be using it
                     return
         except Exception as error:  # noqa: BLE001 - see `Supervision`
             self.supervision.failed_aside(b"", error)

@@ -21,15 +21,19 @@ PAUSE_S = 0.005
 class _Work(greenlet):  # type: ignore[misc]
     """Tells our greenlets from those of an embedding program."""
 
+    pause_s: float
+
 
 def can_suspend() -> bool:
     """Return whether the caller runs within `run_suspendable`."""
     return isinstance(getcurrent(), _Work)
 
 
-def suspend() -> None:
-    """Let the event loop run for a moment.  This raises if the work must end."""
-    getcurrent().parent.switch()
+def suspend(pause_s: float | None = None) -> None:
+    """Let the event loop run for `pause_s`, or `PAUSE_S`.  This raises if the work must end."""
+    running = getcurrent()
+    running.pause_s = PAUSE_S if pause_s is None else pause_s
+    running.parent.switch()
 
 
 async def run_suspendable(
@@ -46,7 +50,7 @@ async def run_suspendable(
     result = run_slice(running.switch)
     while not running.dead:
         try:
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(running.pause_s)
             check()
         except BaseException as error:
             while not running.dead:

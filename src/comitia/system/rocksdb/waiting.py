@@ -17,8 +17,10 @@ from comitia.system.io_thread import IOJob
 
 NOTIFY_S: Final = 0.03
 """The peers are notified whenever the event loop has waited this long for the disk, in total."""
-SUSPEND_S: Final = 0.001
-"""A replay lets the event loop run whenever it has waited this long."""
+POLL_S: Final = 0.001
+"""A replay blocks the event loop this long for a read, and then polls at this interval.  A longer
+one would add to each read, and a replay that is slower than the clients never catches up.
+"""
 HUNG_S = 5.0
 """A read that takes this long ends the store."""
 BLOCKING_S = 0.5
@@ -108,8 +110,8 @@ class DiskWaiter:
 
 
 def _wait_suspended(job: IOJob[Any], within_s: float) -> bool:
-    for _ in range(int(within_s / (SUSPEND_S + suspension.PAUSE_S))):
-        if job.wait(SUSPEND_S):
+    for round in range(int(within_s / POLL_S)):
+        if job.wait(0 if round else POLL_S):
             return True
-        suspension.suspend()
+        suspension.suspend(POLL_S)
     return False
