@@ -1,6 +1,7 @@
 """What a client learns about its write when a guard acts; in virtual time."""
 
 import asyncio
+import contextlib
 
 import pytest
 from changed_data import CASES, KEY, RIGHT, request
@@ -9,6 +10,7 @@ from scenario_helpers import etcd_at, roles, until
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused
 from comitia.clients.streams import open_stream
 from comitia.cluster_sim.defects import defect
+from comitia.frontends.etcd.dispatch import Dispatcher
 from comitia.machines.redis.machine import Redis
 from comitia.service.stalls import runaway
 from comitia.wire.couchdb.errors import MAY_HAVE_HAPPENED
@@ -79,6 +81,27 @@ def test_a_write_that_waits_for_an_engine_is_answered_when_its_service_stalls(si
     simulated(scenario, seeds=1)
 
 
+def test_a_client_whose_reply_a_bug_has_lost_does_not_wait_for_ever(simulated):
+    async def scenario(cluster):
+        def respond(*_):
+            Dispatcher.respond = intact
+            raise ZeroDivisionError
+
+        leader, *_ = await roles(cluster)
+        await request(case, cluster.targets("etcd", leader), "put", KEY, RIGHT)
+        reader, writer = await open_stream(cluster.address("etcd", leader), None)
+        intact, Dispatcher.respond = Dispatcher.respond, respond
+        writer.write(b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\n")
+        writer.write(b'Content-Length: 14\r\n\r\n{"key":"YQ=="}')
+        with contextlib.suppress(ConnectionResetError):
+            assert await asyncio.wait_for(reader.read(), 60) == b""
+        assert Dispatcher.respond is intact
+        writer.close()
+
+    case = CASES["etcd"]
+    simulated(scenario, seeds=1)
+
+
 async def replies_until_the_end(cluster, id, pipeline, meanwhile=lambda: None):
     """Send Redis' `pipeline`, and return the first word of each reply."""
     reader, writer = await open_stream(cluster.address("redis", id), None)
@@ -105,6 +128,17 @@ def test_a_redis_pipeline_is_answered_to_its_end_and_never_with_loading(simulate
         assert replies == [b"-UNKNOWN", b"-TRYAGAIN", b"-TRYAGAIN"]
         redis = cluster.targets("redis")
         assert await request(CASES["redis"], redis, "get", b"n") == b"2"
+
+    simulated(scenario, seeds=1)
+
+
+def test_a_dismissed_client_cannot_compact_the_store_of_a_stalled_redis(simulated):
+    async def scenario(cluster):
+        leader, *_ = await roles(cluster)
+        pipeline = b"INCR n\r\nBLPOP list 0\r\nBGREWRITEAOF\r\n"
+        with defect(cluster, cluster.ids, "redis", lambda command: b"n" in command):
+            replies = await replies_until_the_end(cluster, leader, pipeline)
+        assert replies == [b"-UNKNOWN", b"-TRYAGAIN", b"-ERR"]
 
     simulated(scenario, seeds=1)
 

@@ -215,12 +215,15 @@ class Listener(Reporter, Generic[C]):
     def set_unavailable(self, reason: str | None) -> None:
         """Give clients their protocol's temporary error, until the `reason` is None.
 
-        Connected clients are dismissed, because their watches would miss events.
+        Connected clients are dismissed, because their watches would miss events.  One that is still
+        connected when all its commands have timed out is dropped: the cause may have lost a reply.
         """
         previous_reason, self.unavailable = self.unavailable, reason
         if reason is not None and previous_reason is None:
+            timeout_s = self.intake.deadline_ms / 1000 + DRAIN_S
             for connection in list(self.connections.values()):
                 connection.dismiss(reason)
+                asyncio.get_running_loop().call_later(timeout_s, connection.abort)
 
     def unready(self) -> str | None:
         return self.unavailable or (self._cluster.not_applying if self._cluster else None)

@@ -154,7 +154,8 @@ class ServerState(Listener[ClientState]):
         service = self._restored
         if self.loading or not isinstance(service, ReplicatedService):
             return None
-        return databases_of(service).compact()
+        # A dismissed client may still ask, while a replay is in the middle of a command.
+        return service.gate.closed.get("redis") or databases_of(service).compact()
 
     def metrics(self) -> Iterable[Metric]:
         store = self.store_statistics()
