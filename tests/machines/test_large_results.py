@@ -82,6 +82,18 @@ def test_a_script_with_too_large_a_result_loses_only_that(count):
     assert poor.digest() == rich.digest()
 
 
+@pytest.mark.parametrize("result", [b"s", b"{1, s}"])
+def test_the_results_of_the_scripts_in_one_batch_count_together(result):
+    script = [b"EVAL", b"redis.call('INCR', 'n') local s = ('x'):rep(1e5) return " + result, b"0"]
+    commands = [*[script] * 40, [b"GET", b"n"]]
+    expected, rich = executed(Redis(4), *commands)
+    with lacking_memory():
+        replies, poor = executed(machine := Redis(4), *commands)
+        assert replies == [*expected[:2], *[NOT_BUILT] * 38, b"40"]
+        assert poor.digest() == rich.digest()
+        assert machine.apply([script]) == expected[:1]
+
+
 ALL = {"key": b"\0", "range_end": b"\0"}
 RANGE, PUT = {"request_range": ALL}, {"request_put": {"key": b"written"}}
 

@@ -9,8 +9,6 @@ from comitia.machines.file_owner import FileError
 
 HARMLESS_BYTES = 64 << 20
 """Every member can spare this much for one batch."""
-REPLY_COPIES = 4
-"""While a reply is built, it may need this multiple of its size."""
 
 _checks: list[Callable[[int], None]] = []
 

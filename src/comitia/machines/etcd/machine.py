@@ -27,10 +27,10 @@ from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.leases import Lease, LeaseTable
 from comitia.machines.etcd.mvcc_store import PAGE, Event, MvccStore
 from comitia.machines.etcd.record_encoding import Record, key_of, repeated_field
-from comitia.machines.etcd.response_budget import ResponseBudget
 from comitia.machines.etcd.users import OPERATOR, READ, WRITE, AuthStore, PermittedRanges
 from comitia.machines.exactly_once import NOT_BUILT
 from comitia.machines.reply import Reply
+from comitia.machines.reply_budget import ReplyBudget
 from comitia.machines.sliced_work import run_to_completion, sorted_in_runs
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.state_machine import Command, Millis, OnReplies
@@ -102,7 +102,7 @@ class Etcd:
         self._resuming = False
         self._on_changes: Callable[[Sequence[Change] | None], None] | None = None
         self._changes: list[Change] = []
-        self._budget = ResponseBudget()
+        self._budget = ReplyBudget()
 
     def apply(
         self,
@@ -137,7 +137,7 @@ class Etcd:
     def _execute(self, commands: Sequence[Command], writing: bool) -> list[Reply]:
         replies: list[Reply] = []
         known = _commands(writing)
-        budget = self._budget = ResponseBudget()
+        budget = self._budget = ReplyBudget()
         while len(replies) < len(commands):
             if USED:
                 native.etcd_commands(commands, replies, self, writing)
@@ -168,7 +168,7 @@ class Etcd:
                 # bounds their number.
                 if len(events) > 1:
                     store.free(3 * min(len(events), len(encoded)))
-            if budget.response_bytes and not budget.end_response():
+            if budget.reply_bytes and not budget.end_reply():
                 replies.append(NOT_BUILT)
             elif type(response) is bytes:
                 replies.append((store.revision, response))

@@ -21,7 +21,7 @@ from comitia.machines.etcd.record_encoding import (
     value_of,
 )
 from comitia.machines.etcd.requests import Compare, Delete, Put, Range, RequestOp, Txn
-from comitia.machines.etcd.response_budget import ResponseBudget
+from comitia.machines.reply_budget import ReplyBudget
 from comitia.machines.sliced_work import SlicedWork, run_to_completion
 from comitia.machines.varints import delimited, number, varint
 
@@ -228,7 +228,7 @@ def _check_key(store: MvccStore, request: Put) -> None:
 # -- changes; each function returns its response without the header --
 
 
-def put(store: MvccStore, request: Put, budget: ResponseBudget) -> bytes:
+def put(store: MvccStore, request: Put, budget: ReplyBudget) -> bytes:
     """Execute a put that has passed its checks."""
     key = request.key
     value = value_of(store.live[key]) if request.ignore_value else request.value
@@ -237,14 +237,14 @@ def put(store: MvccStore, request: Put, budget: ResponseBudget) -> bytes:
     return delimited(2, before) if request.prev_kv and before and budget.admits([before]) else b""
 
 
-def delete(store: MvccStore, request: Delete, budget: ResponseBudget) -> bytes:
+def delete(store: MvccStore, request: Delete, budget: ReplyBudget) -> bytes:
     """Delete the key range of `request`; return the encoded response without its header."""
     records = store.delete(store.keys(request.key, request.range_end))
     is_listed = request.prev_kv and budget.admits(records)
     return number(2, len(records)) + (repeated_field(3, records) if is_listed else b"")
 
 
-def execute(store: MvccStore, made: Plan, budget: ResponseBudget) -> bytes:
+def execute(store: MvccStore, made: Plan, budget: ReplyBudget) -> bytes:
     """Execute the steps chosen for a transaction, and return its encoded response.
 
     The C extension (`extension/etcd.h`) duplicates this logic for transactions that update one key.

@@ -166,6 +166,8 @@ class Databases:
         self.cluster.advance(time_ms)
         self.rng, self.loaded_spot = self._replicated_rng, 0
         self.rng.time_ms = self.cluster.time_ms
+        if self.engine is not None:
+            self.engine.begin_batch()
         most = REMOVALS
         for db in self._used.values():
             most -= db.advance(self.cluster.time_ms, most)
@@ -183,6 +185,8 @@ class Databases:
         this member.
         """
         self.rng = self._read_rng
+        if self.engine is not None:
+            self.engine.begin_batch()
         for db in self._used.values():
             db.now_ms = max(now_ms, self.cluster.time_ms)
 

@@ -15,8 +15,8 @@ from collections.abc import Callable, Sequence
 from pkgutil import get_data
 from typing import Any, NamedTuple
 
-from comitia.machines.exactly_once import NOT_BUILT
-from comitia.machines.memory_check import REPLY_COPIES, has_memory, require_memory
+from comitia.machines.exactly_once import MAX_KEPT, NOT_BUILT
+from comitia.machines.memory_check import require_memory
 from comitia.machines.redis.acl import AclUser, check_permission
 from comitia.machines.redis.arguments import CommandError, database
 from comitia.machines.redis.command_spec import (
@@ -54,6 +54,7 @@ from comitia.machines.redis.scripts.struct_library import (
 from comitia.machines.redis.scripts.tail_calls import without_tail_calls
 from comitia.machines.redis.version import redis_version, version_number
 from comitia.machines.reply import OK, Failure, Reply, TypedReply
+from comitia.machines.reply_budget import ReplyBudget
 
 STEPS = 100_000_000
 """The most instructions that a script may execute: an empty loop ends after 0.3 s."""
@@ -150,6 +151,7 @@ class LuaEngine:
         self._scripts: dict[bytes, CompiledScript] = {}
         self._emitted: list[Any] = []
         self._host_error: BaseException | None = None
+        self._results = ReplyBudget()
         functions = {
             "invoke": self._invoke, "invoke_many": self._invoke_many, "emit": self._emit,
             "setresp": self._set_version, "knows": self._knows, "allows": self._allows, "log": _log,
@@ -265,9 +267,12 @@ class LuaEngine:
             returned = self._run(script.function, script.name, keys, given)
         return self._finish(returned)
 
+    def begin_batch(self) -> None:
+        """Stop counting the results so far, which their clients have by now."""
+        self._results = ReplyBudget()
+
     def _begin(self, db: Keyspace | None, reads: bool, allow_oom: bool = False) -> None:
         self._db, self._only_reads, self._budget, self._version = db, reads, CALLS, 2
-        self._result_lost = False
         self._level = 0 if db is None else db.databases.cluster.level
         if self._level > 1 and not self._at_level_2:
             self._enable_level_2()
@@ -293,12 +298,15 @@ class LuaEngine:
         """Clean up after a script, and convert the Lua value that it `returned` to a reply."""
         self._db = self._random = None
         self._raise_if_aborted()
-        if self._result_lost:
-            return NOT_BUILT
-        if type(returned) is int or type(returned) is bytes:
+        if type(returned) is int or (type(returned) is bytes and len(returned) <= MAX_KEPT):
             return returned
         parts, self._emitted = self._emitted, []
-        values = iter((*parts, *(returned if type(returned) is tuple else (returned,))))
+        parts += returned if type(returned) is tuple else (returned,)
+        if not self._results.reply_bytes:  # `_has_memory` has counted a result beyond `COPIED`
+            self._results.admits([part for part in parts if type(part) is bytes])
+        if not self._results.end_reply():
+            return NOT_BUILT
+        values = iter(parts)
         return result(next(values), values)
 
     # -- libraries of functions --
@@ -394,8 +402,7 @@ class LuaEngine:
     def _has_memory(self, size: float, is_result: bool) -> bool:
         """Return whether Python can copy `size` bytes; if not, the script gets no reply."""
         if is_result:  # the script has ended, so the state is the same at all members
-            self._result_lost = not has_memory(REPLY_COPIES * int(size))
-            return not self._result_lost
+            return self._results.admits_bytes(int(size))
         try:
             require_memory(int(size))
         except Exception as error:  # noqa: BLE001 - `_finish` raises it
