@@ -25,5 +25,9 @@ class Unreachable(CoordinationError, ConnectionError):
     """Too few servers answer; the message gives the error for each of them."""
 
 
+class LoginRefused(Unreachable):
+    """Too few servers answer, and one has refused the user or password: waiting will not help."""
+
+
 class Unsupported(CoordinationError):
     """These servers cannot provide the requested feature safely."""

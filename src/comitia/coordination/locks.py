@@ -19,7 +19,13 @@ from types import TracebackType
 from typing import Any, Literal, NamedTuple, NoReturn, TypeVar
 
 from comitia.coordination.backends.interface import Claim, PlaceKind
-from comitia.coordination.errors import CoordinationError, Lost, NotAcquired, Unreachable
+from comitia.coordination.errors import (
+    CoordinationError,
+    LoginRefused,
+    Lost,
+    NotAcquired,
+    Unreachable,
+)
 from comitia.coordination.lease_timer import Lease, cancel_and_wait, elapsed_s, with_timeout
 from comitia.coordination.session_runtime import SessionRuntime
 from comitia.coordination.shutdown import install_signal_handlers
@@ -544,8 +550,8 @@ class LockRunner:
         `Lost`.
 
         The lock's timeout `wait` applies to each acquisition separately.  While the servers do not
-        answer, this keeps trying and logs warnings.  Only a caller with a timeout that has never
-        held the lock gets `Unreachable`.
+        answer, this keeps trying and logs warnings.  A caller that has never held the lock gets
+        `Unreachable` if it has a timeout, or if a server refuses its password.
         """
         retries = _Retries(self._lock)
         while True:
@@ -579,15 +585,16 @@ class _Retries:
 
     def __init__(self, lock: DistributedLock) -> None:
         self._lock = lock
-        self._outlasts_outages = lock._options.wait_s is None
+        self._has_held = False
         self._warned_s = -math.inf
 
     def on_held(self) -> None:
-        self._outlasts_outages, self._warned_s = True, -math.inf
+        self._has_held, self._warned_s = True, -math.inf
 
     def raise_unless_retryable(self, error: Lost | Unreachable) -> None:
         outage = isinstance(error, Unreachable)
-        if self._lock._runtime.closed or (outage and not self._outlasts_outages):
+        is_final = isinstance(error, LoginRefused) or self._lock._options.wait_s is not None
+        if self._lock._runtime.closed or (outage and is_final and not self._has_held):
             raise error
         if outage and elapsed_s() - self._warned_s >= WARN_EVERY_S:
             self._warned_s = elapsed_s()

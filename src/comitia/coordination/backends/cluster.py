@@ -18,7 +18,12 @@ from functools import partial
 from typing import Any, Protocol, cast
 
 from comitia.coordination.backends.interface import Claim, Holder, LockBackend, Place
-from comitia.coordination.backends.redis_client import ErrorReply, NoAnswer, RedisConnectionPool
+from comitia.coordination.backends.redis_client import (
+    ErrorReply,
+    NoAnswer,
+    RedisConnectionPool,
+    unreachable,
+)
 from comitia.coordination.errors import CoordinationError, Lost, Unreachable, Unsupported
 from comitia.coordination.lease_timer import Lease, SingleFlight, elapsed_s
 from comitia.coordination.url_parser import Endpoint
@@ -133,19 +138,19 @@ class ClusterBackend(LockBackend):
         command = name if name == "INFO" else f"COORDINATION.{name}"
         members = among or self._members
         until_s = elapsed_s() + self._ttl_s
-        problems: dict[str, str] = {}
+        problems: dict[str, Exception] = {}
         while True:
             for _ in members:
                 member = members[self._preferred % len(members)]
                 try:
                     reply = await member.call(command, *args)
                 except NoAnswer as error:
-                    problems[str(member)] = str(error)
+                    problems[str(member)] = error
                 except ErrorReply as error:
                     wrong_gateway = str(error).startswith("NOTOWNER")
                     if outcome_of(str(error)) is None and not wrong_gateway:
                         raise self._translate_error(error) from error  # that is an answer, too
-                    problems[str(member)], self._refused_s = str(error), elapsed_s()
+                    problems[str(member)], self._refused_s = error, elapsed_s()
                 else:
                     self.last_error = ""
                     return reply
@@ -154,7 +159,7 @@ class ClusterBackend(LockBackend):
             details = "; ".join(f"{member}: {problem}" for member, problem in problems.items())
             self.last_error = f"no member of the cluster could be asked: {details}"
             if elapsed_s() + RETRY_S > until_s:
-                raise Unreachable(self.last_error)
+                raise unreachable(self.last_error, problems.values())
             await asyncio.sleep(RETRY_S)
 
     def _translate_error(self, error: ErrorReply) -> CoordinationError:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 import redis.asyncio
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
-from redis.exceptions import RedisError, ResponseError
+from redis.exceptions import AuthenticationError, RedisError, ResponseError
 
+from comitia.coordination.errors import LoginRefused, Unreachable
 from comitia.coordination.url_parser import Endpoint
 
 
@@ -18,6 +20,12 @@ class NoAnswer(Exception):
 
 class ErrorReply(Exception):
     """The server answered with this error."""
+
+
+def unreachable(text: str, errors: Iterable[BaseException]) -> Unreachable:
+    """Return the exception for a request that has failed with `errors` at too many servers."""
+    is_refused = any(isinstance(each.__cause__, AuthenticationError) for each in errors)
+    return LoginRefused(text) if is_refused else Unreachable(text)
 
 
 class RedisConnectionPool:

@@ -38,7 +38,12 @@ from functools import partial
 from typing import Any, cast
 
 from comitia.coordination.backends.interface import Claim, Holder, LockBackend
-from comitia.coordination.backends.redis_client import ErrorReply, NoAnswer, RedisConnectionPool
+from comitia.coordination.backends.redis_client import (
+    ErrorReply,
+    NoAnswer,
+    RedisConnectionPool,
+    unreachable,
+)
 from comitia.coordination.errors import Lost, Unreachable, Unsupported
 from comitia.coordination.lease_timer import Lease, elapsed_s, wait_done
 from comitia.coordination.url_parser import Endpoint
@@ -146,7 +151,7 @@ class RedlockBackend(LockBackend):
                 for master, reply in zip(self._masters, replies, strict=True)
                 if isinstance(reply, BaseException)
             )
-            raise Unreachable(f"no majority of the Redis masters answers: {details}")
+            raise unreachable(f"no majority of the Redis masters answers: {details}", failed)
         return [reply for reply in replies if not isinstance(reply, BaseException)]
 
     async def acquire(self, claim: Claim, no_wait: bool) -> bool:
