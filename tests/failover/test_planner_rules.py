@@ -666,6 +666,17 @@ def test_the_rehearsal_names_a_purged_transaction_of_a_third_server(group):
     )
 
 
+@pytest.mark.parametrize("failures", [{}, {"db3": "a clone would empty shop.old"}])
+def test_an_action_postpones_the_alarm_of_the_rehearsal_unless_a_rebuild_fails_again(
+    group, failures
+):
+    survey = group.planner(failures=failures).survey
+    survey = replace(survey, seen={name: survey.seen[name] for name in ("db1", "db2")})
+    topology = replace(group.topology, ack_set=group.topology.ack_set[:1], rebuildable=("db3",))
+    obstacles = rehearse(Planner(topology, survey, group.policy)).obstacles
+    assert [*obstacles] == [f"db3 could not follow db2: {why}" for why in failures.values()]
+
+
 def test_the_rehearsal_raises_no_alarm_for_limits_that_the_operator_has_chosen():
     rehearsal = rehearse(Group(count=2).planner())
     assert not rehearsal.obstacles and "until db1 is back" in rehearsal.remarks[0]

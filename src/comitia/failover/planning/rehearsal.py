@@ -73,7 +73,8 @@ def rehearse(now: Planner) -> Rehearsal:
         (obstacles if waits else remarks).extend(reasons)
         if waits and not meant:
             remarks.append(f"commits on {new} would wait until {topology.primary} is back")
-    if any(map(now.busy, policy.servers)):  # the next observation will tell
+    busy = filter(now.busy, policy.servers)
+    if not all(_rebuild_failure(now, name) for name in busy):  # the next observation will tell
         obstacles, remarks = [], remarks + obstacles
     return Rehearsal(
         candidate=best,
@@ -98,7 +99,7 @@ def _acknowledgers(now: Planner, new: str) -> list[str]:
 def _cannot_follow(now: Planner, name: str, new: str) -> str:
     found = now.seen.get(name)
     if found is None:
-        return "it does not answer"
+        return (now.busy(name) and _rebuild_failure(now, name)) or "it does not answer"
     if now.role(name) == "maintenance":
         return "it is in maintenance"
     if found.waiting or now.diverged(name):
@@ -106,6 +107,11 @@ def _cannot_follow(now: Planner, name: str, new: str) -> str:
     if not now.can_fetch(name, new):
         return f"it needs transactions that {new} has purged"
     return f"its replication has failed: {found.error}" if found.error else found.blocked
+
+
+def _rebuild_failure(now: Planner, name: str) -> str:
+    """Return the last failure on a server that may be rebuilt: another attempt ends no alarm."""
+    return now.survey.failures.get(name, "") if name in now.topology.rebuildable else ""
 
 
 def _limits(now: Planner) -> list[str]:
