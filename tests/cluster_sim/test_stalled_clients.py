@@ -5,7 +5,7 @@ import contextlib
 
 import pytest
 from changed_data import CASES, KEY, RIGHT, request
-from scenario_helpers import etcd_at, roles, until
+from scenario_helpers import etcd_at, retried, roles, until, zookeeper_at
 
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused
 from comitia.clients.streams import open_stream
@@ -139,6 +139,30 @@ def test_a_dismissed_client_cannot_compact_the_store_of_a_stalled_redis(simulate
         with defect(cluster, cluster.ids, "redis", lambda command: b"n" in command):
             replies = await replies_until_the_end(cluster, leader, pipeline)
         assert replies == [b"-UNKNOWN", b"-TRYAGAIN", b"-ERR"]
+
+    simulated(scenario, seeds=1)
+
+
+def test_hanging_disks_that_refuse_renewals_do_not_keep_a_member_busy(simulated):
+    async def scenario(cluster):
+        leader, *_ = await roles(cluster)
+        client = zookeeper_at(cluster, leader, timeout_s=4)
+        await client.create(b"/before", RIGHT)
+        for disk in map(cluster.disk, cluster.ids):
+            disk.sync = lambda fd, sync=disk.sync: sync(fd) + 8
+        writing = asyncio.create_task(write_at(cluster, CASES["redis"], leader))
+        await until(lambda: service(cluster, leader).no_writes)
+        turns = cluster.world.turns
+        for _ in range(3):  # its requests ask for a renewal
+            with contextlib.suppress(IndeterminateOutcome, RequestRefused):
+                await client.get_data(b"/before")
+            await asyncio.sleep(1)
+        assert cluster.world.turns - turns < 10_000
+        for disk in map(cluster.disk, cluster.ids):
+            del disk.sync
+        await writing
+        client.disconnect()
+        assert await retried(lambda: zookeeper_at(cluster).get_data(b"/before")) == RIGHT
 
     simulated(scenario, seeds=1)
 

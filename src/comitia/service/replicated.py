@@ -585,8 +585,9 @@ class ReplicatedService(BaseService):
                 self._writes = deque(each for each in self._writes if each.awaited)
                 mark("lease.renewal-overtakes")
                 self._proposals.send(renewals)
-        while self._writes and self.no_writes is not None and not self._waits_for_outcome():
-            self._fail(self._writes.popleft(), self.no_writes)
+        if refusal is not None and not self._waits_for_outcome():
+            for _ in range(len(self._writes)):  # a callback may write again, and again
+                self._fail(self._writes.popleft(), refusal)
 
     def _is_pipelined(self) -> bool:
         """Return whether any unanswered batch has writes from `write_behind`."""

@@ -32,6 +32,8 @@ TIMEOUT_FRACTION, MIN_TIMEOUT_S = 1 / 4, 2.0
 """If a renewal takes longer than this fraction of the session's timeout, and than `MIN_TIMEOUT_S`,
 the member disconnects the client, which can still try another member.
 """
+RETRY_S = 0.05
+"""The pause before a refused renewal is sent again.  A hanging disk refuses each at once."""
 
 
 def renew_after_s(timeout_s: float) -> float:
@@ -109,8 +111,9 @@ class SessionRenewer:
         asyncio.get_running_loop().call_later(MIN_TIMEOUT_S, self._check, asked, asked_s)
 
     def _send(self, asked: dict[SessionConnection, None], asked_s: float) -> None:
-        names = b"".join([each.session for each in asked])
-        self._backend.write([[b"ALIVE", names]], len(names), partial(self._done, asked, asked_s))
+        if names := b"".join([each.session for each in asked]):
+            done = partial(self._done, asked, asked_s)
+            self._backend.write([[b"ALIVE", names]], len(names), done)
 
     def _done(
         self,
@@ -119,7 +122,7 @@ class SessionRenewer:
         replies: Sequence[Reply] | FailedOutcomes,
     ) -> None:
         if type(replies) is FailedOutcomes and replies.behind.reason.passes and asked:
-            self._send(asked, asked_s)
+            asyncio.get_running_loop().call_later(RETRY_S, self._send, asked, asked_s)
             return
         connections = [*asked]
         asked.clear()
