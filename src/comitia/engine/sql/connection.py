@@ -157,7 +157,8 @@ class Connection:
         self.pages.set_budget(math.inf)
         try:
             if self.db.in_transaction:
-                self.db.execute("ROLLBACK")
+                with suppress(PageError):  # SQLite ends the transaction, and drops its cache
+                    self.db.execute("ROLLBACK")
             if self._has_reloaded:
                 self._reload_schema()
             if self._settings & messages.DEFER_FOREIGN_KEYS:  # SQLite may have reset it by itself
