@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import errno
+import os
 
 import pytest
 from changed_data import CASES, KEY, RIGHT, request
@@ -12,6 +14,7 @@ from comitia.clients.streams import open_stream
 from comitia.cluster_sim.defects import defect
 from comitia.frontends.etcd.dispatch import Dispatcher
 from comitia.machines.redis.machine import Redis
+from comitia.service.outcome import Reason
 from comitia.service.stalls import runaway
 from comitia.wire.couchdb.errors import MAY_HAVE_HAPPENED
 
@@ -183,6 +186,28 @@ def test_a_hanging_disk_is_a_temporary_error_and_no_lack_of_space(simulated):
         del disk.sync
         await writing
         client.disconnect()
+
+    simulated(scenario, seeds=1)
+
+
+@pytest.mark.parametrize("step", ["append", "prepare"])
+@pytest.mark.parametrize(
+    ("code", "reason"), [(errno.ENOSPC, Reason.DISK_FULL), (errno.EMFILE, Reason.DISK_FAILS)]
+)
+def test_only_a_lack_of_space_is_called_a_full_disk(simulated, step, code, reason):
+    async def scenario(cluster):
+        def fail(*_):
+            raise OSError(code, os.strerror(code))
+
+        leader, *_ = await roles(cluster)
+        storage = cluster.hosts()[leader].storage
+        setattr(storage.wal, step, fail)
+        storage._spare_for_segment = -1  # as after the first write to a new segment
+        writing = asyncio.create_task(write_at(cluster, CASES["redis"], leader))
+        await until(lambda: service(cluster, leader).no_writes)
+        assert service(cluster, leader).no_writes.reason is reason
+        delattr(storage.wal, step)
+        await writing
 
     simulated(scenario, seeds=1)
 

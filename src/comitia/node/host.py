@@ -714,11 +714,10 @@ class Host(Delivery):
     def _update_write_refusal(self) -> None:
         if (reason := self.write_refusal) != self._last_write_refusal:
             self._last_write_refusal = reason
-            hangs = self.storage.stuck is not None and not self.storage.full
-            if reason is not None and (hangs or reason.endswith(FILE_REMOVED)):
-                self.application.disk_fails(reason)
-            else:
+            if reason is None or self.storage.lacks_space:
                 self.application.write_refused(reason)
+            else:
+                self.application.disk_fails(reason)
 
     def fail(self, error: BaseException) -> None:
         """Stop the node, and set `error` on the future `failure`, which the owner of this host

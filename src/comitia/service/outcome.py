@@ -27,7 +27,7 @@ class Reason(Enum):
     LOADING = "this member is still restoring its state"
     UNAVAILABLE = "the service is stalled or damaged"
     DISK_FULL = "the disk takes no more writes"
-    DISK_FAILS = "the disk hangs, or has lost a file"
+    DISK_FAILS = "the log takes no writes, and deleting data would not help"
     ELSEWHERE = "this member serves no writes: a gateway does"
     OUTDATED = "some member runs an older version that does not know this command"
 

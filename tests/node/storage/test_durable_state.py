@@ -252,6 +252,7 @@ def test_a_file_that_a_start_needs_is_missed_until_it_is_put_back(
         (tmp_path / name).rename(tmp_path / "away")
         await eventually(lambda: f"{tmp_path / name}" in str(storage.space_warning))
         assert "was removed while the node ran" in str(storage.space_warning)
+        assert not storage.lacks_space
         (tmp_path / "away").rename(tmp_path / name)
         await eventually(lambda: storage.space_warning is None)
         storage.close()

@@ -82,9 +82,8 @@ PART_PAUSE_S = 0.004
 """The pause between two parts of a state rewrite, so that it does not slow the turns."""
 WAITING_BYTES = 4 << 20
 """A state rewrite pauses while this many of its bytes wait in memory for a slow disk."""
-RESOURCE_ERRNOS = frozenset(
-    {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
-)
+SPACE_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
+RESOURCE_ERRNOS = SPACE_ERRNOS | {errno.EMFILE, errno.ENFILE, errno.ENOMEM}
 """The errors that are temporary, and so are retried: no disk space, file descriptors or memory."""
 FILE_REMOVED = (
     "was removed while the node ran: put it back, or run `comitia backup` before the node stops"
@@ -146,6 +145,8 @@ class Storage:
         """Whether syncs are so slow that the event loop does not block for them."""
         self.stuck: str | None = None
         """Why writes do not become durable: there is no room, or the disk hangs; else None."""
+        self._write_errno: int | None = None  # of `stuck`; a hang has none
+        self._spare_errno: int | None = None
         self.space_warning: str | None = None
         """Why the log should not grow: no further segment fits, or a file is gone; else None."""
         self.tunes_switch_interval = True
@@ -187,6 +188,13 @@ class Storage:
     def full(self) -> bool:
         """Return whether the newest write failed for lack of space."""
         return self.stuck is not None and not self._commits_in_sync
+
+    @property
+    def lacks_space(self) -> bool:
+        """Whether more space would end `stuck`, or else `space_warning`."""
+        if self.stuck is not None:
+            return self._write_errno in SPACE_ERRNOS
+        return self._spare_errno in SPACE_ERRNOS and not self._missing_file_error
 
     @property
     def in_flight(self) -> bool:
@@ -316,6 +324,7 @@ class Storage:
         self.in_long_write = False
         if self.stuck is None:
             mark("wal.disk-hangs")
+            self._write_errno = None
             self.stuck = f"{self.wal.directory}: a write has not ended for {HANG_TIMEOUT_S:.0f} s"
             self.on_writability_change()
 
@@ -382,7 +391,7 @@ class Storage:
         mark("wal.disk-full")
         reason = f"{self.wal.directory}: {error.strerror}"
         if self.stuck != reason:
-            self.stuck = reason
+            self.stuck, self._write_errno = reason, error.errno
             self.on_writability_change()
         self._retry_later()
 
@@ -426,9 +435,10 @@ class Storage:
     def _handle_spare_result(self, error: BaseException | None) -> None:
         if self._closed:
             return
-        self._spare_error = None
+        self._spare_error = self._spare_errno = None
         if isinstance(error, OSError) and error.errno in RESOURCE_ERRNOS:
             self._spare_error = f"{self.wal.directory}: {error.strerror}"
+            self._spare_errno = error.errno
             self._retry_later()
         elif error is not None:
             self.on_failure(error)
