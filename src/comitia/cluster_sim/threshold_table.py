@@ -16,6 +16,7 @@ PER_MEMBER: dict[str, tuple[float, ...]] = {
     "engine.database:IDLE_READERS": (0, 1),
     "engine.database:WAL_LIMIT_BYTES": (0, 16384),
     "engine.link:LATENCY_S": (0.002, 0.03),
+    "engine.link:WRITER_LAG_S": (0.01, 0.3),
     "engine.machine:BUSY_BYTES": (256, 4096),
     "engine.machine:PAUSE_BYTES": (4096, 16384),
     "engine.messages:WINDOW_BYTES": (8192, 16384),

@@ -34,6 +34,8 @@ from comitia.system.watchdog import CHECK_S, Watchdog
 Receiver = Callable[[ToMember], None]
 LATENCY_S = 0.0
 """The simulator lets an engine without a process answer up to this much later."""
+WRITER_LAG_S = 0.0
+"""It also lets that engine's writers fall this far behind, while urgent requests overtake them."""
 
 
 class Link(Protocol):
@@ -166,7 +168,7 @@ class ChildLink:
 
 
 class InProcessLink:
-    """A `Link` to an engine without a process or threads, which does all its work within `send`.
+    """A `Link` to an engine without a process or threads, which does its work within `send`.
 
     Messages are encoded all the same, so that both links deliver the same values.
     """
@@ -179,7 +181,9 @@ class InProcessLink:
         self._receive = receive
         self._answers: deque[bytes] = deque()
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._late_jobs: deque[Callable[[], None]] = deque()
         self._engine = Engine(start, lambda each: self._answers.append(encode(each)), None)
+        self._engine.run_in_order = self._run_in_order
         self._closed = False
         if seams.simulator is not None:
             from comitia.engine.database import seed_sqlite
@@ -189,7 +193,17 @@ class InProcessLink:
 
     def attach(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        loop.call_soon(self.poll, 0)
+        loop.call_soon(self._deliver)
+
+    def _run_in_order(self, job: Callable[[], None]) -> None:
+        if self._late_jobs:
+            self._late_jobs.append(job)
+        # If clients wait for the commands' results, a late writer is the same as late answers.
+        elif WRITER_LAG_S and self._loop is not None and self._engine.is_acknowledged_early:
+            self._late_jobs.append(job)
+            self._loop.call_later(WRITER_LAG_S * random.random() ** 2, self.poll, 0)
+        else:
+            job()
 
     def send(self, messages: Sequence[ToEngine]) -> None:
         is_due = bool(self._answers)
@@ -197,11 +211,19 @@ class InProcessLink:
             self._engine.handle(decode_to_engine(encode(message)))
         self._engine.check_files()
         if self._loop is not None and not LATENCY_S:
-            self._loop.call_soon(self.poll, 0)
+            self._loop.call_soon(self._deliver)
         elif self._loop is not None and not is_due:
-            self._loop.call_later(LATENCY_S * random.random() ** 4, self.poll, 0)
+            self._loop.call_later(LATENCY_S * random.random() ** 4, self._deliver)
 
     def poll(self, timeout_s: float) -> None:
+        if self._late_jobs:
+            while self._late_jobs:
+                self._late_jobs[0]()  # it stays in the queue, so that its own jobs follow it
+                self._late_jobs.popleft()
+            self._engine.check_files()
+        self._deliver()
+
+    def _deliver(self) -> None:
         while self._answers:
             self._receive(decode_to_member(self._answers.popleft()))
 
@@ -209,4 +231,5 @@ class InProcessLink:
         if not self._closed:
             self._closed = True
             self._engine.close()
+        self._late_jobs.clear()
         self._answers.clear()

@@ -80,6 +80,8 @@ class Engine:
         """`send` must be safe in any thread.  Without a `scheduler`, `handle` does all work."""
         self.directory, self.options = Path(start.directory), start.options
         self.send, self._scheduler = send, scheduler
+        self.run_in_order: Callable[[Job], None] = lambda job: job()
+        """Without a scheduler, this gets the writers' jobs; it may delay them, but not reorder."""
         self._writers: dict[str, DatabaseWriter] = {}
         self.requests: dict[int, RunningRequest] = {}
         self.jobs = JobMonitor()
@@ -101,6 +103,8 @@ class Engine:
 
         The engine hangs if an `essential` job does.  The others may wait for their clients.
         """
+        if self._scheduler is None and essential:
+            return lambda job: self.run_in_order(partial(self._guarded, path, job))
         if self._scheduler is None:
             return partial(self._guarded, path)
         pool = Pool(self._scheduler, size)
@@ -145,6 +149,13 @@ class Engine:
         else:
             assert isinstance(message, Open), message
             self._writers[message.database] = DatabaseWriter(self, message)
+
+    @property
+    def is_acknowledged_early(self) -> bool:
+        """Whether that is true of any executor."""
+        return any(
+            each.opened and each.executor.is_acknowledged_early for each in self._writers.values()
+        )
 
     def check_memory(self) -> None:
         """Stop if the engine's own process exceeds its limit, although requests have a budget.
