@@ -13,6 +13,7 @@ import msgspec
 from comitia.engine.link import ChildLink, InProcessLink, Link
 from comitia.engine.messages import (
     Cancel,
+    Close,
     EngineCommand,
     Execute,
     Executed,
@@ -20,6 +21,7 @@ from comitia.engine.messages import (
     Kind,
     More,
     Opened,
+    Position,
     Request,
     Start,
     ToEngine,
@@ -67,11 +69,11 @@ class Stream:
     def __init__(
         self,
         client: EngineClient,
-        id: int,
+        request: Request,
         on_items: Callable[[list[Any]], None],
         on_end: Callable[[str | None], None],
     ) -> None:
-        self._client, self._id = client, id
+        self._client, self._id, self.database = client, request.id, request.database
         self._on_items, self.on_end = on_items, on_end
         self._paused = self._parked = False
 
@@ -212,9 +214,20 @@ class EngineClient:
     ) -> Stream:
         """Queue a request, and return its stream."""
         request = Request(next(self._ids), database, kind, msgspec.Raw(encode(body)))
-        stream = self.streams[request.id] = Stream(self, request.id, on_items, on_end)
+        stream = self.streams[request.id] = Stream(self, request, on_items, on_end)
         self.post(request)
         return stream
+
+    def close_unused(self, database: str) -> bool:
+        """Close `database` unless it has files or requests; return whether it has none."""
+        found = self.found.get(database)
+        if found is None or found.position != Position():
+            return False
+        if any(stream.database == database for stream in self.streams.values()):
+            return False
+        del self.found[database]
+        self.post(Close(database))
+        return True
 
     def poll(self) -> None:
         """Exchange messages now; without an event loop, also wait a little for an answer.

@@ -184,6 +184,18 @@ class EngineMachine(FileOwner):
         if self._client is not None and database in self._opened:
             self._client.post(Notify(database, msgspec.Raw(encode(message))))
 
+    def close_unused(self, database: str) -> bool:
+        """Free what mere requests to an unknown `database` have left in the engine.
+
+        Return False if that is not possible yet.  A later request opens it again.
+        """
+        assert database not in self.databases and database not in self.removed, database
+        if database in self._opened and self._client is not None:
+            if not (self.is_engine_attached and self._client.close_unused(database)):
+                return False
+            self._opened.remove(database)
+        return True
+
     def drain(self) -> None:
         """Block until all commands and requests have ended; for tests.  Raises FileError."""
         if (client := self._client) is not None:

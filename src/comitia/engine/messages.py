@@ -65,6 +65,12 @@ class Open(Message):
     """Whether the file comes from a complete snapshot, rather than from an earlier run."""
 
 
+class Close(Message):
+    """Closes a database that has never had a command, and has no running request."""
+
+    database: str
+
+
 class Execute(Message):
     """Executes commands, in order after all earlier ones."""
 
@@ -180,7 +186,7 @@ class Fatal(Message):
     """Whether a file is damaged or unreadable: see `FILE_ERRORS`."""
 
 
-ToEngine = Start | Open | Execute | Request | More | Cancel | Notify
+ToEngine = Start | Open | Close | Execute | Request | More | Cancel | Notify
 ToMember = Opened | Executed | Items | Usage | Fatal
 
 encode = msgspec.msgpack.Encoder().encode

@@ -22,6 +22,7 @@ from comitia.engine.executor import BaseExecutor, Call, DatabaseHost
 from comitia.engine.messages import (
     WINDOW_BYTES,
     Cancel,
+    Close,
     EngineCommand,
     Execute,
     Executed,
@@ -146,6 +147,8 @@ class Engine:
                 running.resume(cancel=isinstance(message, Cancel))
         elif isinstance(message, Notify):
             self._writers[message.database].notify(msgspec.msgpack.decode(message.body))
+        elif isinstance(message, Close):
+            self._writers.pop(message.database).close()
         else:
             assert isinstance(message, Open), message
             self._writers[message.database] = DatabaseWriter(self, message)
@@ -194,8 +197,7 @@ class Engine:
             request.resume(cancel=True)
         for writer in self._writers.values():
             if writer.opened:
-                writer.executor.close()
-                writer.database.close()
+                writer.close()
         if self._lock_fd is not None:
             os.close(self._lock_fd)
 
@@ -235,12 +237,16 @@ class DatabaseWriter:
                 raise self._foreign()
             self.replaying = found != expected
         except BaseException:
-            self.executor.close()
-            self.database.close()
+            self.close()
             raise
         self.opened = True
         engine.send(Opened(self._name, found, self.executor.describe()))
         self._advance(expected.number)
+
+    def close(self) -> None:
+        """Close the executor and its files."""
+        self.executor.close()
+        self.database.close()
 
     def _foreign(self) -> FileError:
         return FileError(

@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 import pytest
+from node_cluster import eventually
 from sql_cluster import Client, SqlCluster, shared_cluster
 
 from comitia.wire import hrana
@@ -354,6 +355,34 @@ async def test_a_file_whose_schema_no_client_could_load_is_refused(cluster: SqlC
         """)
         with pytest.raises(HranaError, match=r"cannot be imported.*counts.*shadow tables"):
             await send_file(cluster.client(), plain.serialize())
+
+
+async def test_unknown_names_count_only_while_they_have_a_stream(
+    cluster: SqlCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    databases, machine = cluster.listener().databases, cluster.listener().machine
+
+    def unknown() -> set[str]:
+        return {*databases.writers, *machine._opened} - machine.databases.keys() - machine.removed
+
+    limit = len(unknown()) + 3  # other tests have left streams open
+    monkeypatch.setattr("comitia.frontends.sql.databases.MAX_UNKNOWN_NAMES", limit)
+    for number in (*range(70), 0):
+        tenant = cluster.client(database=f"tenant{number}")
+        assert await tenant.value("SELECT count(*) FROM sqlite_schema") == 0
+        tenant.stream.close()
+        await eventually(lambda: not machine._client.streams)
+    assert len(unknown()) < limit
+    await eventually(lambda: "tenant1" not in machine.usage.live_bytes)  # the engine has closed it
+    await cluster.client(database="tenant1").script("CREATE TABLE t (x); SELECT * FROM t")
+
+    opened = []
+    with pytest.raises(HranaError, match="databases that do not exist"):
+        opened += (cluster.client(database=f"open{number}") for number in range(limit + 1))
+    await cluster.client(database="tenant1").execute("DROP DATABASE tenant1")
+    for each in opened:
+        each.stream.close()
+    await cluster.client().execute("CREATE TABLE t (x)")
 
 
 async def test_names_and_options_are_checked(cluster: SqlCluster) -> None:

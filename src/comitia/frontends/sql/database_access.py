@@ -40,23 +40,17 @@ class DatabaseAccess:
         self.loaded_functions: list[Function] | None = None
         """Those of `sql_functions`; None until a stream has asked the engine."""
         self.totals = dict.fromkeys(_TOTALS, 0)
-        self._named: set[str] = set()
 
     def check_name(self, database: str, stale: bool) -> None:
         """Raise HranaError unless a client may open `database`, which need not exist yet."""
         if self.backend.outdated and not (stale and self.backend.refusal is VERSIONS_UNKNOWN):
             raise error_for(self.backend.refusal)
-        if database in self.machine.databases or database in self._named:
-            return
-        # Even a read creates a file and a thread in the engine.
-        unused = self._named - self.machine.databases.keys() - self.machine.removed
-        if not self.machine.accepts(database) or len(unused) >= MAX_DATABASES:
+        if not self.machine.accepts(database):
             raise failure(
                 "SQLITE_CANTOPEN",
                 f"unable to open database {database[:80]!r}: a name has at most 63 letters, "
                 f"digits, - and _, and a cluster has at most {MAX_DATABASES} databases",
             )
-        self._named.add(database)
 
     def now_ms(self) -> int:
         """Return the cluster's time."""

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
+from comitia.engine.sql.errors import failure
 from comitia.engine.sql.machine import Sql
 from comitia.frontends.sql.database_access import DatabaseAccess
 from comitia.frontends.sql.writing.notes import decode_forward
 from comitia.frontends.sql.writing.writer import Writer
 from comitia.service.machine_backend import MachineBackend
+
+MAX_UNKNOWN_NAMES = 1000
+"""The most databases that do not exist and have streams here; each takes memory in the engine."""
 
 
 class Databases(DatabaseAccess):
@@ -18,6 +22,24 @@ class Databases(DatabaseAccess):
         super().__init__(backend, machine)
         self.writers: dict[str, Writer] = {}
         machine.locks.on_change, machine.on_entry = self._lock_changed, self._receive_notes
+
+    def make_room(self, database: str, in_use: Iterable[str]) -> None:
+        """Prepare a stream to `database`: if its name is new, forget the unknown names that have
+        no stream, and so are not `in_use`.  Raises HranaError if too many remain.
+        """
+        if database in self.writers or database in self.machine.databases:
+            return
+        unknown = self.writers.keys() - self.machine.databases.keys() - self.machine.removed
+        for name in sorted(unknown.difference(in_use)):
+            if self.writers[name].is_idle and self.machine.close_unused(name):
+                self.writers.pop(name).close()
+                unknown.remove(name)
+        if len(unknown) >= MAX_UNKNOWN_NAMES:
+            raise failure(
+                "SQLITE_CANTOPEN",
+                f"unable to open database {database!r}: this member has open connections to "
+                f"{MAX_UNKNOWN_NAMES:,} databases that do not exist; close some",
+            )
 
     def writer(self, database: str) -> Writer:
         """Return this member's queue for the write lock of `database`."""

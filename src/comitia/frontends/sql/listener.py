@@ -180,6 +180,7 @@ class SqlListener(Listener[SqlConnection]):
         if len(self._streams) >= MAX_STREAMS:
             raise failure(UNAVAILABLE, f"this member has {MAX_STREAMS:,} open streams already")
         self.databases.check_name(options.database, options.stale)
+        self.databases.make_room(database, (each.database for _, each in self._streams.values()))
         session = EngineSession(self.databases, options, callback)
         stream = Stream(session, partial(self.describe_cluster, user), self._streams.pop)
         self._streams[stream] = user, options

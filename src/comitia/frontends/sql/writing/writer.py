@@ -180,6 +180,11 @@ class Writer:
         return bool(self.queue or self._readers or self._forwarder.pending)
 
     @property
+    def is_idle(self) -> bool:
+        """Whether it has no claim, and nobody waits."""
+        return self._claim is None and not (self._has_clients or self._batches)
+
+    @property
     def _is_wanted(self) -> bool:
         return bool(self.queue) or len(self._locks.claims(self._database)) > 1
 
