@@ -5,7 +5,9 @@ import pytest
 from comitia import protocols
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan, parse_faults
 from comitia.cluster_sim.run import run
+from comitia.cluster_sim.thresholds import Threshold
 from comitia.engine.couchdb.trees import Trees
+from comitia.engine.sql.shadow import Shadow
 from comitia.frontends.couchdb.auth import Caller
 from comitia.frontends.couchdb.watchers import Watchers
 from comitia.frontends.etcd.watches import WatchService
@@ -16,9 +18,10 @@ from comitia.machines.locks.state import LockTable
 from comitia.machines.redis.watched_keys import WatchedKeys
 from comitia.machines.zookeeper.tree import DataTree
 from comitia.sim.mutants import Mutant, edited
-from comitia.torture.workloads import EMBEDDED, MODELS, RANDOM, WORKLOADS
+from comitia.torture.workloads import EMBEDDED, HISTORIES, MODELS, RANDOM, WORKLOADS
 
 SEEDS = 30
+SEAT_CLIENT, LONG_LAG = 15, Threshold("engine.link:WRITER_LAG_S", (0.3,))
 MUTANTS = {
     "progress overtakes events":
         ("etcd", "none", WatchService, "_is_caught_up", "watch in self.current.all and", ""),
@@ -73,3 +76,22 @@ def test_the_clients_of_a_model_find_a_mutant(name):
                 assert violation.invariant in ("model", "watches", "atomicity"), violation
                 return
     pytest.fail(f"it has survived {SEEDS} seeds")
+
+
+@pytest.mark.campaign
+def test_the_client_of_the_seat_finds_a_shadow_that_trusts_a_lagging_file():
+    name, raft = "the shadow trusts a lagging file", protocols.load("raft")
+    mutant = Mutant(name, edited(name, Shadow.confirms, "not overtakes", "True").attributes, Shadow)
+    settings = ClusterSettings(parse_faults("isolation"), nodes=3, service="sql", seconds=4)
+    for seed in range(1000):
+        plan = draw_plan(seed, settings)._replace(mix=HISTORIES, clients=(SEAT_CLIENT,))
+        if LONG_LAG not in plan.thresholds:
+            continue
+        with mutant.patched():
+            violation = run(raft, plan).violation
+        if violation:
+            print(f"{name}: seed {seed}: {violation.text}")
+            assert "no state of the seat" in violation.text
+            assert run(raft, plan).violation is None, "it is not the mutant's doing"
+            return
+    pytest.fail("it has survived")

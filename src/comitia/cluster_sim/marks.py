@@ -23,6 +23,7 @@ RARE = {
     "pages.piece-staged",
     "pages.torn-journal",
     "quorums.changed",
+    "sql.engine-lags-behind-answer",
     "sql.entry-in-pieces",
     "sql.forwarded-write-repeated",
     "sql.holder-evicted",

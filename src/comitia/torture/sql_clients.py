@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -23,6 +24,7 @@ from comitia.torture.clients import (
     WorkloadClient,
     WorkloadResults,
 )
+from comitia.torture.sql import seat
 
 LISTS, ACCOUNTS = 5, 6
 LIST_GENERATION_S = 5.0
@@ -213,4 +215,5 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     pool.add(2, CounterClient, connection)
     pool.add(1, LargeValueClient, connection, pool.large_bytes)
     pool.add(1, DigestClient, connection, targets)
+    pool.add(1, seat.SeatClient, partial(seat.connect, targets), targets)
     pool.checks.append(check)

@@ -23,6 +23,7 @@ from comitia.engine.sql.connection import REQUEST_ERRORS, Connection
 from comitia.engine.sql.messages import PAGE, Reply, SessionRequest, encode
 from comitia.engine.sql.pool import ConnectionPool
 from comitia.engine.sql.reads import ReadSet, fetch
+from comitia.kernel.coverage_marks import mark
 from comitia.wire.hrana import Return, StmtResult
 
 MAX_CHECKS: Final = 1
@@ -51,6 +52,8 @@ class Shadow:
         result = reply.result
         possible = pooled and checks <= MAX_CHECKS and not self._ended
         is_recent = self._connection is not None or not overtakes
+        if wanted and overtakes:
+            mark("sql.engine-lags-behind-answer")
         if wanted and possible and is_recent and type(result) is StmtResult and not result.more:
             with suppress(*REQUEST_ERRORS):  # an error is a different answer
                 repeated = self._repeat(request)

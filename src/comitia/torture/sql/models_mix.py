@@ -8,7 +8,6 @@ from comitia.clients.request_gate import RequestGate
 from comitia.clients.streams import Targets
 from comitia.torture.clients import ClientPool, LargeValueClient
 from comitia.torture.modelling.clients import add_model_clients
-from comitia.torture.sql import seat
 from comitia.torture.sql.convoy import ConvoyClient
 from comitia.torture.sql.interfaces import SqlRequests
 from comitia.torture.sql.model import SqlNamespace
@@ -24,4 +23,3 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     pool.add(1, ConvoyClient, partial(SqlTables, members), members)
     pool.add(1, LargeValueClient, partial(SqlTables, targets), pool.large_bytes)
     pool.add(1, DigestClient, partial(SqlTables, targets), targets)
-    pool.add(1, seat.SeatClient, partial(seat.connect, targets), members)

@@ -9,13 +9,12 @@ import asyncio
 from random import Random
 from typing import Final, NamedTuple
 
-from comitia.clients.errors import RequestError
 from comitia.clients.sql.async_client import AsyncSqlClient
 from comitia.clients.streams import Targets
 from comitia.torture.clients import WorkloadClient, WorkloadResults, all_of
 from comitia.wire.hrana import Options
 
-WRITERS, READERS = 2, 2
+ROUNDS, MAX_PAUSE_S = 12, 0.04
 _DATABASE: Final = Options("seat")
 """In a shared database, the transactions of other clients would wait for each commit."""
 _SCHEMA: Final = "CREATE TABLE IF NOT EXISTS changes (ticket, taken)"
@@ -40,8 +39,6 @@ def connect(members: Targets, rng: Random) -> AsyncSqlClient:
 class SeatClient(WorkloadClient[AsyncSqlClient]):
     """Checks that each reader has seen a state which the surviving changes had in its time."""
 
-    pause_s = 0.1
-
     def __init__(
         self,
         connection: AsyncSqlClient,
@@ -52,46 +49,37 @@ class SeatClient(WorkloadClient[AsyncSqlClient]):
     ) -> None:
         super().__init__(connection, results, number, rng)
         self._members = members
-        self._clients: list[AsyncSqlClient] = []  # all at one member, so that they queue there
         self._last_ticket = 0
         self._acknowledged: list[int] = []
         self._observations: list[Observation] = []
 
     async def step(self) -> None:
+        member = self.rng.choice(self._members())
+        writer, reader = (connect(lambda: [member], self.rng) for _ in range(2))
         try:
-            if not self._clients:
-                member = self.rng.choice(self._members())
-                self._clients = [
-                    connect(lambda: [member], self.rng) for _ in range(WRITERS + READERS)
-                ]
-                await self._clients[0].execute(_SCHEMA)
-            writers, readers = self._clients[:WRITERS], self._clients[WRITERS:]
-            await all_of([*map(self._change, writers), *map(self._observe, readers)])
-        except RequestError:
-            self.disconnect()
-            raise
-        if self.rng.random() < 0.02:
-            self.disconnect()
+            await writer.execute(_SCHEMA)
+            for _ in range(ROUNDS):
+                await writer.execute("BEGIN IMMEDIATE")
+                await all_of([self._change(writer), self._observe(reader)])
+        finally:
+            writer.disconnect()
+            reader.disconnect()
 
-    async def _begin(self, client: AsyncSqlClient) -> int:
-        """Take the lock; return how many changes were acknowledged before that."""
-        await asyncio.sleep(self.rng.choice((0, 0.005)) * self.rng.random())
-        acknowledged = len(self._acknowledged)
-        await client.execute("BEGIN IMMEDIATE")
-        return acknowledged
-
-    async def _change(self, client: AsyncSqlClient) -> None:
-        await self._begin(client)
+    async def _change(self, writer: AsyncSqlClient) -> None:
+        # Most faults should come now: both clients have begun, and the commit has not left.
+        await asyncio.sleep(self.rng.uniform(0, MAX_PAUSE_S))
         ticket = self._last_ticket = self._last_ticket + 1
-        await client.execute("INSERT INTO changes VALUES (?, ?)", ticket, self.rng.randrange(2))
-        await client.execute("COMMIT")
+        await writer.execute("INSERT INTO changes VALUES (?, ?)", ticket, ticket % 2)
+        await writer.execute("COMMIT")
         self._acknowledged.append(ticket)
 
-    async def _observe(self, client: AsyncSqlClient) -> None:
-        acknowledged = await self._begin(client)
-        ((taken,),) = await client.execute(_SEAT)
+    async def _observe(self, reader: AsyncSqlClient) -> None:
+        """Read under the lock, which the writer passes on before its commit is decided."""
+        acknowledged = len(self._acknowledged)
+        await reader.execute("BEGIN IMMEDIATE")
+        ((taken,),) = await reader.execute(_SEAT)
         self._observations.append(Observation(taken, acknowledged, self._last_ticket))
-        await client.execute("COMMIT")
+        await reader.execute("COMMIT")
 
     async def final_check(self) -> None:
         await self.connection.execute(_SCHEMA)
@@ -110,8 +98,3 @@ class SeatClient(WorkloadClient[AsyncSqlClient]):
                 text = f"{seen} fits no state of the seat from {later[0]} on"
                 self.results.report("serializability", text)
                 return
-
-    def disconnect(self) -> None:
-        super().disconnect()
-        while self._clients:
-            self._clients.pop().disconnect()
