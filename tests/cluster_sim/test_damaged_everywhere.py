@@ -16,11 +16,13 @@ from comitia.kernel import Compact, DecodeError, replace
 from comitia.machines.contents import USERS
 from comitia.machines.multiplexer import services_of
 from comitia.node.admin.status import NodeStatus
+from comitia.node.delivery import Delivery
 from comitia.node.state_repair import StateRepair
 from comitia.node.storage import snapshots
 from comitia.ops.cluster_health import assess_health
 from comitia.service.contents.repair import Repair
 from comitia.service.stalls.backlog import OMITTED
+from comitia.service.stalls.replay import NO_COPY
 
 pytestmark = pytest.mark.slow
 REDIS, ETCD, SQL = CASES["redis"], CASES["etcd"], CASES["sql"]
@@ -80,6 +82,11 @@ async def fill(cluster, *cases):
     """Write to the services, and let every member drop its whole log."""
     for case in cases:
         await call(cluster, case, (), "put", KEY, RIGHT)
+    await drop_logs(cluster)
+    return await roles(cluster)
+
+
+async def drop_logs(cluster):
     await asyncio.sleep(1.5)
     hosts = cluster.hosts().values()
     slot = min(host.applied for host in hosts)
@@ -87,7 +94,6 @@ async def fill(cluster, *cases):
         host.request = partial(without_trailing_log, host.request)
         host.file_snapshots.request_checkpoint()
     await until(lambda: all(host.compaction.durable_slot >= slot for host in hosts))
-    return await roles(cluster)
 
 
 async def health(cluster):
@@ -169,6 +175,28 @@ def test_the_senders_files_serve_again_when_they_have_recovered(simulated, fault
                 path.write_bytes(data)
         for id in cluster.ids:
             assert await call(cluster, SQL, [id], "get", KEY) == RIGHT
+
+    run(simulated, scenario)
+
+
+def test_no_peer_takes_its_own_files_for_those_of_the_sender(simulated, monkeypatch):
+    acquit = StateRepair.acquit
+    monkeypatch.setattr(StateRepair, "acquit", lambda self, damage: None)
+    # As when the sender's verdict ends between its snapshot and the transfer.
+    monkeypatch.setattr(Delivery, "_outgoing_directory", lambda self, slot: self._snapshot_dir)
+
+    async def scenario(cluster):
+        *kept, lagging = await fill(cluster, ETCD, SQL)
+        await cluster.stop(lagging)
+        await call(cluster, SQL, kept, "put", KEY, b"7")
+        await drop_logs(cluster)
+        await condemn(cluster, kept, "sql")
+        cluster.start(lagging)
+        await until(lambda: lagging in cluster.hosts() and host_of(cluster, lagging).repair.damaged)
+        assert host_of(cluster, lagging).repair.damaged["sql"].reason == NO_COPY
+        StateRepair.acquit = acquit
+        for id in cluster.ids:
+            assert await call(cluster, SQL, [id], "get", KEY) == b"7"
 
     run(simulated, scenario)
 

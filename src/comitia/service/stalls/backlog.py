@@ -23,7 +23,7 @@ from typing import Final
 import msgspec
 
 from comitia.engine.directory import lock
-from comitia.kernel import DecodeError, Slot
+from comitia.kernel import DecodeError, NodeId, Slot
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.multiplexer import section_of, subdirectory
 from comitia.node.storage import snapshots
@@ -34,9 +34,10 @@ MAGIC: Final = b"\0backlog 1\0"
 FILE, DATA, BASE, JOURNAL = b"F", b"D", b"B", b"J"
 OMITTED: Final = b"\xc1omitted"
 """The base of a service that was left out of a copy.  No machine can decode it."""
-LOCAL: Final = b"\xc1local"
-"""Precedes a base that refers to this member's files, in a snapshot that is otherwise complete.  An
-earlier version stops here; it would take that base for a complete one, and delete the files.
+LOCAL: Final = b"\xc1local n"
+"""With a member's ID, precedes a base that refers to its files, in a snapshot that is otherwise
+complete.  For any other member, the service is omitted.  An earlier version stops here; it would
+take that base for a complete one, and delete the files.
 """
 WORKING, CHECKPOINT = "working", "checkpoint"
 """A file's name begins with one of these: the machine's directory, or that of its checkpoint."""
@@ -62,8 +63,10 @@ class Header(msgspec.Struct):
 class Backlog:
     """Reads one machine's part of a snapshot, once and in order.  Raises SnapshotError, OSError."""
 
-    def __init__(self, chunks: Iterator[bytes], directory: str | None) -> None:
-        """`directory` is that of the machine in a checkpoint; None for a complete snapshot."""
+    def __init__(self, chunks: Iterator[bytes], directory: str | None, member: NodeId = 0) -> None:
+        """`directory` is that of the machine in a checkpoint; None for a complete snapshot.
+        `member` is the one whose working files the reader has.
+        """
         self.directory = directory
         first = next(chunks, b"")
         if first.startswith(MAGIC):
@@ -73,12 +76,14 @@ class Backlog:
             chunks = (BASE + chunk for chunk in chain((first,), chunks) if chunk)
         self._chunks = chunks
         self._next_chunk = next(chunks, b"")  # empty at the end
-        self.is_omitted = self._next_chunk == BASE + OMITTED
-        if self._next_chunk == BASE + LOCAL:
+        if self._next_chunk == local_to(member):
             self._next_chunk = next(chunks, b"")
+        elif self._next_chunk.startswith(BASE + LOCAL):
+            self._next_chunk, self.header.is_checkpoint = BASE + OMITTED, False
+        self.is_omitted = self._next_chunk == BASE + OMITTED
 
     @classmethod
-    def open(cls, directory: Path, slot: Slot, name: bytes) -> Backlog:
+    def open(cls, directory: Path, slot: Slot, name: bytes, member: NodeId) -> Backlog:
         """Return the backlog of the machine `name` in the snapshot of `slot`, which may be 0."""
         if not slot:
             return cls(iter(()), None)
@@ -88,7 +93,7 @@ class Backlog:
             files = subdirectory(str(snapshots.files_path(directory, slot)), name)
         chunks = snapshots.read_chunks(path)
         next(chunks)  # the sessions
-        return cls(section_of(chunks, name), files)
+        return cls(section_of(chunks, name), files, member)
 
     def take(self, *kinds: bytes) -> Iterator[bytes]:
         """Yield the next chunks, while they have one of `kinds`."""
@@ -140,6 +145,11 @@ class Backlog:
                 _sync_directories(working)
         mark("stall.files-unpacked")
         self.directory = str(checkpoint)
+
+
+def local_to(member: NodeId) -> bytes:
+    """Return the chunk that says that the base refers to the files of `member`."""
+    return BASE + LOCAL + b"%d" % member
 
 
 def _files(root: Path) -> list[Path]:

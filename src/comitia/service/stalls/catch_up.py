@@ -21,7 +21,7 @@ from comitia.node.stall_report import Stall
 from comitia.node.storage import datadir, snapshots
 from comitia.node.storage.compaction import CpuTimer
 from comitia.service.stalls import journal
-from comitia.service.stalls.backlog import BASE, DATA, FILE, JOURNAL, LOCAL, Backlog
+from comitia.service.stalls.backlog import BASE, DATA, FILE, JOURNAL, Backlog, local_to
 from comitia.service.stalls.crash_record import FatalBatch
 from comitia.service.stalls.journal import Entry, Event, Skip
 from comitia.service.stalls.replay import NO_SLOTS, Replay
@@ -370,7 +370,7 @@ class StalledService:
             raise _Interrupted
 
     def _open_backlog(self, base: Slot) -> Backlog:
-        return Backlog.open(self._snapshots, base, self.name)
+        return Backlog.open(self._snapshots, base, self.name, self._host.id)
 
     def _entries(self, events: list[tuple[Slot, Event]]) -> Iterator[list[Entry]]:
         return journal.entries_of(self._supervisor.multiplexer, self.name, events)
@@ -434,7 +434,7 @@ class StalledService:
         header.shared = shared
         yield header.encode()
         if refers_to_files and is_local:
-            yield BASE + LOCAL
+            yield local_to(self._host.id)
         elif refers_to_files and directory is None:
             yield from backlog.pack_files(self._supervisor.replay(self.name).working_directory)
         elif refers_to_files and directory is not None:
