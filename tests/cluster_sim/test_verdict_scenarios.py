@@ -11,6 +11,7 @@ from comitia.clients.errors import IndeterminateOutcome, RequestRefused
 from comitia.cluster_sim.backups import take_backup
 from comitia.engine.messages import encode
 from comitia.engine.sql.database import SqlDatabase
+from comitia.machines.contents import USERS
 from comitia.system import disk
 
 pytestmark = pytest.mark.slow
@@ -219,6 +220,38 @@ def test_a_bad_page_is_refused_until_an_operator_puts_one_file_right(simulated, 
         assert ended(cluster) == {first: "acquitted"} | dict.fromkeys(others, "repaired")
 
     simulated(scenario, seeds=1, nodes=nodes)
+
+
+def test_a_verdict_that_no_comparison_can_end_does_not_keep_the_members_hashing(simulated):
+    async def scenario(cluster):
+        first, *_ = await prepare(cluster, SQL)
+        await spoil(cluster, SQL, cluster.ids)
+        await asyncio.sleep(10)
+        comparison = cluster.hosts()[first].application.contents.comparison
+        count = comparison.count
+        await asyncio.sleep(40)
+        assert comparison.count == count
+        assert change_files(files_of(cluster, first, SQL), WRONG, RIGHT)
+        await all_serve(cluster, SQL)
+
+    simulated(scenario, seeds=1, compare_ms=0)
+
+
+def test_wrong_users_close_all_services_of_a_member_that_was_damaged_before(simulated):
+    async def scenario(cluster):
+        _, odd, _ = await roles(cluster)
+        host = cluster.hosts()[odd]
+
+        async def report():
+            host.repair.report("redis", "a checksum is wrong")
+            host.repair.report("redis", "its contents differ", (USERS,), "outvoted")
+            return host.application.unavailable, host.compaction.copy_refusal(["redis"])
+
+        unavailable, refusal = await cluster.machine(odd).run(report())
+        assert "etcd" in unavailable and "users" in refusal
+        await until(lambda: ended(cluster))
+
+    simulated(scenario, seeds=1)
 
 
 @with_files

@@ -79,6 +79,8 @@ class DamageReview:
         host = self._host
         if await self._resumes(service) and await self._files_pass(service):
             host.repair.note_intact_files(service)
+        elif service in host.repair.examined and not host.repair.is_served_by_peer(service):
+            return  # a comparison could neither acquit this member nor confirm a donor
         if service in host.repair.damaged:
             await asyncio.sleep(POLL_S)  # a check that has failed is stalling the service
             await self._resumes(service)  # so that it can vote

@@ -191,8 +191,11 @@ class StateRepair:
     def _condemn(self, service: str, reason: str, where: tuple[str, ...], finding: Finding) -> None:
         self._intact_files.discard(service)
         if (known := self.damaged.get(service)) is not None:
-            if finding == "outvoted":  # intact files no longer speak for these data
-                self.update(damaged={**self.damaged, service: replace(known, finding=finding)})
+            if finding == "outvoted" and known.finding != "outvoted":
+                # Intact files no longer speak for these data, and `where` may name the users.
+                outvoted = replace(known, reason=reason, where=where, finding=finding)
+                self.update(damaged={**self.damaged, service: outvoted})
+                self.on_change()
             return
         self.examined.discard(service)
         log.error("data damaged", service=service, finding=finding, reason=reason)
