@@ -44,7 +44,7 @@ CHANGED_LATER = (
     rb"^(RPUSH|SADD|ZADD) .*(  | $)",  # their SORT does not take an empty element for 0,
     rb"^SORT .* GET .* STORE ",  # which this stores for a missing key
     rb"^LSET \S+ 9223372036854775807",  # it overflows there
-    rb"^.?SCAN( \S*)? -",  # they refuse a negative cursor
+    rb"^.SCAN \S* (?!0( |$))",  # they refuse an empty or negative cursor
 )
 NOT_COMPARED = {
     "7.0": (rb"^Z(REV)?RANK( \S*){3}",),  # it counts the arguments before WITHSCORE existed
@@ -54,8 +54,8 @@ NOT_COMPARED = {
         rb"^(DELEX|DIGEST|XDELEX|XACKDEL|BITOP (DIFF|ANDOR|ONE))",  # only Redis has these,
         rb" (IFNE|IFDEQ|IFDNE|KEEPREF|DELREF|ACKED)\b",  # and these
         rb"^BITCOUNT \S* \S*$",  # only Valkey has this
-        rb"^Z.*(  1|BYLEX.* LIMIT -)",  # it parses these odd ranges in another way
-        rb"^H(P?EXPIRE|P?TTL|PERSIST|GETDEL|[GS]ETEX)(?!.* FIELDS )",  # it ignores that word
+        rb"^Z.*(  1| LIMIT -)",  # it parses these odd ranges in another way
+        rb"^H(P?EXPIRE|P?TTL|PERS|GETDEL|[GS]ETEX)(?!\S* \S* (.* )?FIELDS )",  # it ignores the word
         rb" FIELDS .* (NX|XX|GT|LT)$",  # it wants options first
         rb" (?P<flag>PERSIST|KEEPTTL|FNX|FXX) (?P=flag) ",  # it lets them repeat
     ),

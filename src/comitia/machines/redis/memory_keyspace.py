@@ -78,7 +78,8 @@ class MemoryKeyspace(Keyspace):
         value = self._shards[index].get(key)
         if value is None or index not in self._deadlines:
             return value
-        return None if self.expired(key) else value
+        deadline_ms = self._deadlines[index].get(key)
+        return None if deadline_ms is not None and self.passed(deadline_ms) else value
 
     def values(self, entries: Iterable[Sequence[bytes]]) -> list[Value | None]:
         shards, deadlines = self._shards, self._deadlines
@@ -142,14 +143,14 @@ class MemoryKeyspace(Keyspace):
             shard = self._unshare(index)
         shard[key] = value
         if index in self._deadlines:
-            self._clear_deadline(key)
-        if self._hashes or type(value) is Hash:
+            self._clear_deadline(index, key)
+        if self._hashes or (type(value) is Hash and value.deadlines is not None):
             self._hashes.move(key, first_field_deadline(value))
         if self._listeners:
             self._touch(key)
 
     def put_expiring(self, key: bytes, value: Value, deadline_ms: int) -> None:
-        if self._listeners or self._frozen or self._hashes or type(value) is Hash:
+        if self._listeners or self._frozen or self._hashes or type(value) is not bytes:
             super().put_expiring(key, value, deadline_ms)
             return
         index = crc32(key) & _MASK
@@ -173,7 +174,7 @@ class MemoryKeyspace(Keyspace):
                 self._unshare(index)
             shards[index][key] = value
             if index in deadlines:
-                self._clear_deadline(key)
+                self._clear_deadline(index, key)
 
     def execute(
         self,
@@ -222,26 +223,25 @@ class MemoryKeyspace(Keyspace):
         index = crc32(key) & _MASK
         if key not in self._shards[index]:
             return False
-        was = not self.expired(key)
         del self._writable(index)[key]
-        self._clear_deadline(key)
+        deadline_ms = self._clear_deadline(index, key) if index in self._deadlines else None
         if self._hashes:
             self._hashes.move(key, None)
         if self._listeners:
             self._touch(key)
-        return was
+        return deadline_ms is None or not self.passed(deadline_ms)
 
     def expire(self, key: bytes, deadline_ms: int) -> None:
-        shard = self._writable(crc32(key) & _MASK)
+        shard = self._writable(index := crc32(key) & _MASK)
         assert key in shard, "a deadline for a key that is not there"
-        self._clear_deadline(key)
+        self._clear_deadline(index, key)
         self._set_deadline(key, deadline_ms)
         if self._listeners:
             self._touch(key)
 
     def persist(self, key: bytes) -> bool:
-        self._writable(crc32(key) & _MASK)
-        had = self._clear_deadline(key)
+        self._writable(index := crc32(key) & _MASK)
+        had = self._clear_deadline(index, key) is not None
         if had and self._listeners:
             self._touch(key)
         return had
@@ -268,16 +268,15 @@ class MemoryKeyspace(Keyspace):
         self._deadlines.setdefault(crc32(key) & _MASK, {})[key] = deadline_ms
         self._by_deadline.add(deadline_ms, key)
 
-    def _clear_deadline(self, key: bytes) -> bool:
-        """Remove the deadline of `key`; return whether it had one."""
-        index = crc32(key) & _MASK
+    def _clear_deadline(self, index: int, key: bytes) -> int | None:
+        """Remove the deadline of `key`, which is in shard `index`, and return it."""
         deadlines = self._deadlines.get(index, _NONE)
         if key not in deadlines:
-            return False
-        self._by_deadline.remove(deadlines.pop(key), key)
+            return None
+        self._by_deadline.remove(deadline_ms := deadlines.pop(key), key)
         if not deadlines:
             del self._deadlines[index]
-        return True
+        return deadline_ms
 
     def _writable(self, index: int) -> Values:
         shard = self._shards[index]
