@@ -51,7 +51,8 @@ class SimulatedDatabase:
         return self.directory / f"{self._number:06}.sst"
 
     def _before_read(self) -> None:
-        assert seams.simulator is not None
+        if seams.simulator is None:  # a test uses this database alone
+            return
         try:
             seams.simulator.before_read()
         except OSError as error:

@@ -22,7 +22,7 @@ from comitia.system.io_thread import IOJob
 from comitia.system.rocksdb import read_ahead
 from comitia.system.rocksdb import store as rocks_store
 from comitia.system.rocksdb.waiting import DiskWaiter
-from comitia.torture.redis.random_commands import CALLS, PICKS, calls
+from comitia.torture.redis.random_commands import CALLS, LATER_CALLS, PICKS, calls
 
 
 class ManualThread:
@@ -88,7 +88,7 @@ def member(tmp_path, monkeypatch) -> Member:
     return Member(tmp_path)
 
 
-@pytest.mark.parametrize("kind", CALLS)
+@pytest.mark.parametrize("kind", CALLS | LATER_CALLS)
 def test_no_random_command_waits(member: Member, kind: str) -> None:
     for time_ms, command in enumerate(calls(kind, 20 if kind == "hyperloglog" else 200, 1)):
         if command[0].startswith(b"SORT") and {b"GET", b"LIMIT"} <= {*map(bytes.upper, command)}:
