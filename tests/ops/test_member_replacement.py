@@ -7,6 +7,7 @@ from click.testing import CliRunner
 
 from comitia.cli import main
 from comitia.node.admin.status import NodeStatus, PeerStatus
+from comitia.node.intact_copies import MemberCopies
 from comitia.ops import leadership, member_replacement, membership
 from comitia.ops.cluster_status import ClusterStatus
 
@@ -91,6 +92,14 @@ def test_a_repetition_removes_no_member_that_shares_the_successors_address(nodes
     nodes.share_loopback({1: {}, 4: {"instead_of": 2}})
     assert "n4 has taken the place of n2" in replace("n2")
     assert not nodes.changes
+
+
+def test_the_plan_warns_if_the_member_that_leaves_may_have_the_only_copy(nodes):
+    damaged = MemberCopies(damaged=("sql",))
+    nodes.answering[1] = {"member_copies": {"n1": damaged, "n3": damaged}}
+    nodes.answering[2] = {"outside": EMPTY}
+    said = CliRunner().invoke(main, ["members", "replace", "n2"], input="n\n").output
+    assert "WARNING: sql is intact at no member" in said and not nodes.changes
 
 
 def test_a_replacement_that_may_never_have_happened_is_not_reported(nodes):

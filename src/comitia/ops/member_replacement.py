@@ -15,7 +15,14 @@ from comitia.node.admin.status import NodeStatus
 from comitia.ops.admin_requests import ChangeRejected, request_change
 from comitia.ops.cluster_status import cluster_status
 from comitia.ops.leadership import find_coordinator
-from comitia.ops.membership import POLL_S, MembershipError, OnProgress, add_voter, check_changeable
+from comitia.ops.membership import (
+    POLL_S,
+    MembershipError,
+    OnProgress,
+    add_voter,
+    check_changeable,
+    warnings_for_leaving,
+)
 from comitia.ops.placement import placement_in
 
 START_S = 30.0
@@ -47,12 +54,14 @@ class Replacement(NamedTuple):
 
     @property
     def description(self) -> str:
-        """The planned steps, for the operator to confirm."""
+        """The planned steps and their risks, for the operator to confirm."""
         new_id = f"the empty node at {self.successor.at} becomes n{self.new}; "
-        return (
+        steps = (
             f"{new_id if self.new != self.successor.status.node else ''}n{self.new} catches up; "
             f"then it takes the place of n{self.lost}, which leaves for good"
         )
+        status, _ = find_coordinator(self.nodes, self.lost)
+        return "\n  ".join([steps, *warnings_for_leaving(status, self.lost)])
 
     def execute(self, on_progress: OnProgress, without: Collection[str] = ()) -> None:
         """Execute the steps that remain.  Raises OperationError."""

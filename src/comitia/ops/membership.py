@@ -158,11 +158,11 @@ def _with_fewer_voters(
         *(f"n{id} is in trouble: {status.troubles[f'n{id}']}" for id in unhealthy),
     ]
     for id in {*status.voters, *status.learners} - voters - learners:
-        lines += _warnings_for_leaving(status, id)
+        lines += warnings_for_leaving(status, id)
     return "\n  ".join(lines)
 
 
-def _warnings_for_leaving(status: NodeStatus, id: int) -> list[str]:
+def warnings_for_leaving(status: NodeStatus, id: int) -> list[str]:
     """Return a line for each service that no member but `id` is known to have intact."""
     copies = status.copies
     return [
@@ -349,8 +349,6 @@ def add_voter(
         await_catch_up(nodes, id, on_progress, leaving)
     status, _ = find_coordinator(nodes, leaving)
     voters, learners = set(status.voters), set(status.learners)
-    for line in _warnings_for_leaving(status, leaving) if leaving else ():
-        on_progress(line)
     if leaving in learners:
         change_members(nodes, voters, learners - {leaving}, leaving=leaving, without=without)
     else:
