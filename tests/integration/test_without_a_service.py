@@ -46,6 +46,9 @@ def test_the_refusal_names_the_option_that_saves_the_rest(tmp_path):
     (data / "damage").unlink()  # the rescue finds the bad page by itself
     assert "--without sql" in comitia(*rescue, code=1)
     (data / "sql" / "main.sqlite").unlink()
+    said = comitia(*rescue, code=1)
+    assert "--without sql" in said and "leave its directory out" in said
+    (data / "sql" / "main.sqlite").symlink_to("lost")  # now the files cannot even be copied
     assert "--without sql" in comitia(*rescue, code=1)
     said = comitia(*rescue, "--without", "sql")
     assert "2 keys are left" in said and "sql is LEFT OUT" in said

@@ -154,7 +154,8 @@ class LogRecovery(Bootstrap):
             if not unreadable.issubset(self._without):
                 options = without_options(unreadable.union(self._without))
                 raise BootstrapError(
-                    f"{error}: put them back, or give them up with {options}"
+                    f"n{self._survivor.id}: {error}: put them back, leave its directory out if "
+                    f"another has them, or give them up with {options}"
                 ) from error
             raise
         finally:

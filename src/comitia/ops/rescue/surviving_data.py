@@ -167,7 +167,7 @@ class SurvivingData:
         )
         files = self._new_server().application.files
         self._state_directories = (datadir.SNAPSHOTS, *files.directories)
-        self._given_up = {name for name, each in files.services.items() if each in self._without}
+        self._service_of_directory = files.services
         self._initial_ids = _initial_members([directory for directory, _ in identities.values()])
         self._admissions = {
             id: Admission(id, identity.cluster, _read_identity(directory) or DiskIdentity(b""))
@@ -253,12 +253,7 @@ class SurvivingData:
             original = Storage(directory, identity, codec)  # locks the directory during the copy
             try:
                 for part in (datadir.WAL, *self._state_directories):
-                    try:
-                        if (directory / part).is_dir():
-                            shutil.copytree(directory / part, copy / part)
-                    except OSError:
-                        if part not in self._given_up:  # nothing depends on those files
-                            raise
+                    self._copy_part(directory / part, copy / part)
             finally:
                 original.close()
             storage = Storage(copy, identity, codec)
@@ -274,6 +269,20 @@ class SurvivingData:
                 codec.restore(node, values)
             nodes[id] = node
         return nodes
+
+    def _copy_part(self, source: Path, target: Path) -> None:
+        """Copy a subdirectory of a data directory, if it exists.  Raises OSError."""
+        try:
+            if source.is_dir():
+                shutil.copytree(source, target)
+        except OSError as error:
+            if (service := self._service_of_directory.get(source.name)) is None:
+                raise
+            if service not in self._without:  # otherwise nothing depends on those files
+                raise OSError(
+                    f"{source} cannot be copied ({error}): remove the cause, leave {source.parent} "
+                    f"out, or give {service} up with {without_options({*self._without, service})}"
+                ) from error
 
     def _recover_log(self, nodes: dict[int, Node]) -> None:
         """Merge the logs of the surviving `nodes`, and apply the merged log to a state machine.
@@ -315,7 +324,7 @@ class SurvivingData:
         ways = []
         if intact:
             ways.append(f"leave that directory out, and lose what {node_names(intact)} never got")
-        if not doubts_users(record):
+        if self.protocol.byzantine is None and not doubts_users(record):
             ways.append(f"give them up with {without_options({*without, *record.damaged})}")
         ways.append(f"accept them by deleting {directory / datadir.DAMAGE}")
         reasons = "; ".join(damage.reason for damage in record.damaged.values())
