@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -48,7 +49,8 @@ class Clock(LockMachine):
 class Replica(Out):
     """A host without a disk or sockets."""
 
-    applied, roster, leader_impaired, cluster_name = 0, (), False, "test"
+    applied, cluster_name = 0, "test"
+    peers = SimpleNamespace(roster=(), leader_impaired=False)
 
     def __init__(self, id, cluster):
         self.id, self.cluster, self.timers = id, cluster, {}

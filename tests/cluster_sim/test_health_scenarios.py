@@ -13,7 +13,7 @@ from comitia.clients.errors import RequestRefused
 from comitia.clients.http import HttpClient
 from comitia.clients.streams import open_stream
 from comitia.node.admin.status import NodeStatus
-from comitia.node.host import Host
+from comitia.node.peers import Peers
 from comitia.ops.cluster_health import assess_health
 
 pytestmark = pytest.mark.slow
@@ -146,7 +146,7 @@ def test_only_redis_waits_for_the_store_on_disk(simulated, monkeypatch):
         _, id, _ = await roles(cluster)
         await cluster.stop(id)
         with monkeypatch.context() as patch:
-            patch.setattr(Host, "members_without", lambda host, library: [1])
+            patch.setattr(Peers, "members_without", lambda peers, library: [1])
             patch.setattr(cluster, "_settings", {"store": "disk"})
             cluster.start(id)
             await asyncio.sleep(8)
@@ -173,7 +173,7 @@ def test_a_member_without_javascript_has_an_alarm_while_a_database_needs_it(simu
             cluster.start(2)
         await asyncio.sleep(3)
         with monkeypatch.context() as patch:
-            patch.setattr(Host, "members_without", lambda host, library: [1, 3])
+            patch.setattr(Peers, "members_without", lambda peers, library: [1, 3])
             assert await probes(cluster, 2, "couchdb") == {True}  # no other member is better
         await client.request("DELETE", "/bank")
         await asyncio.sleep(3)

@@ -48,7 +48,7 @@ def looks(
         application=SimpleNamespace(
             unavailable=more.get("unavailable", ()), placements=Placements()
         ),
-        unavailable_at=lambda id: reports[id].unavailable,
+        peers=SimpleNamespace(unavailable_at=lambda id: reports[id].unavailable),
         sync_ms=sync_ms,
         links=SimpleNamespace(reports=reports, connected=more.get("connected", [2, 3, 4])),
         compaction=SimpleNamespace(running=more.get("snapshot", False)),

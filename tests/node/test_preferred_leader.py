@@ -30,13 +30,11 @@ class Leader:
         self.repair, self.backlog = SimpleNamespace(damaged={}), SimpleNamespace(stuck=False)
         self.compaction = SimpleNamespace(running=False)
         self.links = SimpleNamespace(reports={2: SOUND, 3: SOUND}, connected=[2, 3])
+        self.peers = SimpleNamespace(unavailable_at=lambda id: self.links.reports[id].unavailable)
         self.handover = LeaderHandover(self)
 
     def now_ms(self):
         return self.time_ms
-
-    def unavailable_at(self, id):
-        return self.links.reports[id].unavailable
 
     def run(self, checks=100, reporting=(2, 3), **report_of_n3):
         """Return the target of the first handover and the checks until then, or None."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -37,12 +38,8 @@ class Registry:
         monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
         monkeypatch.setattr(PeriodicTimer, "start", lambda self: None)
         self.node: Any = PROTOCOL.make(id, (1, 2, 3))
-        self.now, self.applied, self.knows_cluster_time, self.common_level = (
-            1_000_000,
-            0,
-            True,
-            LEVEL,
-        )
+        self.now, self.applied, self.knows_cluster_time = 1_000_000, 0, True
+        self.peers = SimpleNamespace(common_level=LEVEL)
         self.asked: deque[Change] = deque()
         self.values: dict[bytes, bytes] = {}
         self.behind: Failure | None = None
@@ -223,12 +220,12 @@ def test_a_register_holds_any_type_of_value(host: Registry) -> None:
 
 
 def test_containers_are_stored_once_all_members_know_them(host: Registry) -> None:
-    host.common_level = 0  # somebody has an older version
+    host.peers.common_level = 0  # somebody has an older version
     told = host.call("HSET h f 1")
     host.turn()
     assert (told, host.values, host.service.level) == ([TOO_NEW], {}, 0)
-    for host.common_level in (4, 0):  # 0: nobody was heard of yet, but what is stored tells
-        told = host.call(f"HSET h f{host.common_level} 1", "HEXPIRE h 9 FIELDS 1 f4")
+    for host.peers.common_level in (4, 0):  # 0: nobody was heard of yet, but what is stored tells
+        told = host.call(f"HSET h f{host.peers.common_level} 1", "HEXPIRE h 9 FIELDS 1 f4")
         host.turn()
         assert (told, host.service.level) == ([1, TOO_NEW], 4)
     # Another member finds it in what it stores.
@@ -239,7 +236,7 @@ def test_containers_are_stored_once_all_members_know_them(host: Registry) -> Non
 
 
 def test_conditional_writes_need_no_word_of_the_other_members(host: Registry) -> None:
-    host.common_level = 0
+    host.peers.common_level = 0
     told = host.call(
         "SET lock me NX PX 9", "SET lock you IFEQ you", "SET lock me IFEQ me PX 99", "PTTL lock",
         "DELEX lock IFEQ you", "DELEX lock IFEQ me", "DELIFEQ lock me",

@@ -31,28 +31,14 @@ class Member(Replica):
         return 0
 
 
-class FakeHost:
-    """Implements `HostAPI`; the test runs its turns one at a time."""
+class FakePeers:
+    """Stands for the `Peers` of the member `id`."""
 
-    cluster_name = "demo"
     memory_reports = ()
-    has_reserve = True
+    leader_impaired = False
 
-    def __init__(
-        self, id: NodeId, cluster: Cluster, machine: Callable[[], StateMachine], **options: Any
-    ) -> None:
+    def __init__(self, id: NodeId, cluster: Cluster) -> None:
         self.id, self.cluster = id, cluster
-        self.node = Member(id, cluster)
-        self.applied = 0
-        self.requests: deque[Request] = deque()
-        self.woken = False
-        self.service = ReplicatedService(machine(), **options)
-        self.service.attach(self)
-
-    @property
-    def view(self) -> View:
-        members = tuple(self.cluster.members)
-        return View("member", 1, self.cluster.leader, 0, 0, voters=members)
 
     @property
     def common_level(self) -> int:
@@ -64,8 +50,6 @@ class FakeHost:
     @property
     def reachable(self) -> set[NodeId]:
         return self.cluster.up - {self.id}
-
-    leader_impaired = False
 
     def members_without(self, library: str) -> list[NodeId]:
         return []
@@ -80,6 +64,29 @@ class FakeHost:
         running = sorted(self.cluster.up | {self.id})
         closed = self.cluster.without_redis
         return {id: None if id in closed else Address("127.0.0.1", 7000 + id) for id in running}
+
+
+class FakeHost:
+    """Implements `HostAPI`; the test runs its turns one at a time."""
+
+    cluster_name = "demo"
+    has_reserve = True
+
+    def __init__(
+        self, id: NodeId, cluster: Cluster, machine: Callable[[], StateMachine], **options: Any
+    ) -> None:
+        self.id, self.cluster = id, cluster
+        self.node, self.peers = Member(id, cluster), FakePeers(id, cluster)
+        self.applied = 0
+        self.requests: deque[Request] = deque()
+        self.woken = False
+        self.service = ReplicatedService(machine(), **options)
+        self.service.attach(self)
+
+    @property
+    def view(self) -> View:
+        members = tuple(self.cluster.members)
+        return View("member", 1, self.cluster.leader, 0, 0, voters=members)
 
     def wake(self) -> None:
         self.woken = True

@@ -316,7 +316,7 @@ class ReplicaService(ReplicatedService):
 
     def _send_membership(self, client: NodeId) -> None:
         """Send `client` the current `Membership`."""
-        members = tuple(ReplicaInfo(*each) for each in self.host.roster)
+        members = tuple(ReplicaInfo(*each) for each in self.host.peers.roster)
         configuration = getattr(self.host.node, "configuration", None)
         if configuration is not None and len(members) == len(self.host.view.voters):
             packed = encode(Membership(configuration.epoch, members))

@@ -201,7 +201,7 @@ class SimulatedCluster:
                 return f"n{id} is not repaired: {host.repair.damaged}"
             for stall in host.application.stalled.values():
                 return f"{stall.service} is stalled at n{id}: {stall.reason}"
-            if not host.caught_up or not {*self.ids} <= {id, *host.links.connected}:
+            if not host.peers.caught_up or not {*self.ids} <= {id, *host.links.connected}:
                 return f"n{id} has not caught up, or does not reach all others"
         return None
 

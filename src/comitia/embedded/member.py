@@ -105,7 +105,7 @@ class ObjectService(ReplicatedService):
 
         That is so if a network round trip takes more than half of the time to commit a batch.
         """
-        return 2 * self.host.round_trip_ms / 1000 > self._coalescing.latency_s
+        return 2 * self.host.peers.round_trip_ms / 1000 > self._coalescing.latency_s
 
     def apply(self, slot: Slot, value: bytes) -> None:
         if self.member and self.applied_index is not None:

@@ -68,8 +68,8 @@ class SchemaCheck:
         `usage` lists the method, classes and fields that the call uses.
         """
         host = self._host
-        if self._connections_made != host.connections_made:  # a member may have new code
-            self._connections_made = host.connections_made
+        if self._connections_made != host.peers.connections_made:  # a member may have new code
+            self._connections_made = host.peers.connections_made
             self._known.clear()
             self.lacking.clear()
         return usage.names <= self._known or not self._others

@@ -9,7 +9,7 @@ on disk: in the same turn, or on slow disks between turns.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from types import MappingProxyType
 from typing import Protocol
@@ -21,6 +21,7 @@ from comitia.kernel.uniformity import Equal
 from comitia.node.application_files import ApplicationFiles
 from comitia.node.content_report import ContentReport
 from comitia.node.flow_control import FlowControl
+from comitia.node.peers import Peers
 from comitia.node.stall_report import Stall
 from comitia.node.transport.peer_status import MemoryReport
 from comitia.system.operator_statistics import Reporter, Usage
@@ -286,51 +287,12 @@ class HostAPI(Protocol):
         """Return the last slot given to `Application.apply` or covered by the restored state."""
 
     @property
-    def common_level(self) -> int:
-        """Return the highest feature level (version of the replicated commands and data) that all
-        members support, according to their latest status reports.
-        """
-
-    def reports_below(self, level: int) -> bool:
-        """Return whether a member has reported that it does not support the feature `level`."""
-
-    @property
-    def leader_impaired(self) -> bool:
-        """Whether another member leads although it does not apply the commands of some service."""
-
-    def members_without(self, library: str) -> Sequence[NodeId]:
-        """Return the other members that have reported that `library` is not installed."""
-
-    def voters_with_low_disk(self, service: str) -> set[NodeId]:
-        """Return the other voters that have last reported too little space for `service`."""
-
-    @property
-    def memory_reports(self) -> Sequence[MemoryReport]:
-        """Return the memory limits and storage quotas that the other members have last reported."""
+    def peers(self) -> Peers:
+        """What this member knows of the other members."""
 
     @property
     def cluster_name(self) -> str:
         """The cluster's name."""
-
-    @property
-    def roster(self) -> tuple[tuple[NodeId, str, bytes], ...]:
-        """Return (id, peer address, certificate) for each voter that has a signing key, as
-        in PBFT.
-        """
-
-    @property
-    def reachable(self) -> Collection[NodeId]:
-        """Return the other nodes that are connected and have sent a status report."""
-
-    @property
-    def connections_made(self) -> int:
-        """Return a counter that grows each time a peer connects to this node, for instance after
-        the peer has restarted.
-        """
-
-    @property
-    def round_trip_ms(self) -> float:
-        """Return the shortest round-trip time to any peer, in ms; 0 if none has been measured."""
 
     @property
     def has_reserve(self) -> bool:

@@ -51,7 +51,7 @@ class DamageReview:
                 repair.has_news.clear()
                 await repair.has_news.wait()
             await asyncio.sleep(POLL_S)
-            for service in self._suspects() if host.caught_up else ():
+            for service in self._suspects() if host.peers.caught_up else ():
                 began_s = time.monotonic()
                 is_new = service in repair.damaged and service not in repair.examined
                 if is_new or began_s >= due_s.get(service, began_s):

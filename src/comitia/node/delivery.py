@@ -78,11 +78,11 @@ class Delivery(NodeState):
         view, reports = self.view, self.links.reports
         rows = {
             id: MemberCopies.of(reports[id], is_behind=not self.handover.kept_up(reports[id]))
-            for id in self.reachable
+            for id in self.peers.reachable
             if reports[id].committed  # a new member has no copy yet
         }
         rows[self.id] = MemberCopies(
-            tuple(self.repair.damaged), tuple(self.application.stalled), not self.caught_up
+            tuple(self.repair.damaged), tuple(self.application.stalled), not self.peers.caught_up
         )
         members = sorted(rows.keys() & {*view.voters, *view.learners})
         return IntactCopies({id: rows[id] for id in members})
@@ -121,7 +121,7 @@ class Delivery(NodeState):
             return False
         if not withheld:
             return True
-        if partial is None or partial.refusal(withheld) or peer not in self.reachable:
+        if partial is None or partial.refusal(withheld) or peer not in self.peers.reachable:
             return False
         # This member hands over to such a voter, from which `peer` then gets more.
         copies = self.copies

@@ -41,6 +41,7 @@ from comitia.node.delivery import Delivery
 from comitia.node.effect_queue import EffectQueue
 from comitia.node.leader_handover import LeaderHandover
 from comitia.node.node_state import ELECTION_BYTES
+from comitia.node.peers import Peers
 from comitia.node.quorum_support import uses_rule
 from comitia.node.state_repair import StateRepair
 from comitia.node.step_trace import StepRecorder
@@ -105,6 +106,8 @@ class Host(Delivery):
         self.storage, self.links, self.application = storage, links, application
         self._codec = StableCodec(type(node))
         self._loop = asyncio.get_running_loop()  # each lookup costs a system call
+        self.client_addresses: dict[str, Address | None] = {}
+        self.peers = Peers(self, links, lambda: application.supported_level, self.client_addresses)
         self.timers = Timers(self._on_timer_due)
         self._snapshot_dir = directory / datadir.SNAPSHOTS
         self.transfers = SnapshotTransfers(
@@ -151,7 +154,7 @@ class Host(Delivery):
         self._snapshot_slot: Slot = 0
         self._leader: NodeId | None = None
         self._last_write_refusal: str | None = None
-        self._started = self._caught_up = False
+        self._started = False
         self._last_slot_at_start: Slot | None = None  # the end of the log when this process started
         self._skew_detector: DiskSkewDetector | None = None
         self._ahead_of: tuple[NodeId, ...] = ()  # members with older copies of their disks
@@ -160,7 +163,6 @@ class Host(Delivery):
         self.turns = self.leader_changes = self.shed_messages = 0
         self.certificates: Certificates | None = None
         self.recorder: StepRecorder | None = None
-        self.client_addresses: dict[str, Address | None] = {}
         self.passwords: Callable[[], tuple[bytes, ...]] = tuple
         self.on_settled: Callable[[], None] = lambda: None
         self.failure: asyncio.Future[None] = self._loop.create_future()

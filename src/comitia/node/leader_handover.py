@@ -138,7 +138,7 @@ class LeaderHandover:
         behind = True
         while True:
             await asyncio.sleep(aligned_delay(CHECK_S))
-            if behind and self._host.caught_up:
+            if behind and self._host.peers.caught_up:
                 behind = False
                 log.info("caught up", node=self._host.id, applied=self._host.applied)
             if (handover := self.check()) is not None:
@@ -187,7 +187,7 @@ class LeaderHandover:
         candidates = {
             id: sync_ms
             for id, sync_ms in self._candidate_sync_ms().items()
-            if set(host.unavailable_at(id)).issubset(host.application.unavailable)
+            if set(host.peers.unavailable_at(id)).issubset(host.application.unavailable)
         }
         disks = candidates | {host.id: host.sync_ms}
         rivals_ms = [sync_ms for id, sync_ms in disks.items() if sync_ms and self._priority(id)]
@@ -221,7 +221,7 @@ class LeaderHandover:
         if storage.space_warning is not None and self._full_checks >= FULL_CHECKS and candidates:
             return self._best_candidate(candidates), storage.space_warning
         unavailable_here = math.inf if host.backlog.stuck else len(host.application.unavailable)
-        unavailable = {id: len(host.unavailable_at(id)) for id in candidates}
+        unavailable = {id: len(host.peers.unavailable_at(id)) for id in candidates}
         self._healthier_checks = {
             id: healthier.get(id, 0) + 1 for id in candidates if unavailable[id] < unavailable_here
         }
@@ -254,7 +254,7 @@ class LeaderHandover:
         return min(
             candidates,
             key=lambda id: (
-                len(self._host.unavailable_at(id)),
+                len(self._host.peers.unavailable_at(id)),
                 -self._priority(id),
                 candidates[id],
                 id,

@@ -18,13 +18,12 @@ from comitia.kernel import (
 from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
 from comitia.node.effect_queue import EffectQueue
-from comitia.node.setting_rules import NOT_INSTALLED
+from comitia.node.peers import Peers
 from comitia.node.state_repair import StateRepair
 from comitia.node.storage.durable_state import Storage
 from comitia.node.tls.certificates import Certificates
-from comitia.node.tls.keyring import Keyring
 from comitia.node.transport.links import PeerLinks
-from comitia.node.transport.peer_status import MemoryReport, PeerReport
+from comitia.node.transport.peer_status import PeerReport
 from comitia.system import time
 from comitia.system.addresses import Address
 
@@ -51,6 +50,7 @@ class NodeState:
     protocol: Protocol
     storage: Storage
     links: PeerLinks
+    peers: Peers
     application: Application
     backlog: EffectQueue
     clocks: Clocks
@@ -71,7 +71,6 @@ class NodeState:
     _next_busy_report_s = 0.0  # until when peers need no new report: see `report_busy`
     _loop_blocked = False  # `report_busy` was called in this turn of the loop
     _started: bool
-    _caught_up: bool
     _settle_waiters: int  # the number of callers in `settled`
     _last_slot_at_start: Slot | None  # the end of the log when this process started
     _ahead_of: tuple[NodeId, ...]  # members with older copies of their disks
@@ -95,24 +94,6 @@ class NodeState:
             return None
         gate = self.links.gate
         return (gate and gate.waiting) or "the state is being restored"
-
-    @property
-    def caught_up(self) -> bool:
-        """Whether the node has caught up with its peers at some point since it started.
-
-        Caught up means that it has applied everything that they have committed.  The result stays
-        true if the node lags again later, as any follower does under load.
-        """
-        if self._caught_up or not isinstance(self.node, Replica):
-            return True  # registers are read from a quorum, whatever this member has missed
-        links, leader = self.links, self.view.leader
-        if leader == self.id or leader in links.connected:
-            reports = [links.reports[id] for id in links.connected if id in links.reports]
-            slots = sorted([report.committed for report in reports], reverse=True)
-            byzantine = self.protocol.byzantine
-            max_faulty = 0 if byzantine is None else byzantine.max_faulty(len(self.view.voters))
-            self._caught_up = self.applied >= (slots[max_faulty] if len(slots) > max_faulty else 0)
-        return self._caught_up
 
     def report(self) -> PeerReport:
         """Return the status report that this node sends to its peers: its clock, disk health,
@@ -178,98 +159,9 @@ class NodeState:
         return syncs.percentile_ms(90, newest=100) or 0.0 if syncs.count >= SYNCS else 0.0
 
     @property
-    def common_level(self) -> int:
-        """Return the highest feature level (version of the replicated commands and data) that all
-        members support, according to their latest status reports.
-        """
-        view, reports = self.view, self.links.reports
-        others = {*view.voters, *view.learners} - {self.id}
-        levels = [reports[id].supported_level if id in reports else 0 for id in others]
-        return min([self.application.supported_level, *levels])
-
-    def reports_below(self, level: int) -> bool:
-        """Return whether a member has reported that it does not support the feature `level`."""
-        view, reports = self.view, self.links.reports
-        members = (*view.voters, *view.learners)
-        return any(reports[id].supported_level < level for id in members if id in reports)
-
-    def members_without(self, library: str) -> list[NodeId]:
-        """Return the other members that have reported that `library` is not installed."""
-        peers = {} if self.links.settings is None else self.links.settings.peers
-        members = (*self.view.voters, *self.view.learners)
-        return [id for id in members if peers.get(id, {}).get(library) == NOT_INSTALLED]
-
-    def unavailable_at(self, peer: NodeId) -> tuple[str, ...]:
-        """Return the services that `peer` cannot serve, according to its latest report."""
-        report = self.links.reports.get(peer)
-        return () if report is None else report.unavailable
-
-    @property
-    def leader_impaired(self) -> bool:
-        """Whether another member leads although it does not apply the commands of some service."""
-        leader = self.node.leader if isinstance(self.node, Replica) else None
-        report = self.links.reports.get(leader or 0)
-        return report is not None and (report.stuck or bool(report.unavailable))
-
-    @property
-    def memory_reports(self) -> list[MemoryReport]:
-        """Return the memory limits and storage quotas that the other members have last reported."""
-        view, reports = self.view, self.links.reports
-        memories = [reports[id].memory for id in (*view.voters, *view.learners) if id in reports]
-        return [each for each in memories if each is not None]
-
-    def voters_with_low_disk(self, service: str) -> set[NodeId]:
-        """Return the other voters that have last reported too little space for `service`."""
-        reports = self.links.reports
-        memories = {id: reports[id].memory for id in self.view.voters if id in reports}
-        return {id for id, each in memories.items() if each and service in each.disk_low}
-
-    @property
     def cluster_name(self) -> str:
         """The cluster's name."""
         return self.links.identity.cluster
-
-    @property
-    def roster(self) -> tuple[tuple[NodeId, str, bytes], ...]:
-        """Return (id, peer address, certificate) for each voter that has a signing key, as
-        in PBFT.
-        """
-        keyring, book = self.links.keyring, self.links.book
-        certificates = keyring.certificates if isinstance(keyring, Keyring) else {}
-        entries = [(id, book.entry(id)) for id in self.view.voters if id in certificates]
-        return tuple(
-            (id, str(entry.peer), certificates[id]) for id, entry in entries if entry is not None
-        )
-
-    @property
-    def reachable(self) -> list[NodeId]:
-        """Return the other nodes that are connected and have sent a status report."""
-        return [id for id in self.links.connected if id in self.links.reports]
-
-    @property
-    def connections_made(self) -> int:
-        """Return a counter that grows each time a peer connects to this node, for instance after
-        the peer has restarted.
-        """
-        return self.links.inbound_count
-
-    @property
-    def round_trip_ms(self) -> float:
-        """Return the shortest round-trip time to any peer, in ms; 0 if none has been measured."""
-        return min(self.links.rtt_ms.values(), default=0.0)
-
-    def served_by(self, service: str) -> dict[NodeId, Address | None]:
-        """Return, by node id, the address at which each node serves clients of the front end named
-        `service`.
-
-        The result covers this node and all reachable peers.
-        """
-        reports = {id: self.links.reports[id] for id in self.reachable}
-        addresses = {
-            id: report.served if service == "redis" else dict(report.service_addresses).get(service)
-            for id, report in reports.items()
-        }
-        return dict(sorted((addresses | {self.id: self.client_addresses.get(service)}).items()))
 
     @property
     def knows_cluster_time(self) -> bool:

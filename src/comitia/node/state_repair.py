@@ -30,9 +30,9 @@ from comitia.kernel.coverage_marks import mark
 from comitia.node.application_interface import Application
 from comitia.node.clocks import wall_ms
 from comitia.node.content_report import Damage, Finding
+from comitia.node.peers import Peers
 from comitia.node.storage import damage_record, datadir, snapshots
 from comitia.node.storage.damage_record import DamageRecord
-from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.system import time
 from comitia.system.fsync import sync_directory
@@ -66,7 +66,7 @@ class RepairOwner(Protocol):
 
     id: NodeId
     protocol: kernel.Protocol
-    links: PeerLinks
+    peers: Peers
     transfers: SnapshotTransfers
     application: Application
     applied: Slot
@@ -75,10 +75,6 @@ class RepairOwner(Protocol):
     @property
     def compaction(self) -> LogCompaction:
         """The object that takes the node's snapshots."""
-
-    @property
-    def reachable(self) -> list[NodeId]:
-        """The other nodes that are connected and have sent a status report."""
 
     @property
     def snapshot_slot(self) -> Slot:
@@ -151,19 +147,21 @@ class StateRepair:
         for service, dispute in self.record.disputed.items():
             # Without the other side, this copy is the only one with which the cluster can go on.
             other_side = set(dispute.differing) - self.damaged_members(service)
-            if service not in without and not other_side.isdisjoint(self._host.reachable):
+            if service not in without and not other_side.isdisjoint(self._host.peers.reachable):
                 return f"the members' data of {service} differ, and no majority agrees"
         return None
 
     def damaged_members(self, service: str) -> set[NodeId]:
         """Return the members, this one included, that say that their copy of `service` is wrong."""
         host = self._host
-        peers = {id for id in host.reachable if service in host.links.reports[id].damaged}
+        peers = {id for id in host.peers.reachable if service in host.peers.reports[id].damaged}
         return peers | {host.id} if service in self.damaged else peers
 
     def is_served_by_peer(self, service: str) -> bool:
         """Return whether `service` is neither damaged nor stalled at some other member."""
-        return any(self._host.links.reports[id].serves(service) for id in self._host.reachable)
+        return any(
+            self._host.peers.reports[id].serves(service) for id in self._host.peers.reachable
+        )
 
     # -- verdicts --
 

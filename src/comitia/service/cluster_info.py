@@ -58,7 +58,7 @@ class ClusterInfo:
     @property
     def connected(self) -> Collection[NodeId]:
         """The other nodes to which this member has a connection."""
-        return self._host.links.connected
+        return self._host.peers.connected
 
     def peer_address(self, id: NodeId) -> Address | None:
         """Return the address at which other members reach member `id`; None if it is unknown."""
@@ -70,7 +70,7 @@ class ClusterInfo:
 
         The address is None where the front end is off, or only reachable on the member's computer.
         """
-        return self._host.served_by(frontend)
+        return self._host.peers.served_by(frontend)
 
     # -- the log and its leader --
 
@@ -130,7 +130,7 @@ class ClusterInfo:
 
     def is_available(self, service: str, peer: NodeId) -> bool:
         """Return whether `peer` can serve the clients of `service`, as far as it has reported."""
-        return service not in self._host.unavailable_at(peer)
+        return service not in self._host.peers.unavailable_at(peer)
 
     def is_healthy(self, id: NodeId) -> bool:
         """Return whether member `id` answers, has caught up with the log, and can write."""

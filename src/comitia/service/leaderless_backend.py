@@ -165,7 +165,7 @@ class LeaderlessBackend(BaseService):
 
     @property
     def usable(self) -> int:
-        return self.registers.usable(self.host.common_level)
+        return self.registers.usable(self.host.peers.common_level)
 
     def facts(self) -> Mapping[str, str | int]:
         """Return status values by name: the member's ID, and the bytes and requests in flight."""
@@ -247,7 +247,7 @@ class LeaderlessBackend(BaseService):
         call.requested += 1
         self.intake.waiting -= 1
         self._token += 1
-        args, level = call.commands[index], self.host.common_level
+        args, level = call.commands[index], self.host.peers.common_level
         request = self.registers.request(self._token, args, now_ms, level)
         if not isinstance(request, Request):
             self._set_reply(call, index, request)

@@ -116,7 +116,9 @@ class MachineBackend:
         A member that has started without a majority has not replayed its log, and so does not know
         the cluster's feature level.  Its clients must get an error after which they try again.
         """
-        is_certain = self.service.member and self.service.host.reports_below(self._required_level)
+        is_certain = self.service.member and self.service.host.peers.reports_below(
+            self._required_level
+        )
         return OUTDATED if is_certain else VERSIONS_UNKNOWN
 
     @property

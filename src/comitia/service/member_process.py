@@ -70,7 +70,9 @@ class ServerMember:
         if self.host.certificates is not None:
             self.server.encrypt(self.host.certificates.clients, config.tls_optional)
         self.host.can_restart = True
-        self.host.client_addresses = {name: config.advertised_service(name) for name in self.doors}
+        self.host.client_addresses.update(
+            {name: config.advertised_service(name) for name in self.doors}
+        )
         self.host.passwords = lambda: fingerprints(self._passwords.passwords)
         self.serves = False
         """Whether the member has opened its ports to clients."""

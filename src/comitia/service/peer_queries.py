@@ -43,7 +43,7 @@ class PeerQueries:
         if self._host is None:  # this member is still starting
             asyncio.get_running_loop().call_soon(done, [])
             return
-        peers = set(self._host.reachable)
+        peers = set(self._host.peers.reachable)
         self._token += 1
         token = self._token.to_bytes(_TOKEN_BYTES)
         self._in_flight[token] = (peers, [], done)

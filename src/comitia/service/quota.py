@@ -247,7 +247,7 @@ class QuotaManager:
         """
         used, baselines = self._used_machines, self._baseline.held
         self._counts_at_check = len(used), len(baselines)
-        members = [self.announce(), *self._service.host.memory_reports]
+        members = [self.announce(), *self._service.host.peers.memory_reports]
         self.memory = min(member.limit for member in members)
         served = {name.encode() for member in members for name in member.served}
         service_count = max(len(self._quotas.keys() & (served | used)), 1)
@@ -287,7 +287,7 @@ class QuotaManager:
         default_bytes = usable_bytes // (service_count + SPARE_COPIES)
         host = self._service.host
         for name, quota in self.on_disk.items():
-            low_voters = host.voters_with_low_disk(name)
+            low_voters = host.peers.voters_with_low_disk(name)
             quota.quorum_low = bool(low_voters) and not could_have_committed(host.view, low_voters)
             self._set_limit(quota, members, default_bytes, name in used)
             self._usage_changed(quota)

@@ -411,7 +411,7 @@ class ReplicatedService(BaseService):
         level = self.machine.level
         if level >= self.machine.supported_level or not self.member:
             return level
-        return max(level, self.host.common_level)
+        return max(level, self.host.peers.common_level)
 
     def _raise_level(self, pending: PendingBatch) -> None:
         """If all members now support a higher feature level (version of the command set) than the
@@ -434,7 +434,7 @@ class ReplicatedService(BaseService):
     @property
     def proposes_expiry(self) -> bool:
         """Whether this member expires leases and keys: it leads, or its leader cannot do that."""
-        return self.leads or self.host.leader_impaired
+        return self.leads or self.host.peers.leader_impaired
 
     def expire_lease(self, command: Command, done: ReplyCallback) -> bool:
         """Act on a lease that has run out; return whether `command` was queued as by `write`."""

@@ -174,7 +174,7 @@ def test_a_service_that_waits_for_an_upgrade_has_an_alarm_if_its_port_is_open(
     with Stage(tmp_path, options={"election_timeout_ms": 50}) as stage:
         monkeypatch.setattr(MachineBackend, "outdated", True)
         assert "OUTDATED" not in status(stage).output  # as while a new member catches up
-        monkeypatch.setattr("comitia.node.host.Host.reports_below", lambda host, level: True)
+        monkeypatch.setattr("comitia.node.peers.Peers.reports_below", lambda peers, level: True)
         result = status(stage)
     assert "etcd has the alarm OUTDATED" in result.output and "zookeeper" not in result.output
     assert "on n1: Python 3." in result.output and "SQLite of apsw 3." in result.output

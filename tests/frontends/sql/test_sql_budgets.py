@@ -116,7 +116,7 @@ async def test_clients_of_one_member_do_not_fill_the_disks_of_a_majority(
     async with sql_cluster(tmp_path) as cluster:
         db, member = cluster.client(), cluster.running[1]
         await db.execute("CREATE TABLE t (x)")
-        await eventually(lambda: any(each.disk_low for each in member.host.memory_reports))
+        await eventually(lambda: any(each.disk_low for each in member.host.peers.memory_reports))
         member.server.quotas.check()
         await db.execute(INSERT, 9000)
         low.add(tmp_path / "n2/sql")

@@ -53,10 +53,13 @@ def test_a_checkpoint_is_never_sent_and_only_replaces_a_complete_snapshot(tmp_pa
 
 def fake_host(file_bytes: int = 0) -> SimpleNamespace:
     return SimpleNamespace(
-        reachable=[2],
-        links=SimpleNamespace(reports={2: SimpleNamespace(committed=0)}),
+        peers=SimpleNamespace(reachable=[2], reports={2: SimpleNamespace(committed=0)}),
         compaction=SimpleNamespace(
-            may_begin=True, running=False, grown_bytes=0, max_retained_bytes=1000
+            may_begin=True,
+            may_begin_for_peer=True,
+            running=False,
+            grown_bytes=0,
+            max_retained_bytes=1000,
         ),
         transfers=SimpleNamespace(io_thread=SimpleNamespace(run_blocking=lambda work: work())),
         application=SimpleNamespace(

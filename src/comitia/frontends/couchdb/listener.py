@@ -51,7 +51,7 @@ class CouchListener(Listener["CouchConnection"]):
         if (alarm := self.machine.alarms.get(NO_JAVASCRIPT)) is None:
             return None
         others = {*self.cluster.members}.intersection(self.cluster.connected)
-        lacking = self.backend.service.host.members_without("quickjs-ng")
+        lacking = self.backend.service.host.peers.members_without("quickjs-ng")
         return alarm if others.difference(lacking) else None
 
     def summary(self) -> Summary:

@@ -220,7 +220,7 @@ class ServerState(Listener[ClientState]):
 
     def _lua_refusal(self) -> Failure | None:
         if isinstance(service := self._restored, ReplicatedService) and service.member:
-            for id in service.host.members_without("lupa"):
+            for id in service.host.peers.members_without("lupa"):
                 return Failure(f"ERR every member runs scripts, and n{id} lacks the package lupa")
         return None
 

@@ -54,7 +54,7 @@ async def apply_store_setting(service: ReplicatedService, machine: Redis) -> Non
         if "redis" in service.unavailable:  # its state is not loaded, so its store is unknown
             await asyncio.sleep(RETRY_S)
             continue
-        lacking = service.host.members_without("rocksdict")  # the command would stop them
+        lacking = service.host.peers.members_without("rocksdict")  # the command would stop them
         if not lacking and service.takes_writes and service.usable >= store_choice.NEEDS:
             replies = await _outcome(partial(service.write, [store_choice.USE_DISK], 16))
             if not isinstance(replies, FailedOutcomes):

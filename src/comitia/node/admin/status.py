@@ -219,7 +219,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
                 passwords=_password_warning(host, entry.id),
                 level=report.supported_level if report else None,
                 progressing=entry.id in connected and _is_progressing(host, entry.id),
-                unavailable=host.unavailable_at(entry.id) if entry.id in connected else (),
+                unavailable=host.peers.unavailable_at(entry.id) if entry.id in connected else (),
             )
             for entry in links.book.entries
             if entry.id != host.id and not entry.gone
@@ -301,7 +301,7 @@ def unready(host: Host) -> list[str]:
         reasons.append(f"n{host.id} is not a member: comitia members add n{host.id}")
     if host.view.leader is None and isinstance(host.node, Replica):
         reasons.append("no leader is known")
-    elif not host.caught_up:
+    elif not host.peers.caught_up:
         reasons.append(f"n{host.id} is catching up")
     elif (contents := host.application.content_report()) and contents.awaits_confirmation:
         reasons.append(f"n{host.id} is catching up: the members compare its snapshot")

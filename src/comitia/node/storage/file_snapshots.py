@@ -58,7 +58,7 @@ class FileSnapshots:
     def request_complete(self, peer: NodeId, slot: Slot) -> None:
         """Take a complete snapshot for `peer`, because the snapshot of `slot` is a checkpoint."""
         host, now_s = self._host, time.monotonic()
-        if peer not in host.reachable or host.links.reports[peer].committed >= slot:
+        if peer not in host.peers.reachable or host.peers.reports[peer].committed >= slot:
             return  # the protocol asks again if the peer returns and still needs it
         if (
             self._complete_slot >= slot

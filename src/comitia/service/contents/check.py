@@ -87,7 +87,7 @@ class ContentCheck:
         self._host.repair.update()
         recent_repairs = self._repair.recent_repairs()
         has_new_repair = recent_repairs and recent_repairs[-1] != self._checked_repair
-        if has_new_repair and self._host.caught_up:
+        if has_new_repair and self._host.peers.caught_up:
             self._checked_repair = recent_repairs[-1]
             self.compare_soon()
         if mismatches := self.comparison.mismatches():
@@ -108,12 +108,12 @@ class ContentCheck:
             return False
         outdated_members = {
             id
-            for id, report in host.links.reports.items()
+            for id, report in host.peers.reports.items()
             if report.supported_level < COMPARING_LEVEL
         }
         witnesses = {*host.view.voters} - {host.id, source} - outdated_members
         if time.monotonic() > self._started_s + CONNECT_S:
-            witnesses &= {*host.reachable}
+            witnesses &= {*host.peers.reachable}
         return bool(witnesses) and host.view.leader not in outdated_members
 
     def _on_install(self) -> None:
@@ -132,7 +132,7 @@ class ContentCheck:
             with contextlib.suppress(TimeoutError):
                 await self.comparison.compare()
                 break
-            if host.caught_up or host.applied == applied:
+            if host.peers.caught_up or host.applied == applied:
                 break
         self._confirmation_task = None
         host.wake()
@@ -191,7 +191,7 @@ class ContentCheck:
         host = self._host
         now_s = time.monotonic()
         lagging = self.comparison.lagging
-        if peer not in host.links.connected:
+        if peer not in host.peers.connected:
             return False
         last_request_s = self._snapshot_wanted_s.get(peer)
         self._snapshot_wanted_s[peer] = now_s

@@ -109,7 +109,7 @@ class Comparison:
         due = time.monotonic() > self._last_round_s + max(interval_s, self._rest_s)
         unconfirmed = host.repair.record.source or not self._is_confirmed
         needs_confirmation = (
-            unconfirmed and self._compared_for != self._circumstances() and host.caught_up
+            unconfirmed and self._compared_for != self._circumstances() and host.peers.caught_up
         )
         if due and host.view.leader == host.id:
             self.request(MarkerRequest(host.view.committed, Marker()))

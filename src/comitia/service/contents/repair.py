@@ -123,7 +123,9 @@ class Repair:
     def _donors(self) -> list[NodeId]:
         """Return the voters that may have a sound state, the leader last; none without a quorum."""
         host, view = self._host, self._host.view
-        damage = {id: host.links.reports[id].damaged for id in view.voters if id in host.reachable}
+        damage = {
+            id: host.peers.reports[id].damaged for id in view.voters if id in host.peers.reachable
+        }
         for service, own in host.repair.damaged.items():
             if own.finding == "checksum" and service not in host.repair.examined:
                 self.progress = f"reading the files of {service} again"
@@ -139,7 +141,7 @@ class Repair:
                 return []
         self.progress = "waiting for a voter that has no damaged service"
         # A donor's backlog must not replace results that this member has.
-        stalled = {id: {each.service for each in host.links.reports[id].stalled} for id in damage}
+        stalled = {id: {each.service for each in host.peers.reports[id].stalled} for id in damage}
         candidates = [
             id for id in damage if not damage[id] and stalled[id] <= {*host.application.stalled}
         ]

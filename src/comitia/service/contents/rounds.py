@@ -94,4 +94,4 @@ class Round:
 def peers_of(host: Host) -> list[NodeId]:
     """Return the other members that `host` reaches."""
     view = host.view
-    return sorted({*view.voters, *view.learners} & {*host.reachable})
+    return sorted({*view.voters, *view.learners} & {*host.peers.reachable})

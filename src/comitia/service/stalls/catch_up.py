@@ -217,7 +217,7 @@ class StalledService:
                     self._retry_at_s = 0.0
             if time.monotonic() < self._hold_until_s and self.report.held_at != self._hold_slot:
                 self._update_report(held_at=self._hold_slot)
-                host.links.send_report()
+                host.peers.send_report()
             self._update_report(overgrown=self._journal_too_long)
             gives_up = self._journal_too_long or self._runaway in (TookTooLong, FatalBatch)
             if gives_up and self._supervisor.others_serve(service):

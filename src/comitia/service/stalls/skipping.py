@@ -86,7 +86,7 @@ async def skip(
 
 def _stalls_at(host: Host, service: str, command: str) -> list[Stall]:
     """Return the report of each member.  Raises ValueError unless all fail at `command`."""
-    reports = {id: host.links.reports[id] for id in host.reachable} | {host.id: host.report()}
+    reports = {id: host.peers.reports[id] for id in host.peers.reachable} | {host.id: host.report()}
     stalls = []
     for id in (host.id, *host.view.voters, *host.view.learners):
         if id not in reports:

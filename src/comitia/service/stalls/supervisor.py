@@ -233,7 +233,7 @@ class Supervisor(Supervision):
         """Tell the files, the clients' gate and the peers which services are stalled."""
         self.files.set_stalled(self.stalled)
         self._service.gate.set("stall", {each: UNAVAILABLE.format(each) for each in self.stalled})
-        self.host.links.send_report()
+        self.host.peers.send_report()
 
     def _restart_pause_timer(self, service: str) -> None:
         """Give `service` another `LONGEST_DELAY_S`, if it is pausing the delivery."""
@@ -274,8 +274,8 @@ class Supervisor(Supervision):
         host = self.host
         serving = [
             id
-            for id, report in host.links.reports.items()
-            if id in host.reachable and report.serves(service) and report.committed >= slot
+            for id, report in host.peers.reports.items()
+            if id in host.peers.reachable and report.serves(service) and report.committed >= slot
         ]
         if service not in self._service.gate.closed:
             serving.append(host.id)
@@ -285,16 +285,20 @@ class Supervisor(Supervision):
         """Return the services whose writes would fill the disks of stalled peers, with reasons."""
         host = self.host
         reasons = {}
-        for id, report in host.links.reports.items():
+        for id, report in host.peers.reports.items():
             for stall in report.stalled:
                 name = stall.service
-                if stall.overgrown and id in host.reachable and not self._is_served(name, slot=0):
+                if (
+                    stall.overgrown
+                    and id in host.peers.reachable
+                    and not self._is_served(name, slot=0)
+                ):
                     reasons[name] = OVERGROWN.format(name, id)
         return reasons
 
     def may_send_snapshot(self, peer: NodeId) -> bool:
         """Return False if the snapshot may have a backlog, which `peer` cannot read."""
-        report = self.host.links.reports.get(peer)
+        report = self.host.peers.reports.get(peer)
         if report is not None and report.supported_level >= BACKLOG_LEVEL:
             return True
         if self.host.snapshot_slot not in self._backlog_slots:

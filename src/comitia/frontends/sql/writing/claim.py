@@ -95,7 +95,7 @@ class Claim:
             return
         member = self._locks.claims(self.database)[owner].origin
         deposed = owner.startswith(_BY_LEADER) and host.view.leader not in (member, None)
-        if deposed or member not in host.reachable:
+        if deposed or member not in host.peers.reachable:
             mark("sql.holder-evicted")
             self._watched_s = self._now()
             command = [b"unlock", self.database.encode(), owner]

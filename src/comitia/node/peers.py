@@ -1,0 +1,153 @@
+"""What a member knows of the other members, from their connections and their status reports."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from comitia.kernel import NodeId, Replica
+from comitia.node.local_node import LocalNode
+from comitia.node.setting_rules import NOT_INSTALLED
+from comitia.node.tls.keyring import Keyring
+from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.peer_status import MemoryReport, PeerReport
+from comitia.system.addresses import Address
+
+
+class Peers:
+    """Answers questions about the other members, without waiting for them."""
+
+    def __init__(
+        self,
+        local: LocalNode,
+        links: PeerLinks,
+        supported_level: Callable[[], int],
+        client_addresses: Mapping[str, Address | None],
+    ) -> None:
+        """`supported_level` and `client_addresses` are this member's own."""
+        self._local, self._links = local, links
+        self._supported_level, self._client_addresses = supported_level, client_addresses
+        self._caught_up = False
+
+    @property
+    def reports(self) -> Mapping[NodeId, PeerReport]:
+        """The latest report of each peer, also of one that is no longer `reachable`."""
+        return self._links.reports
+
+    @property
+    def connected(self) -> list[NodeId]:
+        """The peers to which this member can send."""
+        return self._links.connected
+
+    @property
+    def _members(self) -> tuple[NodeId, ...]:
+        view = self._local.view
+        return *view.voters, *view.learners
+
+    def send_report(self) -> None:
+        """Send this member's status report now, because something in it has changed."""
+        self._links.send_report()
+
+    @property
+    def reachable(self) -> list[NodeId]:
+        """Return the other nodes that are connected and have sent a status report."""
+        return [id for id in self.connected if id in self.reports]
+
+    @property
+    def caught_up(self) -> bool:
+        """Whether the node has caught up with its peers at some point since it started.
+
+        Caught up means that it has applied everything that they have committed.  The result stays
+        true if the node lags again later, as any follower does under load.
+        """
+        local = self._local
+        if self._caught_up or not isinstance(local.node, Replica):
+            return True  # registers are read from a quorum, whatever this member has missed
+        view = local.view
+        if view.leader == local.id or view.leader in self.connected:
+            slots = sorted([self.reports[id].committed for id in self.reachable], reverse=True)
+            byzantine = local.protocol.byzantine
+            max_faulty = 0 if byzantine is None else byzantine.max_faulty(len(view.voters))
+            self._caught_up = local.applied >= (slots[max_faulty] if len(slots) > max_faulty else 0)
+        return self._caught_up
+
+    @property
+    def common_level(self) -> int:
+        """Return the highest feature level (version of the replicated commands and data) that all
+        members support, according to their latest status reports.
+        """
+        reports, others = self.reports, {*self._members} - {self._local.id}
+        levels = [reports[id].supported_level if id in reports else 0 for id in others]
+        return min([self._supported_level(), *levels])
+
+    def reports_below(self, level: int) -> bool:
+        """Return whether a member has reported that it does not support the feature `level`."""
+        reports = self.reports
+        return any(reports[id].supported_level < level for id in self._members if id in reports)
+
+    def members_without(self, library: str) -> list[NodeId]:
+        """Return the other members that have reported that `library` is not installed."""
+        peers = {} if self._links.settings is None else self._links.settings.peers
+        return [id for id in self._members if peers.get(id, {}).get(library) == NOT_INSTALLED]
+
+    def unavailable_at(self, peer: NodeId) -> tuple[str, ...]:
+        """Return the services that `peer` cannot serve, according to its latest report."""
+        report = self.reports.get(peer)
+        return () if report is None else report.unavailable
+
+    @property
+    def leader_impaired(self) -> bool:
+        """Whether another member leads although it does not apply the commands of some service."""
+        node = self._local.node
+        leader = node.leader if isinstance(node, Replica) else None
+        report = self.reports.get(leader or 0)
+        return report is not None and (report.stuck or bool(report.unavailable))
+
+    @property
+    def memory_reports(self) -> list[MemoryReport]:
+        """Return the memory limits and storage quotas that the other members have last reported."""
+        memories = [self.reports[id].memory for id in self._members if id in self.reports]
+        return [each for each in memories if each is not None]
+
+    def voters_with_low_disk(self, service: str) -> set[NodeId]:
+        """Return the other voters that have last reported too little space for `service`."""
+        reports = self.reports
+        memories = {id: reports[id].memory for id in self._local.view.voters if id in reports}
+        return {id for id, each in memories.items() if each and service in each.disk_low}
+
+    def served_by(self, service: str) -> dict[NodeId, Address | None]:
+        """Return, by node id, the address at which each node serves clients of the front end named
+        `service`.
+
+        The result covers this node and all reachable peers.
+        """
+        reports = {id: self.reports[id] for id in self.reachable}
+        addresses = {
+            id: report.served if service == "redis" else dict(report.service_addresses).get(service)
+            for id, report in reports.items()
+        }
+        addresses[self._local.id] = self._client_addresses.get(service)
+        return dict(sorted(addresses.items()))
+
+    @property
+    def roster(self) -> tuple[tuple[NodeId, str, bytes], ...]:
+        """Return (id, peer address, certificate) for each voter that has a signing key, as
+        in PBFT.
+        """
+        keyring, book = self._links.keyring, self._links.book
+        certificates = keyring.certificates if isinstance(keyring, Keyring) else {}
+        entries = [(id, book.entry(id)) for id in self._local.view.voters if id in certificates]
+        return tuple(
+            (id, str(entry.peer), certificates[id]) for id, entry in entries if entry is not None
+        )
+
+    @property
+    def connections_made(self) -> int:
+        """Return a counter that grows each time a peer connects to this node, for instance after
+        the peer has restarted.
+        """
+        return self._links.inbound_count
+
+    @property
+    def round_trip_ms(self) -> float:
+        """Return the shortest round-trip time to any peer, in ms; 0 if none has been measured."""
+        return min(self._links.rtt_ms.values(), default=0.0)
