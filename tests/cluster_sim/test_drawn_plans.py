@@ -18,7 +18,7 @@ from comitia.cluster_sim.thresholds import Threshold, production_bindings
 from comitia.kernel.uniformity import Free
 from comitia.machines.etcd.machine import Etcd
 from comitia.node.config import Config
-from comitia.service import replicated
+from comitia.service import writes
 from comitia.sim.run import Outcome
 from comitia.sim.seed_summary import Tally
 from comitia.system.settings import settings_of
@@ -78,7 +78,7 @@ def test_no_threshold_is_read_on_import():
 @pytest.mark.heavy
 def test_each_member_has_its_own_thresholds_and_settings_and_no_real_address():
     async def imported_constant():
-        return replicated.MAX_BATCH
+        return writes.MAX_BATCH
 
     async def scenario(cluster):
         machines = [*map(cluster.machine, cluster.ids)]
@@ -86,7 +86,7 @@ def test_each_member_has_its_own_thresholds_and_settings_and_no_real_address():
         assert [host.node.options.max_inflight for host in cluster.hosts().values()] == [1, 2, 1]
         assert all(ip_address(host).is_multicast for host in cluster.world.machines)
 
-    default = replicated.MAX_BATCH
+    default = writes.MAX_BATCH
     plan = draw_plan(0, ClusterSettings(faults=(), nodes=3))._replace(
         service=None,
         thresholds=(Threshold("service.batching.pending:MAX_BATCH", (64, None, 99)),),

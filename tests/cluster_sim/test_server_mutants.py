@@ -35,7 +35,8 @@ from comitia.node.transport import snapshot_transfer
 from comitia.node.turn import Turn
 from comitia.service.lease_deadlines import LeaseDeadlines
 from comitia.service.proposals import ProposalQueue
-from comitia.service.replicated import ReplicatedService
+from comitia.service.reads import Reads
+from comitia.service.replies import Replies
 from comitia.sim.mutants import Mutant, edited
 from comitia.torture.workloads import HISTORIES
 
@@ -138,8 +139,8 @@ CASES = [
     ),
     Case(
         "reads ask nobody",
-        ReplicatedService,
-        changed(ReplicatedService._submit_reads, "if self._stale_reads:", "if True:"),
+        Reads,
+        changed(Reads.submit, "if self.stale:", "if True:"),
         ("linearizability",), "redis", "partition",
     ),
     Case(
@@ -149,8 +150,8 @@ CASES = [
     ),
     Case(
         "failed commands stay in flight",
-        ReplicatedService,
-        changed(ReplicatedService._fail, "self._reply_callback(pending)", "pass"),
+        Replies,
+        changed(Replies.fail, "self.callback(pending)", "pass"),
         ("bounded-queues",), "redis", "outage",
     ),
     Case(
@@ -185,8 +186,8 @@ CASES = [
     ),
     Case(
         "reads do not wait for their index",
-        ReplicatedService,
-        changed(ReplicatedService.after_turn, "slot <= self.host.applied", "True"),
+        Reads,
+        changed(Reads.execute_ready, "index <= self._member.applied", "True"),
         ("fresh-reads",), "redis", "lag",
     ),
     Case(

@@ -298,7 +298,7 @@ async def long_journal(cluster):
             await call(cluster, ETCD, [sound], "put", KEY, RIGHT)
             await asyncio.sleep(1)
             assert not await try_put(cluster, REDIS, sound, b"refused")
-            assert service(cluster, sound)._overgrown_refusal([[b"DEL", KEY]]).reason.passes
+            assert service(cluster, sound).gate.write_refusal([[b"DEL", KEY]]).reason.passes
             assert await try_put(cluster, ETCD, sound, b"accepted")
             assert await call(cluster, REDIS, [sound], "get", KEY) == RIGHT
         assert await call(cluster, REDIS, [first], "get", KEY) == RIGHT

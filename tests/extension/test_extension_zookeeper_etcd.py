@@ -34,7 +34,7 @@ from comitia.service.batching.pending import PendingBatch
 from comitia.service.client_budget import ClientBudget
 from comitia.service.command_stats import CommandNaming, CommandStats, MultiplexedNaming
 from comitia.service.outcome import FailedOutcomes
-from comitia.service.replicated import BEHIND, UNKNOWN
+from comitia.service.replies import BEHIND, UNKNOWN
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.http2 import connection as http2
 from comitia.wire.http2 import hpack

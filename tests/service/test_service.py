@@ -19,7 +19,7 @@ from comitia.service.batching import coalescing
 from comitia.service.batching.pending import PendingBatch
 from comitia.service.outcome import NotExecuted, Reason
 from comitia.service.proposals import MAX_PROPOSED
-from comitia.service.replicated import NO_ANSWER, NO_LEADER, UNKNOWN
+from comitia.service.replies import NO_ANSWER, NO_LEADER, UNKNOWN
 
 
 @pytest.fixture(autouse=True)

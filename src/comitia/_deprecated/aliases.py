@@ -1759,7 +1759,7 @@ NAMES: dict[str, str] = {
     "service.peer_queries.PATIENCE_S": "service.peer_queries.TIMEOUT_S",
     "service.proposals.Outbox": "service.proposals.ProposalQueue",
     "service.proposals.SOON_S": "service.batching.coalescing.FAST_REPLY_S",
-    "service.replicated.MAX_MOVES": "service.replicated.MAX_EMPTY_BATCHES",
+    "service.replicated.MAX_MOVES": "service.writes.MAX_EMPTY_BATCHES",
     "service.replicated.Remaining": "service.replicated.LeaseTimer",
     "service.replicated.Service": "service.replicated.ReplicatedService",
     "service.server.AGAIN_S": "service.server.RETRY_S",

@@ -44,7 +44,7 @@ from comitia.service.batching.linger import PAUSE_S, GatewayLinger
 from comitia.service.batching.pending import PendingBatch
 from comitia.service.batching.polling import ClientPolling
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback, Unknown
-from comitia.service.replicated import BEHIND, UNKNOWN
+from comitia.service.replies import BEHIND, UNKNOWN
 from comitia.system import time
 
 RETRY_S = 0.2

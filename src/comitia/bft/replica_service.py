@@ -128,6 +128,17 @@ class ReplicaService(ReplicatedService):
         self._voter: ReplicaVoter | None = None
         self._certifier: LevelCertifier | None = None
 
+    # Released members, whose work the service's parts now do.
+
+    @property
+    def is_replying(self) -> bool:
+        """See `Replies.is_replying`."""
+        return self.replies.is_replying
+
+    def abandon_replies(self, count: int) -> None:
+        """See `Replies.abandon`."""
+        self.replies.abandon(count)
+
     # Events of the Redis databases, for programs that embed a replica.
 
     @property
@@ -227,7 +238,7 @@ class ReplicaService(ReplicatedService):
         """
         batch = decode_raw_batch(value)
         watched = (
-            self._stale_reads or self.intake.commands or getattr(self.machine, "is_heard", False)
+            self._reads.stale or self.intake.commands or getattr(self.machine, "is_heard", False)
         )
         follows = self.member and slot == self.host.applied + len(self._tentative) + 1
         if batch is not None and batch.origin < 0 and follows and not watched:
@@ -282,11 +293,9 @@ class ReplicaService(ReplicatedService):
         self._disputes.clear()
         came, self._new_reads = self._new_reads, []
         for epoch in sorted({ask.epoch for _, ask in came}):
-            self._token += 1
-            self._pending_reads[self._token] = [
-                (src, ask) for src, ask in came if ask.epoch == epoch
-            ]
-            requests.append(ReadOnly(self._token, epoch))
+            token = self._reads.new_token()
+            self._pending_reads[token] = [(src, ask) for src, ask in came if ask.epoch == epoch]
+            requests.append(ReadOnly(token, epoch))
         return requests
 
     def answered(self, request: Request, result: object) -> None:
@@ -387,7 +396,7 @@ class ReplicaService(ReplicatedService):
     def _refuse_own_writes(self) -> None:
         options = getattr(self._node, "options", None)
         if self.no_writes is None and not getattr(options, "members_ask", True):
-            self.no_writes = NotExecuted(
+            self.gate.no_writes = NotExecuted(
                 Reason.ELSEWHERE,
                 "this replica alone cannot write, for it might lie; clients are served by a "
                 "gateway: comitia gateway",

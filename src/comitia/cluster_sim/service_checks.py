@@ -31,11 +31,11 @@ class ServiceChecks(HostObserver):
         self._ids: dict[PendingBatch, BatchId] = {}
         self._after(service, "read", self._read_queued)
         self._after(service, "sync", self._read_queued)
-        self._after(service, "_execute_reads", self._read_executed)
+        self._after(service._reads, "_execute", self._read_executed)
         self._after(service, "snapshot", self._repeat_reads)
         self._after(service, "checkpoint", self._repeat_reads)
         self._after(host, "_restore", self._repeat_reads)
-        self._after(service, "_fail", self._failed)
+        self._after(service.replies, "fail", self._failed)
         self._after(service.sessions, "execute", self._executed)
         self._after(service.sessions, "encode", self._copy_made)
         self._after(service._proposals, "_send", self._sent)
@@ -46,7 +46,7 @@ class ServiceChecks(HostObserver):
     # -- reads --
 
     def _read_queued(self, *_: object) -> None:
-        self._least[self._service._reads] = self._history.applied_by(self._world.now)
+        self._least[self._service._reads._collecting] = self._history.applied_by(self._world.now)
 
     def _read_executed(self, _: None, reads: PendingBatch) -> None:
         if (slot := self._host.applied) < (least := self._least.pop(reads, 0)):

@@ -133,9 +133,9 @@ PER_MEMBER: dict[str, tuple[float, ...]] = {
     "service.lease_recovery:MAX_LEASES": (1, 3),
     "service.proposals:MAX_PROPOSED": (256, 8192),
     "service.proposals:MAX_SENT": (256, 8192),
-    "service.replicated:MAX_EMPTY_BATCHES": (1, 2),
     "service.sliced_reads:TURN_S": (0,),
     "service.stalls.journal:CHUNK_ENTRIES": (1, 5),
+    "service.writes:MAX_EMPTY_BATCHES": (1, 2),
     "system.rocksdb.store:BACKLOG_BYTES": (1, 2048),
 }
 """These must not influence the replicated state, so each member gets its own values."""

@@ -16,6 +16,7 @@ from comitia.machines.state_machine import Command
 from comitia.node.application_interface import Application, HostAPI
 from comitia.node.config import TIMEOUT_MS, Config
 from comitia.node.flow_control import FlowControl
+from comitia.service.availability import ServiceGate
 from comitia.service.batching.polling import ClientPolling
 from comitia.service.command_stats import CommandStats
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
@@ -113,7 +114,7 @@ class BaseService(Application):
     drives it as an `Application`, and front ends call it as a `Backend`.
     """
 
-    def __init__(self, deadline_ms: int = TIMEOUT_MS) -> None:
+    def __init__(self, deadline_ms: int = TIMEOUT_MS, gate: ServiceGate | None = None) -> None:
         """A command that the cluster does not answer within `deadline_ms` times out."""
         super().__init__(FlowControl(deadline_ms))
         self.intake.expire_overdue = lambda: self.tick(self.host.now_ms())
@@ -122,8 +123,7 @@ class BaseService(Application):
         """The node's settings; the defaults until the member sets them, before it starts."""
         self.stats = CommandStats()
         """Counts the clients' commands and measures their durations."""
-        self.no_writes: NotExecuted | None = None
-        """The error for writes while the disk is full or fails; None otherwise."""
+        self.gate = gate or ServiceGate()
         self.idle: Callable[[], None] = lambda: None
         """Called after each turn of the host, even an empty one, to free a little memory."""
 
@@ -139,6 +139,15 @@ class BaseService(Application):
     @property
     def usable(self) -> int:
         return self.level
+
+    @property
+    def no_writes(self) -> NotExecuted | None:
+        """The error for writes while the disk is full or fails; None otherwise."""
+        return self.gate.no_writes
+
+    @property
+    def unavailable(self) -> Mapping[str, str]:
+        return self.gate.closed
 
     def sync(self, done: ReplyCallback) -> None:
         """Call `done` in the next pass of the event loop.  This is the default read barrier, and it
@@ -157,10 +166,10 @@ class BaseService(Application):
         self.idle()
 
     def write_refused(self, reason: str | None) -> None:
-        self.no_writes = None if reason is None else NotExecuted(Reason.DISK_FULL, reason)
+        self.gate.no_writes = None if reason is None else NotExecuted(Reason.DISK_FULL, reason)
 
     def disk_fails(self, reason: str) -> None:
-        self.no_writes = NotExecuted(Reason.DISK_FAILS, reason)
+        self.gate.no_writes = NotExecuted(Reason.DISK_FAILS, reason)
 
     def tick(self, now_ms: int) -> None:
         """Time out the commands that have waited too long."""

@@ -26,10 +26,11 @@ from comitia.machines.exactly_once import (
     with_timestamp,
 )
 from comitia.machines.reply import Reply
-from comitia.node.application_interface import HostAPI
 from comitia.node.flow_control import FlowControl
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.pending import RESEND_MS, InFlightBatch, PendingBatch
+from comitia.service.local_member import LocalMember
+from comitia.service.routes import Routes
 from comitia.system import time
 
 MAX_SENT = 2 << 20
@@ -61,10 +62,18 @@ class ProposalQueue:
     batches of any member that this one, as the leader, has yet to propose.
     """
 
-    def __init__(self, sessions: SessionTable, coalescing: Coalescing, intake: FlowControl) -> None:
-        self._intake = intake
+    def __init__(
+        self,
+        sessions: SessionTable,
+        member: LocalMember,
+        routes: Routes,
+        coalescing: Coalescing,
+        intake: FlowControl,
+    ) -> None:
+        self._member, self._intake = member, intake
         self.sessions, self.coalescing = sessions, coalescing
-        self.member: NodeId = 0
+        routes.messages.add(_FORWARD, self._on_forward)
+        routes.messages.add(_REFUSED, self._on_refusal_message)
         self.leader: NodeId | None = None
         self.batches: deque[InFlightBatch] = deque()
         self.resend_all = False
@@ -81,12 +90,6 @@ class ProposalQueue:
         self.for_others = False
         """Whether batches that other members forwarded to this one are held or undecided."""
 
-    def attach(self, host: HostAPI) -> None:
-        """Connect this queue to `host`, which runs the consensus node.  Call this before sending
-        any batch.
-        """
-        self._host, self.member = host, host.node.id
-
     def answers_soon(self) -> bool:
         """Return whether the batch in flight is expected to be answered very soon.  If so, the next
         batch waits for it and collects more commands meanwhile (see `Coalescing`).
@@ -102,7 +105,7 @@ class ProposalQueue:
         if leader != self.leader or self.resend_all:
             if leader != self.leader:
                 self._proposed_bytes = 0
-                if self.leader == self.member:
+                if self.leader == self._member.id:
                     self.held.clear()  # every member sends its batches to the next leader
             self.leader = leader
             self.resend_all = False
@@ -120,8 +123,8 @@ class ProposalQueue:
         """Give `pending` the next sequence number, and send it to the leader."""
         self._sent_bytes += pending.size
         if not self._incarnation:
-            last_incarnation = self.sessions.incarnation(self.member)
-            self._incarnation = max(self._host.now_ms(), last_incarnation + 1)
+            last_incarnation = self.sessions.incarnation(self._member.id)
+            self._incarnation = max(self._member.now_ms(), last_incarnation + 1)
         outgoing = InFlightBatch(self._next_sequence, pending)
         self._next_sequence += 1
         self.batches.append(outgoing)
@@ -131,10 +134,10 @@ class ProposalQueue:
         """Send a copy of `outgoing` to the leader.  If there is none, `follow` sends it later."""
         if (leader := self.leader) is None:
             return
-        outgoing.sent(now_ms := self._host.now_ms())
+        outgoing.sent(now_ms := self._member.now_ms())
         value = self.sessions.encode(
             Batch(
-                self.member,
+                self._member.id,
                 self._incarnation,
                 outgoing.sequence,
                 self.batches[0].sequence,
@@ -146,10 +149,16 @@ class ProposalQueue:
 
     def forward(self, leader: NodeId, value: bytes) -> None:
         """Let `leader`, which may be this member, propose `value`.  It may be lost."""
-        if leader == self.member:
+        if leader == self._member.id:
             self.held.append(value)
         else:
-            self._host.send_application(leader, _FORWARD + value)
+            self._member.send(leader, _FORWARD + value)
+
+    def propose(self, value: bytes) -> None:
+        """As the leader, propose a value that is no batch, such as a marker.  It may be lost."""
+        if self._member.id:
+            self.held.append(value)
+            self._member.wake()
 
     def proposals(self) -> list[Propose]:
         """As the leader, take the queued batches that may be proposed now, and return a `Propose`
@@ -200,19 +209,17 @@ class ProposalQueue:
         if self.batches and self.batches[0].resend_ms < now_ms:
             self._send(self.batches[0])
 
-    def on_message(self, src: NodeId, payload: bytes) -> None:
-        """Handle a message from member `src`: either a batch that `src` forwards for this member to
-        propose, or a notice that a batch from this member was refused.
-        """
-        if payload.startswith(_FORWARD):
-            self.held.append(with_timestamp(payload[1:], self._host.now_ms()))
-            self.for_others = True
-        elif payload.startswith(_REFUSED):
-            try:
-                refusal = _decode_refused(memoryview(payload)[1:])
-            except msgspec.MsgspecError:
-                return  # from another version: the batch is sent again in time
-            self._on_refused(refusal.incarnation, refusal.sequence)
+    def _on_forward(self, src: NodeId, payload: bytes) -> None:
+        """Hold the batch that `src` has forwarded, to propose it."""
+        self.held.append(with_timestamp(payload[1:], self._member.now_ms()))
+        self.for_others = True
+
+    def _on_refusal_message(self, src: NodeId, payload: bytes) -> None:
+        try:
+            refusal = _decode_refused(memoryview(payload)[1:])
+        except msgspec.MsgspecError:
+            return  # from another version: the batch is sent again in time
+        self._on_refused(refusal.incarnation, refusal.sequence)
 
     def refused(self, value: bytes) -> None:
         """Handle the consensus protocol's refusal to propose the encoded batch `value`: notify the
@@ -221,11 +228,11 @@ class ProposalQueue:
         self.decided(len(value))
         if (batch := decode_batch(value)) is None:
             return
-        if batch.origin == self.member:
+        if batch.origin == self._member.id:
             self._on_refused(batch.incarnation, batch.sequence)
         else:
             refusal = msgspec.msgpack.encode(_BatchRefusal(batch.incarnation, batch.sequence))
-            self._host.send_application(batch.origin, _REFUSED + refusal)
+            self._member.send(batch.origin, _REFUSED + refusal)
 
     def _on_refused(self, incarnation: int, sequence: int) -> None:
         """Note that one copy of a batch was refused, if that batch is still in flight."""
@@ -241,7 +248,7 @@ class ProposalQueue:
 
         Return None unless `batch` is this member's oldest batch in flight.
         """
-        if batch.origin != self.member or batch.incarnation != self._incarnation:
+        if batch.origin != self._member.id or batch.incarnation != self._incarnation:
             return None  # from another member, or from an earlier process of this one
         # In order: earlier batches were executed too, or have timed out.
         if not self.batches or self.batches[0].sequence != batch.sequence:
@@ -265,9 +272,9 @@ class ProposalQueue:
         """
         if batch.incarnation != self._incarnation:
             return
-        if status is BatchStatus.EARLY and self._host.now_ms() >= self._resend_after_ms:
+        if status is BatchStatus.EARLY and self._member.now_ms() >= self._resend_after_ms:
             # An earlier batch is lost: send all again, in order, but not for each early one.
-            self._resend_after_ms = self._host.now_ms() + RESEND_MS
+            self._resend_after_ms = self._member.now_ms() + RESEND_MS
             mark("batch.out-of-order")
             self.resend_all = True
         elif status is BatchStatus.OUTDATED:
@@ -280,7 +287,7 @@ class ProposalQueue:
         this process if the clock was set back before the process started.  No batch can ever be
         executed under the outdated incarnation, so renumbering executes no batch twice.
         """
-        self._incarnation = self.sessions.incarnation(self.member) + 1
+        self._incarnation = self.sessions.incarnation(self._member.id) + 1
         for sequence, outgoing in enumerate(self.batches, 1):
             outgoing.sequence = sequence
             outgoing.copies = outgoing.sends = 0
@@ -291,11 +298,11 @@ class ProposalQueue:
         """Call this after installing a snapshot.  It removes the in-flight batches whose effects
         the snapshot already includes, and yields (batch, its replies) for each.
         """
-        if self._incarnation and self.sessions.incarnation(self.member) > self._incarnation:
+        if self._incarnation and self.sessions.incarnation(self._member.id) > self._incarnation:
             self._renumber()
         while self.batches:
             sequence = self.batches[0].sequence
-            replies = self.sessions.replies(self.member, self._incarnation, sequence)
+            replies = self.sessions.replies(self._member.id, self._incarnation, sequence)
             if replies is None:
                 break
             mark("batch.answered-from-snapshot")

@@ -216,7 +216,7 @@ def test_what_a_client_sent_behind_a_refused_command_is_refused_as_well(
 def test_behind_a_late_command_of_unknown_outcome_nothing_is_executed(
     stage: Stage, connect: Callable[[], Peer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.service.replicated.PIPELINING_SHARE", -1)  # late at once
+    monkeypatch.setattr("comitia.service.writes.PIPELINING_SHARE", -1)  # late at once
     client = connect()
     stage.hurry()
     stage.set(lambda cluster: setattr(cluster, "losing", True))

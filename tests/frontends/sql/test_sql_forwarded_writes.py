@@ -14,6 +14,7 @@ from node_cluster import eventually
 from sql_cluster import Client, SqlCluster, shared_cluster
 
 from comitia.engine.sql.messages import Statement, Write
+from comitia.frontends.sql.peer_channel import peer_channel
 from comitia.frontends.sql.writing import writer
 from comitia.wire.hrana import OUTCOME_UNKNOWN
 
@@ -39,7 +40,7 @@ async def route(cluster: SqlCluster, monkeypatch: pytest.MonkeyPatch) -> Route:
     found = Route(cluster.client(leader), leader % 3 + 1, [])
     await found.holder.execute("CREATE TABLE counter AS SELECT 0 AS n")
     await cluster.client(found.follower).execute("SELECT 1")
-    peers = cluster.listener(found.follower).backend.service.sql_queries
+    peers = peer_channel(cluster.listener(found.follower).backend)
     tell = peers.tell
     monkeypatch.setattr(peers, "tell", lambda *args: found.messages.append(partial(tell, *args)))
     return found

@@ -15,7 +15,7 @@ from sql_cluster import Client, SqlCluster, shared_cluster
 
 from comitia.engine.sql import messages
 from comitia.frontends.sql.writing import tenure, writer
-from comitia.service.replicated import UNKNOWN
+from comitia.service.replies import UNKNOWN
 from comitia.wire.hrana import OUTCOME_UNKNOWN, Export, HranaError
 
 pytestmark = pytest.mark.anyio

@@ -46,7 +46,7 @@ from comitia.node.config import ConfigError, load
 from comitia.node.tls.certificate_authority import CertificateAuthority
 from comitia.service.backend import ignore_replies
 from comitia.service.outcome import FailedOutcomes
-from comitia.service.replicated import BEHIND, NO_LEADER, UNKNOWN
+from comitia.service.replies import BEHIND, NO_LEADER, UNKNOWN
 
 
 def served(alone: Alone, client: Raw) -> Any:

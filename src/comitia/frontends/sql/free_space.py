@@ -13,6 +13,7 @@ from comitia.engine.pages.scratch_budget import temporary_directory
 from comitia.engine.sql.errors import failure
 from comitia.engine.sql.machine import Sql
 from comitia.engine.sql.messages import Growth
+from comitia.frontends.sql.peer_channel import peer_channel
 from comitia.service.machine_backend import MachineBackend
 from comitia.system import disk
 from comitia.wire.hrana import HranaError
@@ -70,7 +71,7 @@ async def require_everywhere(
 ) -> None:
     """Raise HranaError unless each member that answers has that many bytes free for `what`."""
     answered: asyncio.Future[list[bytes]] = asyncio.get_running_loop().create_future()
-    backend.service.sql_queries.ask(QUESTION, answered.set_result)
+    peer_channel(backend).ask(QUESTION, answered.set_result)
     answers = filter(None, await asyncio.shield(answered))
     others = [msgspec.msgpack.decode(each, type=FreeSpace) for each in answers]
     for space in (own_free_space(backend), *others):

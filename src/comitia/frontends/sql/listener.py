@@ -12,6 +12,7 @@ import msgspec
 from comitia.engine.sql.commands import WRITE_BACK
 from comitia.engine.sql.machine import Sql
 from comitia.frontends.sql.connection import Session, SqlConnection
+from comitia.frontends.sql.peer_channel import peer_channel
 from comitia.service.database_rights import DatabaseRight
 from comitia.service.engine_backend import report_resources
 from comitia.service.listener import Listener
@@ -45,7 +46,7 @@ class SqlListener(Listener[SqlConnection]):
         self._streams: dict[Stream, tuple[str, Options]] = {}  # each with its user
         self._converter: Converter | None = None
         backend.guard.follow_users(self._review_users)
-        backend.service.sql_queries.answer = self._answer_member
+        peer_channel(backend).answer = self._answer_member
         machine.heap_bytes = lambda: (
             backend.settings.sql_memory_bytes or engine_share(memory_limit())
         )

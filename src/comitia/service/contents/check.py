@@ -19,6 +19,7 @@ from comitia.service.contents.comparison import Comparison
 from comitia.service.contents.donor import Donor
 from comitia.service.contents.repair import Repair
 from comitia.service.contents.rounds import peers_of
+from comitia.service.routes import Routes
 from comitia.system import time
 from comitia.system.periodic import PeriodicTimer
 from comitia.system.tasks import Tasks
@@ -47,6 +48,7 @@ class ContentCheck:
         host: Host,
         machine: StateMachine,
         gate: ServiceGate,
+        routes: Routes,
         propose: Callable[[bytes], None],
         interval_ms: int,
     ) -> None:
@@ -67,6 +69,9 @@ class ContentCheck:
         self._confirmation_task: asyncio.Task[None] | None = None
         self._timer = PeriodicTimer(lambda: min(TICK_S, self._interval_s or TICK_S), self._tick)
         self._timer.start()
+        routes.entries.add(messages.MARKER_TAG, self._on_marker)
+        routes.messages.add(messages.TAG, self._on_message)
+        gate.hold_while(self.awaits_confirmation)
         host.repair.on_frame = self._repair.transfers.on_frame
         host.repair.on_change = self._on_damage
         host.repair.on_install = self._on_install
@@ -100,9 +105,8 @@ class ContentCheck:
         if self._interval_s:
             self.comparison.tick(self._interval_s)
 
-    @property
     def awaits_confirmation(self) -> bool:
-        """Whether clients must wait, because another voter can still refute a peer's snapshot."""
+        """Return whether clients must wait: another voter can still refute a peer's snapshot."""
         host = self._host
         if self._confirmation_task is None or not (source := host.repair.record.source):
             return False
@@ -157,13 +161,11 @@ class ContentCheck:
         if damaged and not self._closed and not is_repairing:
             self._repair_task = self._tasks.start(self._repair.run())
 
-    def apply(self, slot: Slot, value: bytes) -> None:
-        """Handle a decided value that is no batch."""
+    def _on_marker(self, slot: Slot, value: bytes) -> None:
         if not self._closed and (marker := messages.decode_marker(value)) is not None:
             self.comparison.on_marker(slot, marker)
 
-    def on_message(self, src: NodeId, payload: bytes) -> None:
-        """Handle a message that begins with `messages.TAG`."""
+    def _on_message(self, src: NodeId, payload: bytes) -> None:
         is_from_client = src < 0
         if self._closed or is_from_client or (message := messages.decode(payload)) is None:
             return
@@ -222,5 +224,5 @@ class ContentCheck:
             comparison.count,
             tuple(comparison.mismatches()),
             bool(self._interval_s) and time.monotonic() > self._started_s + FIRST_COMPARISON_S,
-            self.awaits_confirmation,
+            self.awaits_confirmation(),
         )

@@ -31,6 +31,8 @@ from comitia.service.connection import ClientConnection
 from comitia.service.machine_files import MachineFiles
 from comitia.service.outcome import ReplyCallback
 from comitia.service.prefetching import ColdEntries
+from comitia.service.replies import Replies
+from comitia.service.routes import Routes
 from comitia.service.stalls.backlog import MAGIC, Backlog
 from comitia.service.stalls.catch_up import StalledService, describe, log_failure
 from comitia.service.stalls.crash_record import CrashRecord
@@ -70,13 +72,10 @@ class SupervisedService(Protocol):
 
     files: MachineFiles
     gate: ServiceGate
+    replies: Replies
+    routes: Routes
     sessions: SessionTable
     slot: Slot
-
-    @property
-    def is_replying(self) -> bool: ...
-
-    def abandon_replies(self, count: int) -> None: ...
 
     def resumed(self) -> None: ...
 
@@ -124,6 +123,14 @@ class Supervisor(Supervision):
             path = host.repair.directory / datadir.CRASHES
             for line, name in enumerate(self._services):
                 self._crashes[name] = CrashRecord(path, line, host.now_ms)
+        service = self._service
+        service.routes.entries.add(HOLD_TAG, self.apply_hold)
+        service.routes.entries.add(SKIP_TAG, self.apply_skip)
+        service.replies.isolate_failures(self.reply_failed)
+        service.gate.refuse_writes_while(self.overgrown, exempt=self.multiplexer.renews)
+        service.gate.admit_deletions(
+            lambda command: host.accepts_deletions and self.multiplexer.serves_deletion(command)
+        )
         self.files.on_failure = self.stall_soon
         self.files.delays_others = self._delays_others
         self.files.on_pause = lambda service: self._call_soon(
@@ -320,7 +327,8 @@ class Supervisor(Supervision):
 
     def failed(self, name: bytes, error: Exception) -> None:
         # A stall cures neither a release that is too old nor a failure in a front end's callback.
-        if self._host is None or isinstance(error, UnsupportedLevel) or self._service.is_replying:
+        is_replying = self._service.replies.is_replying
+        if self._host is None or isinstance(error, UnsupportedLevel) or is_replying:
             raise error
         stalled = self._stall(name, error)
         if isinstance(error, Runaway):
@@ -332,7 +340,7 @@ class Supervisor(Supervision):
         self.stall_soon(self._services[name], error)
 
     def abandoned(self, count: int) -> None:
-        self._service.abandon_replies(count)
+        self._service.replies.abandon(count)
 
     def forgot(self, origin: int) -> None:
         if self._host is not None:

@@ -11,6 +11,7 @@ from comitia.engine.sql.machine import CONVERTING, OK
 from comitia.engine.sql.messages import EntryPiece
 from comitia.frontends.sql.database_access import DatabaseAccess, sqlite_version
 from comitia.frontends.sql.outcomes import error_for
+from comitia.frontends.sql.peer_channel import peer_channel
 from comitia.frontends.sql.writing.tenure import Tenure
 from comitia.wire.hrana import UNAVAILABLE, HranaError, Options
 
@@ -48,7 +49,7 @@ async def wait_until_writable(databases: DatabaseAccess, options: Options) -> No
     versions = {machine.version}
     if machine.version is None:  # the first write chooses it
         answered: asyncio.Future[list[bytes]] = loop.create_future()
-        databases.backend.service.sql_queries.ask(b"sqlite", answered.set_result)
+        peer_channel(databases.backend).ask(b"sqlite", answered.set_result)
         versions = {own, *await asyncio.shield(answered)}
     if versions != {own}:
         raise failure(

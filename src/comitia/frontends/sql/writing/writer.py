@@ -20,6 +20,7 @@ from typing import Any, Final
 from comitia.engine.sql.errors import failure, lock_lost
 from comitia.engine.sql.messages import Reply, Write, WriteBatch, encode
 from comitia.frontends.sql.database_access import DatabaseAccess
+from comitia.frontends.sql.peer_channel import peer_channel
 from comitia.frontends.sql.writing.claim import Claim
 from comitia.frontends.sql.writing.forwarding import Forwarder
 from comitia.frontends.sql.writing.legacy import LegacyTenure
@@ -57,7 +58,7 @@ class Writer:
         self._databases, self._database, self._locks = databases, database, databases.machine.locks
         self._loop = asyncio.get_running_loop()
         self.queue: deque[Waiter] = deque()
-        self._forwarder = Forwarder(databases.backend.service.sql_queries, self._locks, database)
+        self._forwarder = Forwarder(peer_channel(databases.backend), self._locks, database)
         self._claim: Claim | None = None
         self._tenure: Tenure | None = None
         self._lock: LocalLock | None = None

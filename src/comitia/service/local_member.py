@@ -1,0 +1,82 @@
+"""What the path of commands may know about its own member, and ask of it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from comitia.kernel import NodeId, Replica, Slot
+from comitia.node.application_interface import HostAPI
+from comitia.node.flow_control import FlowControl
+from comitia.service.backend import is_member
+
+
+class LocalMember:
+    """The parts' only access to the host.
+
+    A service exists before its host, and applies the stored log before it serves clients.  So this
+    one object learns of the host late, and the parts that share it are complete when they are
+    built.  While `id` is 0, they must ask it nothing else.
+    """
+
+    def __init__(self, intake: FlowControl) -> None:
+        self._intake = intake
+        self.id: NodeId = 0
+        self.is_outside = False
+        """Whether `check_membership` found this node to be neither leader, voter nor learner.  No
+        leader answers the requests of such a node.
+        """
+
+    def attach(self, host: HostAPI) -> None:
+        """Begin to speak for the member on `host`."""
+        assert isinstance(host.node, Replica), "a service needs a replicated log"
+        self._host, self._node, self.id = host, host.node, host.node.id
+
+    def check_membership(self) -> None:
+        """Update `is_outside`."""
+        self.is_outside = self._node.leader != self.id and not is_member(self._host)
+
+    def begin_batch(self) -> int:
+        """Ask for the turn that will send a new batch of commands, and return cluster time."""
+        self._host.wake()
+        if not self._intake.ticking:
+            self.check_membership()
+        return self._host.now_ms()
+
+    @property
+    def proposer(self) -> NodeId | None:
+        """The member to which this one sends its batches; None if nobody would take them.
+
+        That is the leader, unless the protocol itself forwards proposals to it (`relays`).
+        """
+        if self.is_outside:
+            return None
+        return self.id if self._node.relays else self._node.leader
+
+    # -- see `HostAPI` --
+
+    @property
+    def applied(self) -> Slot:
+        """The last slot that this member has applied."""
+        return self._host.applied
+
+    @property
+    def reachable(self) -> Collection[NodeId]:
+        """The connected peers."""
+        return self._host.peers.reachable
+
+    @property
+    def has_reserve(self) -> bool:
+        """Whether the log has space left for essential writes."""
+        return self._host.has_reserve
+
+    def now_ms(self) -> int:
+        """Return cluster time."""
+        return self._host.now_ms()
+
+    def wake(self) -> None:
+        """Ask for a turn."""
+        self._host.wake()
+
+    def send(self, to: NodeId, payload: bytes) -> None:
+        """Send `payload` to the service of member `to`; it may be lost."""
+        self._host.send_application(to, payload)
