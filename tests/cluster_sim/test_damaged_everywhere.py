@@ -16,7 +16,7 @@ from comitia.kernel import Compact, DecodeError, replace
 from comitia.machines.contents import USERS
 from comitia.machines.multiplexer import services_of
 from comitia.node.admin.status import NodeStatus
-from comitia.node.delivery import Delivery
+from comitia.node.snapshots import Snapshots
 from comitia.node.state_repair import StateRepair
 from comitia.node.storage import snapshots
 from comitia.ops.cluster_health import assess_health
@@ -92,8 +92,8 @@ async def drop_logs(cluster):
     slot = min(host.applied for host in hosts)
     for host in hosts:
         host.request = partial(without_trailing_log, host.request)
-        host.file_snapshots.request_checkpoint()
-    await until(lambda: all(host.compaction.durable_slot >= slot for host in hosts))
+        host.snapshots.request_checkpoint()
+    await until(lambda: all(host.snapshots.durable_slot >= slot for host in hosts))
 
 
 async def health(cluster):
@@ -183,7 +183,7 @@ def test_no_peer_takes_its_own_files_for_those_of_the_sender(simulated, monkeypa
     acquit = StateRepair.acquit
     monkeypatch.setattr(StateRepair, "acquit", lambda self, damage: None)
     # As when the sender's verdict ends between its snapshot and the transfer.
-    monkeypatch.setattr(Delivery, "_outgoing_directory", lambda self, slot: self._snapshot_dir)
+    monkeypatch.setattr(Snapshots, "_outgoing_directory", lambda self, slot: self._directory)
 
     async def scenario(cluster):
         *kept, lagging = await fill(cluster, ETCD, SQL)
@@ -287,8 +287,10 @@ def test_wrong_users_cannot_be_left_out(simulated, lasting_damage):
     async def scenario(cluster):
         _, odd, _ = await roles(cluster)
         await condemn(cluster, [odd], "redis", (USERS,))
-        assert "users" in host_of(cluster, odd).compaction.copy_refusal(["redis"])
-        assert "no service sqlite" in host_of(cluster, odd).compaction.copy_refusal(["sqlite"])
+        assert "users" in host_of(cluster, odd).snapshots.compaction.copy_refusal(["redis"])
+        assert "no service sqlite" in host_of(cluster, odd).snapshots.compaction.copy_refusal(
+            ["sqlite"]
+        )
         await until(lambda: host_of(cluster, odd).repair.record.repaired)
 
     run(simulated, scenario)

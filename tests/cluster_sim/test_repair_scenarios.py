@@ -112,7 +112,7 @@ def test_a_repair_survives_crashes_of_any_member_at_any_time(simulated, protocol
         odd = rng.choice(await prepare(cluster))
         async with losing_no_write(cluster, REDIS):
             change_redis(service(cluster, odd).machine)
-            cluster.machine(odd).process.call_soon(cluster.hosts()[odd].compaction.begin)
+            cluster.machine(odd).process.call_soon(cluster.hosts()[odd].snapshots.compaction.begin)
             await until(lambda: cluster.hosts()[odd].repair.damaged)
             for _ in range(4):
                 await asyncio.sleep(rng.uniform(0, 1.5))
@@ -153,7 +153,7 @@ def test_a_damaged_leader_hands_over_and_serves_the_rest_until_a_majority_return
         await client.get(KEY)
         cluster.kill(away)
         condemn(cluster, odd)
-        cluster.machine(odd).process.call_soon(cluster.hosts()[odd].compaction.begin)
+        cluster.machine(odd).process.call_soon(cluster.hosts()[odd].snapshots.compaction.begin)
         for _ in range(2):
             await asyncio.sleep(5)
             assert cluster.leader() == other
@@ -162,7 +162,7 @@ def test_a_damaged_leader_hands_over_and_serves_the_rest_until_a_majority_return
             assert await call(cluster, ETCD, [odd], "get", KEY) == RIGHT
             assert "waiting for a majority" in service(cluster, odd).content_report().repair
             with pytest.raises(SnapshotBusy, match="damaged"):
-                await anext(cluster.hosts()[odd].compaction.copy())
+                await anext(cluster.hosts()[odd].snapshots.copy())
             cluster.lose_power(odd)
             cluster.start(odd)
         cluster.start(away)
@@ -342,8 +342,8 @@ def test_a_member_that_starts_with_wrong_data_is_compared_at_once(simulated):
         await asyncio.sleep(3)
         host = cluster.hosts()[odd]
         change_redis(host.application.machine)
-        cluster.machine(odd).process.call_soon(host.compaction.begin)
-        await until(lambda: host.compaction.durable_slot)
+        cluster.machine(odd).process.call_soon(host.snapshots.compaction.begin)
+        await until(lambda: host.snapshots.durable_slot)
         cluster.kill(odd)
         cluster.start(odd)
         await until(lambda: is_repaired(cluster, odd))
@@ -546,8 +546,8 @@ def test_a_member_that_starts_on_a_damaged_table_of_its_store_is_repaired(simula
     async def scenario(cluster):
         odd = (await prepare(cluster))[1]
         host = cluster.hosts()[odd]
-        host.file_snapshots.request_checkpoint()
-        await until(lambda: host.compaction.durable_slot)
+        host.snapshots.request_checkpoint()
+        await until(lambda: host.snapshots.durable_slot)
         cluster.kill(odd)
         for path, data in cluster.disk(odd).files().items():
             if path.startswith("snapshots/") and path.endswith(".sst"):

@@ -82,8 +82,8 @@ async def compact(cluster, *ids):
     await asyncio.sleep(0.3)
     slots = {host_of(cluster, id): host_of(cluster, id).applied for id in ids}
     for host in slots:
-        host.file_snapshots.request_checkpoint()
-    await until(lambda: all(host.compaction.durable_slot >= slot for host, slot in slots.items()))
+        host.snapshots.request_checkpoint()
+    await until(lambda: all(host.snapshots.durable_slot >= slot for host, slot in slots.items()))
 
 
 async def reboot(cluster, *ids):
@@ -445,7 +445,7 @@ def test_a_bug_beside_apply_stops_no_member(simulated, method):
         await call(cluster, REDIS, (), "put", KEY, RIGHT)
         await cluster.compare_contents(1)
         for _ in range(2):
-            host_of(cluster, 1).file_snapshots.request_checkpoint()
+            host_of(cluster, 1).snapshots.request_checkpoint()
             await asyncio.sleep(6)
         await compact(cluster, 1)
         assert await try_put(cluster, REDIS, 1, b"served")
@@ -505,7 +505,7 @@ def test_only_a_peer_that_can_read_a_backlog_gets_one(simulated):
             await asyncio.sleep(2)
             assert receivers() == [2]
             # As for a peer that lags.
-            host_of(cluster, 1).compaction._laggard_needs_log = lambda: True
+            host_of(cluster, 1).snapshots.compaction._laggard_needs_log = lambda: True
             await call(cluster, REDIS, [1], "put", KEY, RIGHT)
         await until(lambda: receivers() == [2, 3])
 

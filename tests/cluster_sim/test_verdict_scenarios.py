@@ -37,8 +37,8 @@ async def prepare(cluster, case):
     await check_files(cluster, cluster.ids)
     await call(cluster, case, (), "put", b"later", b"1")
     for host in cluster.hosts().values():
-        host.file_snapshots.request_checkpoint()
-    await until(lambda: all(host.compaction.durable_slot for host in cluster.hosts().values()))
+        host.snapshots.request_checkpoint()
+    await until(lambda: all(host.snapshots.durable_slot for host in cluster.hosts().values()))
     return await roles(cluster)
 
 
@@ -245,7 +245,7 @@ def test_wrong_users_close_all_services_of_a_member_that_was_damaged_before(simu
         async def report():
             host.repair.report("redis", "a checksum is wrong")
             host.repair.report("redis", "its contents differ", (USERS,), "outvoted")
-            return host.application.unavailable, host.compaction.copy_refusal(["redis"])
+            return host.application.unavailable, host.snapshots.compaction.copy_refusal(["redis"])
 
         unavailable, refusal = await cluster.machine(odd).run(report())
         assert "etcd" in unavailable and "users" in refusal

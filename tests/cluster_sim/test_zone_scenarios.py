@@ -83,7 +83,7 @@ def test_a_change_outlasts_snapshots_restarts_and_the_configuration(protocol):
         cluster.kill(absent)
         await cluster.admin(follower, "/placement", {"node": absent, "zone": "z", "priority": 5})
         for id, host in cluster.hosts().items():
-            host.file_snapshots.request_checkpoint()
+            host.snapshots.request_checkpoint()
             await until(lambda host=host: host.snapshot_slot > 0)
             cluster.lose_power(id)
         for id in cluster.ids:

@@ -109,7 +109,7 @@ def test_after_an_upgrade_a_killed_member_needs_no_older_body(tmp_path):
     data = killed_in_version_1(tmp_path)
     with opened(Second, data) as stock:
         assert stock.reserve("chair") == 1
-        compaction = access_to(stock).member._host.compaction
+        compaction = access_to(stock).member._host.snapshots.compaction
         wait(lambda: compaction.durable_slot, "the snapshot")
         assert stock.take("chair", note="left") == "3 left"
         copy_in_use(data, tmp_path / "upgraded")
@@ -173,8 +173,10 @@ def test_new_methods_are_there_once_all_members_run_them(tmp_path):
     states = {access_to(stock).member.machine.pack_object() for stock in stocks.values()}
     assert len(states) == 1
     hosts = [access_to(stock).member._host for stock in stocks.values()]
-    wait(lambda: not any(host.compaction.required_slot for host in hosts), "the snapshots")
-    assert all(host.compaction.snapshot_count for host in hosts)
+    wait(
+        lambda: not any(host.snapshots.compaction.required_slot for host in hosts), "the snapshots"
+    )
+    assert all(host.snapshots.compaction.snapshot_count for host in hosts)
     for stock in stocks.values():
         comitia.close(stock)
 

@@ -57,7 +57,7 @@ def test_a_member_with_a_large_object_goes_on_while_it_is_written_down(tmp_path,
         stock.put("chair")
         stock.put("table")
         member = access_to(stock).member
-        member._loop.call_soon_threadsafe(member._host.compaction.begin)
+        member._loop.call_soon_threadsafe(member._host.snapshots.compaction.begin)
         while not list((tmp_path / "snapshots").glob("*.snapshot")):
             stock.put("chair")
         count = stock.of("chair")

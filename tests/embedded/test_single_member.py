@@ -181,7 +181,7 @@ def test_after_a_snapshot_an_object_in_two_places_is_still_one(tmp_path):
         stock.put("chair", 5)
         stock.take("chair", 2)
         member = access_to(stock).member
-        member._loop.call_soon_threadsafe(member._host.compaction.begin)
+        member._loop.call_soon_threadsafe(member._host.snapshots.compaction.begin)
         while not list((tmp_path / "snapshots").glob("*.snapshot")):
             time.sleep(0.01)
     with comitia.open(Stock, tmp_path) as stock:

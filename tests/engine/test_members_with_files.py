@@ -92,9 +92,11 @@ class Members:
         """Let a member compact its log, whoever lags."""
         host = self.running[id].host
         slot = host.applied
-        host.file_snapshots.request_checkpoint()
+        host.snapshots.request_checkpoint()
         host.wake()
-        await eventually(lambda: host.compaction.laggards.give_up() or host.snapshot_slot >= slot)
+        await eventually(
+            lambda: host.snapshots.compaction.laggards.give_up() or host.snapshot_slot >= slot
+        )
         if self.protocol == "multipaxos":  # it keeps the slots until a heartbeat has counted them
             await eventually(lambda: host.node.accepted.first > slot)
 
@@ -235,9 +237,9 @@ def test_no_backup_is_taken_while_the_file_is_ahead_of_the_replay(
             machine, host = members.engine(1).machine, members.running[1].host
             machine._client.found["main"].position = Position(2, 0)
             with pytest.raises(SnapshotBusy, match="still replaying"):
-                await anext(host.compaction.copy())
+                await anext(host.snapshots.copy())
             await members.write(b"b")
-            assert [chunk async for chunk in host.compaction.copy()]
+            assert [chunk async for chunk in host.snapshots.copy()]
 
     asyncio.run(scenario())
 

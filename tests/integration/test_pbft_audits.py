@@ -22,10 +22,10 @@ from comitia.protocols.pbft.verifier import Verifier
 def test_a_replica_that_awaits_its_repair_does_not_delay_the_snapshot_for_it() -> None:
     view = SimpleNamespace(voters=(2,), evidence=[Evidence(2, "false-state", "", slot=5)])
     compaction = object.__new__(Compaction)
-    compaction._host = SimpleNamespace(node=None, protocol=PROTOCOL, view=view, snapshot_slot=5)
+    compaction._local = SimpleNamespace(node=None, protocol=PROTOCOL, view=view, snapshot_slot=5)
     compaction.laggards, compaction._laggard_deadline_s = SimpleNamespace(behind={2}), math.inf
     assert not compaction._laggard_needs_log()
-    compaction._host.snapshot_slot = 6  # it fetches this one, and then needs the log
+    compaction._local.snapshot_slot = 6  # it fetches this one, and then needs the log
     assert not compaction._members_awaiting_repair()
 
 

@@ -414,12 +414,12 @@ def test_a_slow_member_is_sent_the_state_once_while_clients_go_on_writing(
         await eventually(lambda: leader.snapshot_slot > 20)
         host = await cluster.start(late)
         installed: list[int] = []
-        on_chunk, install = host.transfers._on_chunk, host.install
+        on_chunk, install = host.snapshots.transfers._on_chunk, host.install
 
         def slowly(src: NodeId, chunk: Any) -> None:
             asyncio.get_running_loop().call_later(0.02, on_chunk, src, chunk)
 
-        monkeypatch.setattr(host.transfers, "_on_chunk", slowly)
+        monkeypatch.setattr(host.snapshots.transfers, "_on_chunk", slowly)
         monkeypatch.setattr(host, "install", lambda slot: (installed.append(slot), install(slot)))
         for value in meanwhile:
             (await cluster.leader()).request(Propose(b"meanwhile " + value))
@@ -427,7 +427,7 @@ def test_a_slow_member_is_sent_the_state_once_while_clients_go_on_writing(
         last = b"meanwhile " + meanwhile[-1]
         await eventually(lambda: last in cluster.ledger(late).values)
         assert len(installed) == 1
-        await eventually(lambda: not host.transfers.receiving)
+        await eventually(lambda: not host.snapshots.transfers.receiving)
         await cluster.stop_all()
 
     asyncio.run(life())
@@ -444,18 +444,18 @@ def test_a_log_is_shortened_when_clients_have_done_writing(
         await cluster.start_all()
         await cluster.propose([bytes(900)] * 10)
         await asyncio.sleep(0.3)
-        assert {host.compaction.snapshot_count for host in cluster.hosts.values()} == {0}, (
-            "it is short"
-        )
+        assert {host.snapshots.compaction.snapshot_count for host in cluster.hosts.values()} == {
+            0
+        }, "it is short"
         await cluster.propose([bytes(900)] * 20)
         await eventually(lambda: all(h.snapshot_slot > 20 for h in cluster.hosts.values()))
         await asyncio.sleep(0.3)
-        assert {host.compaction.snapshot_count for host in cluster.hosts.values()} == {1}
+        assert {host.snapshots.compaction.snapshot_count for host in cluster.hosts.values()} == {1}
         failed = cluster.hosts[1]
         failed.fail(OSError("the disk is broken"))
-        failed.compaction.applied_bytes = 1 << 20
+        failed.snapshots.compaction.applied_bytes = 1 << 20
         await asyncio.sleep(0.3)
-        assert failed.compaction.snapshot_count == 1, (
+        assert failed.snapshots.compaction.snapshot_count == 1, (
             "a node that failed leaves its snapshot as it was"
         )
         assert failed.failure.exception()
@@ -472,11 +472,13 @@ def test_a_member_that_lags_does_not_take_its_own_slowness_for_a_pause_of_client
 
     async def scene(cluster: Cluster) -> None:
         await cluster.start_all()
-        slow = cluster.hosts[3].compaction
+        slow = cluster.hosts[3].snapshots.compaction
         slow.laggards.heard(1, committed=80, here=0, now_s=0)
         await cluster.propose([bytes(900)] * 30)
         await eventually(
-            lambda: cluster.hosts[1].compaction.snapshot_count and slow.applied_bytes > 20_000
+            lambda: (
+                cluster.hosts[1].snapshots.compaction.snapshot_count and slow.applied_bytes > 20_000
+            )
         )
         await asyncio.sleep(0.3)
         assert slow.snapshot_count == 0
@@ -505,7 +507,7 @@ def test_a_transfer_goes_on_where_a_broken_connection_left_it(
         await eventually(lambda: leader.snapshot_slot > 20)
         host = await cluster.start(late)
         pieces: list[tuple[Any, int]] = []
-        on_chunk = host.transfers._on_chunk
+        on_chunk = host.snapshots.transfers._on_chunk
 
         def flaky(src: NodeId, chunk: Any) -> None:
             pieces.append((chunk.snapshot, chunk.offset))
@@ -514,7 +516,7 @@ def test_a_transfer_goes_on_where_a_broken_connection_left_it(
             else:
                 on_chunk(src, chunk)
 
-        monkeypatch.setattr(host.transfers, "_on_chunk", flaky)
+        monkeypatch.setattr(host.snapshots.transfers, "_on_chunk", flaky)
         await eventually(lambda: cluster.ledger(late).values == values)
         first = pieces[0][0]
         assert (first, 0) not in pieces[5:], "it began again from nothing"

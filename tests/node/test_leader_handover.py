@@ -51,7 +51,7 @@ def looks(
         peers=SimpleNamespace(unavailable_at=lambda id: reports[id].unavailable),
         sync_ms=sync_ms,
         links=SimpleNamespace(reports=reports, connected=more.get("connected", [2, 3, 4])),
-        compaction=SimpleNamespace(running=more.get("snapshot", False)),
+        snapshots=SimpleNamespace(running=more.get("snapshot", False)),
     )
     member = LeaderHandover(host)
     for _ in range(count):

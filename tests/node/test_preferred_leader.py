@@ -28,7 +28,7 @@ class Leader:
             space_warning=None, stuck=None, syncs=SimpleNamespace(count=0)
         )
         self.repair, self.backlog = SimpleNamespace(damaged={}), SimpleNamespace(stuck=False)
-        self.compaction = SimpleNamespace(running=False)
+        self.snapshots = SimpleNamespace(running=False)
         self.links = SimpleNamespace(reports={2: SOUND, 3: SOUND}, connected=[2, 3])
         self.peers = SimpleNamespace(unavailable_at=lambda id: self.links.reports[id].unavailable)
         self.handover = LeaderHandover(self)

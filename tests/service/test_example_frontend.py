@@ -92,8 +92,8 @@ def test_two_front_doors_share_a_member_and_its_log(tmp_path: Path) -> None:
             assert await redis.hear() == "1"
             counted = dict(made.server.application.stats.by_name())
             assert counted["example.put"].calls == 2
-            made.host.compaction.begin()
-            while made.host.compaction.running:
+            made.host.snapshots.compaction.begin()
+            while made.host.snapshots.running:
                 await asyncio.sleep(0.01)
             assert (await other.ask("PUT salt 1")).startswith("ok")
         async with member(tmp_path, ports):

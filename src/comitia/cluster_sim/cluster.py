@@ -462,8 +462,8 @@ class SimulatedCluster:
                 self._limit_log(member.server.host)
 
     def _limit_log(self, host: Host) -> None:
-        host.compaction.log_bytes = self.hardware.log_bytes
-        host.compaction.memory_budget = self.hardware.log_memory_bytes
+        host.snapshots.compaction.log_bytes = self.hardware.log_bytes
+        host.snapshots.compaction.memory_budget = self.hardware.log_memory_bytes
 
     async def replace_failed(self) -> None:
         """Replace the members that refuse to run on their damaged data."""

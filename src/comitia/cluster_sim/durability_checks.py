@@ -30,7 +30,7 @@ class DurabilityChecks(HostObserver):
         self._segment_path = cache(host.storage.wal.path)
         intercept(host.storage, "commit", self._commit)
         self._after(host.storage, "recover", self._recovered)
-        self._after(host.compaction, "done", self._compacted)
+        self._after(host.snapshots.compaction, "done", self._compacted)
         if host.protocol.name == "raft":  # others have flexible quorums, or recover from peers
             self._after(host.application, "apply", self._applied)
 

@@ -95,7 +95,7 @@ class ForcedInjection(ZoneInjection):
         slot = max((host.applied for host in hosts), default=0)
         for host in hosts:
             self._meanwhile(host, "request", _without_trailing_log)
-            host.compaction.laggards.give_up()
+            host.snapshots.compaction.laggards.give_up()
         self._compact(cluster.ids)
         await asyncio.sleep(COMPACTION_S / 2)
         await self._until(partial(self._drop_leaders_log, slot), 10 * POLL_S)
@@ -105,7 +105,7 @@ class ForcedInjection(ZoneInjection):
         """Let the leader keep no log for laggards; return whether its snapshot includes `slot`."""
         if (host := self._cluster.hosts().get(self._cluster.leader() or 0)) is None:
             return False
-        host.compaction.cut_now()
+        host.snapshots.cut_now()
         return host.snapshot_slot >= slot
 
     async def _interrupt_transfer(self) -> None:

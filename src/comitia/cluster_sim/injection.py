@@ -90,7 +90,7 @@ class Injection:
         """Let the members `ids` take a snapshot now, as they may at any time."""
         for id, host in self._cluster.hosts().items():
             if id in ids:
-                host.file_snapshots.request_checkpoint()
+                host.snapshots.request_checkpoint()
 
     def _note(self, ids: Iterable[int], detail: str = "") -> None:
         names = ", ".join(f"n{id}" for id in ids)

@@ -334,7 +334,8 @@ class EmbeddedMember:
             config, PROTOCOL, self._service, operated=self._operated, segment_bytes=SEGMENT_BYTES
         )
         host = self._host = member.host
-        host.compaction.log_bytes, host.compaction.allows_early = LOG_BYTES, False
+        compaction = host.snapshots.compaction
+        compaction.log_bytes, compaction.allows_early = LOG_BYTES, False
         host.storage.tunes_switch_interval = False
         return member
 
@@ -357,9 +358,9 @@ class EmbeddedMember:
         """
         while True:
             await asyncio.sleep(MAINTENANCE_S)
-            if self.machine.out_of_memory and not host.compaction.running:
+            if self.machine.out_of_memory and not host.snapshots.running:
                 self.machine.out_of_memory = False
-                host.compaction.begin()
+                host.snapshots.compaction.begin()
             if host.view.leader == host.id and self.machine.level < self._service.usable:
                 self._service.write([NOOP], 1, lambda replies: None)
             queries, contents = self.machine.mutation_check, self._service.contents
@@ -372,7 +373,7 @@ class EmbeddedMember:
         a process that a signal ends takes no final snapshot.
         """
         assert self._host is not None
-        self._host.compaction.required_slot = slot
+        self._host.snapshots.compaction.required_slot = slot
 
     @property
     def _damaged(self) -> bool:
@@ -407,14 +408,14 @@ class EmbeddedMember:
         )
         taken, begun = 0, False
         while host.snapshot_slot < slot and self._loop.time() < until_s:
-            if not host.compaction.running:
-                if begun and host.compaction.snapshot_count == taken:
+            if not host.snapshots.running:
+                if begun and host.snapshots.compaction.snapshot_count == taken:
                     break  # the snapshot failed, which has been logged
                 if begun:  # the log must begin with it, which takes a step
                     until_s = min(until_s, self._loop.time() + STEP_S)
                 if not begun:
-                    taken, begun = host.compaction.snapshot_count, True
-                    host.compaction.begin()
+                    taken, begun = host.snapshots.compaction.snapshot_count, True
+                    host.snapshots.compaction.begin()
             await asyncio.sleep(0.002)
         warning.cancel()
 

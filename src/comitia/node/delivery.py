@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from comitia.kernel import (
@@ -22,13 +21,9 @@ from comitia.node.admin.admin_requests import AdminOperations
 from comitia.node.effect_queue import EffectQueue
 from comitia.node.intact_copies import IntactCopies, MemberCopies
 from comitia.node.node_state import NodeState
-from comitia.node.storage import snapshots
-from comitia.node.storage.compaction import Compaction
-from comitia.node.storage.file_snapshots import FileSnapshots
-from comitia.node.storage.partial_snapshot import PartialSnapshot
+from comitia.node.snapshots import Snapshots
 from comitia.node.timers import Timers
 from comitia.node.transport import frames
-from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.system.logging import Logger
 
 if TYPE_CHECKING:
@@ -46,10 +41,7 @@ class Delivery(NodeState):
     """
 
     timers: Timers
-    transfers: SnapshotTransfers
-    compaction: Compaction
-    file_snapshots: FileSnapshots
-    partial_snapshot: PartialSnapshot
+    snapshots: Snapshots
     operations: AdminOperations
     handover: LeaderHandover
     backlog: EffectQueue
@@ -61,10 +53,10 @@ class Delivery(NodeState):
     """Whether the owner of the host restarts the node when `restart_needed` is set."""
     on_marker: Callable[[bytes], None] | None = None
     """Called at the slot of each marker, with the bytes after `MARKER_PREFIX`."""
-    _snapshot_dir: Path
     _last_encoded: tuple[Message | None, bytes]
 
-    def _enqueue_message(self, src: NodeId, message: Message) -> None:
+    def enqueue_message(self, src: NodeId, message: Message) -> None:
+        """Queue a message of `src` for the node."""
         raise NotImplementedError
 
     @property
@@ -90,51 +82,11 @@ class Delivery(NodeState):
     def post(self, to: NodeId, message: Message) -> None:
         """Send `message` to the node `to`; a message to this node itself is queued as its input."""
         if to == self.id:
-            self._enqueue_message(to, message)
+            self.enqueue_message(to, message)
             return
         if message != self._last_encoded[0]:  # a message to several peers is encoded once
             self._last_encoded = (message, self.protocol.codec.encode(message))
         self.links.send(to, frames.MESSAGE, self._last_encoded[1])
-
-    def post_snapshot(self, to: NodeId, message: Message, slot: Slot) -> None:
-        """Send the snapshot file of `slot` to the peer `to`, together with the protocol's
-        `message`.
-
-        If that file is a checkpoint, take a complete snapshot for the protocol's next attempt.
-        Services that are damaged or unreadable here are left out.
-        """
-        if not self._is_source_for(to) or not self.application.may_send_snapshot(to):
-            return  # the protocol asks again
-        try:
-            try:
-                if (directory := self._outgoing_directory(slot)) is not None:
-                    self.transfers.send(to, self.protocol.codec.encode(message), slot, directory)
-            except snapshots.NotComplete:
-                self.file_snapshots.request_complete(to, slot)
-        except (snapshots.SnapshotError, OSError) as error:
-            log.error("cannot send a snapshot", node=to, error=str(error))
-
-    def _is_source_for(self, peer: NodeId) -> bool:
-        """Return whether `peer` may get this member's state, except for the withheld services."""
-        withheld, partial = self.repair.withheld, self.application.partial_copies
-        if self.repair.copy_refusal_without(withheld):
-            return False
-        if not withheld:
-            return True
-        if partial is None or partial.refusal(withheld) or peer not in self.peers.reachable:
-            return False
-        # This member hands over to such a voter, from which `peer` then gets more.
-        copies = self.copies
-        better = (copies.sound | copies.less_damaged_than(self.id)) & {*self.view.voters} - {peer}
-        return not better and self.links.reports[peer].supported_level >= partial.level
-
-    def _outgoing_directory(self, slot: Slot) -> Path | None:
-        """Return where the snapshot of `slot` for a peer lies; None until it is written."""
-        withheld, partial = self.repair.withheld, self.application.partial_copies
-        if not withheld:
-            return self._snapshot_dir
-        assert partial is not None
-        return self.partial_snapshot.prepare(slot, withheld, partial)
 
     def deliver(self, slot: Slot, value: bytes) -> None:
         """Apply a decided value, or put it back if the application must first read its disk."""
@@ -154,7 +106,7 @@ class Delivery(NodeState):
         assert slot > self.applied, f"slot {slot} delivered after {self.applied}"
         self.application.apply(slot, value)
         self.applied = slot
-        self.compaction.applied_bytes += len(value)
+        self.snapshots.compaction.applied_bytes += len(value)
         if self.repair.replay is not None:
             self.repair.replay.append((slot, value))
 
@@ -189,8 +141,8 @@ class Delivery(NodeState):
         For a large snapshot, request a restart of the node instead, if the node can restart.
         """
         log.info("installing snapshot", slot=slot)
-        self.compaction.abandon()
-        size = snapshots.snapshot_path(self._snapshot_dir, slot).stat().st_size
+        self.snapshots.compaction.abandon()
+        size = self.snapshots.size(slot)
         is_repair = self.repair.record.replacement == slot
         if self.can_restart and (is_repair or size > RESTORED_BYTES):
             mark("snapshot.installed-by-restart")
@@ -202,15 +154,7 @@ class Delivery(NodeState):
                 self.repair.finish_in_place()
 
     def _restore(self, slot: Slot) -> None:
-        path = snapshots.snapshot_path(self._snapshot_dir, slot)
-        application, chunks = self.application, snapshots.read_chunks(path)
-        if snapshots.is_checkpoint(path):
-            application.restore_checkpoint(chunks, snapshots.files_path(self._snapshot_dir, slot))
-        else:
-            application.restore(chunks)
-            if application.files.sizes:
-                self.file_snapshots.note_snapshot(slot, complete=True)
-        application.snapshot_stored(slot)
+        self.snapshots.restore(slot)
         self.applied = slot
 
     def answered(self, request: Request, result: object) -> None:

@@ -43,16 +43,13 @@ from comitia.node.leader_handover import LeaderHandover
 from comitia.node.node_state import ELECTION_BYTES
 from comitia.node.peers import Peers
 from comitia.node.quorum_support import uses_rule
+from comitia.node.snapshots import Snapshots
 from comitia.node.state_repair import StateRepair
 from comitia.node.step_trace import StepRecorder
-from comitia.node.storage import datadir, snapshots
-from comitia.node.storage.compaction import Compaction
 from comitia.node.storage.disk_skew import DiskSkewDetector, skew_advice
 from comitia.node.storage.durable_state import FILE_REMOVED, Storage
 from comitia.node.storage.file_checks import FileChecks
-from comitia.node.storage.file_snapshots import FileSnapshots
 from comitia.node.storage.identity import OutdatedDisk
-from comitia.node.storage.partial_snapshot import PartialSnapshot
 from comitia.node.timers import Timers
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring
@@ -61,7 +58,6 @@ from comitia.node.transport import frames
 from comitia.node.transport.frames import FrameError
 from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.peer_status import PeerReport
-from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.node.turn import Turn
 from comitia.system import time
 from comitia.system.addresses import Address
@@ -109,20 +105,20 @@ class Host(Delivery):
         self.client_addresses: dict[str, Address | None] = {}
         self.peers = Peers(self, links, lambda: application.supported_level, self.client_addresses)
         self.timers = Timers(self._on_timer_due)
-        self._snapshot_dir = directory / datadir.SNAPSHOTS
-        self.transfers = SnapshotTransfers(
-            links,
-            self._snapshot_dir,
-            self._on_snapshot,
-            self._expected_digest,
-            self._last_covered_slot,
-            self._on_snapshot_declined,
-            self._describes_slot,
+        self._directory = directory
+        self.repair = StateRepair(
+            self, self.peers, application, directory, lambda: self.snapshots.stop_sending()
         )
-        self.repair = StateRepair(self, directory)
-        self.compaction = Compaction(self, self._snapshot_dir)
-        self.file_snapshots = FileSnapshots(self, self._snapshot_dir)
-        self.partial_snapshot = PartialSnapshot(directory, self.transfers.verify_thread)
+        self.snapshots = Snapshots(
+            self,
+            storage,
+            links,
+            self.peers,
+            application,
+            self.repair,
+            directory,
+            lambda: self.on_settled(),
+        )
         self.file_checks = FileChecks(self, directory)
         self._damage_review = DamageReview(self)
         self._paused_at_bytes = 0  # the size of the log when the application last paused delivery
@@ -177,19 +173,19 @@ class Host(Delivery):
         controls = HostControls(
             self._fail_soon,
             self._pause_delivery,
-            self.file_snapshots.request_checkpoint,
+            self.snapshots.request_checkpoint,
             self._report_busy_in_loop,
             self.repair.report,
-            self.file_snapshots.suggest_checkpoint,
+            self.snapshots.suggest_checkpoint,
             self.repair.report_unreadable,
         )
-        self.application.files.open(self._snapshot_dir.parent, controls)
+        self.application.files.open(self._directory, controls)
         # In a thread: meanwhile, clients and operators can learn why they wait.
         await self._restore_thread.run_async(self._load)
         self.storage.on_writability_change = self._on_writability_change
         self.storage.on_failure = self.fail
         self.storage.on_long_write = self.links.send_report
-        self.storage.watch(self._snapshot_files)
+        self.storage.watch(self.snapshots.needed_files)
         self.on_settled()
         log.info("starting", node=self.id, torn=self.storage.wal.torn, applied=self.applied)
         self.links.reporter = self.report
@@ -218,7 +214,7 @@ class Host(Delivery):
         if self.recorder is not None:
             self.recorder.start(self.node, empty_disk=self.storage.values is None)
         self._started = True
-        self.compaction.start()
+        self.snapshots.compaction.start()
         self.file_checks.start()
         self._damage_review.start()
         self.handover.start()
@@ -230,13 +226,9 @@ class Host(Delivery):
         values = self.storage.recover()
         if values is not None:
             self._codec.restore(self.node, values)
-        self._snapshot_slot = self.compaction.durable_slot = self.snapshot_slot
+        self._snapshot_slot = self.snapshot_slot
         self.repair.load(self._snapshot_slot)
-        snapshots.tidy(self._snapshot_dir, self._snapshot_slot)
-        if self._snapshot_slot:
-            self._restore(self._snapshot_slot)
-            if snapshots.has_directory(self._snapshot_dir, self._snapshot_slot):
-                self.compaction.with_directory.add(self._snapshot_slot)
+        self.snapshots.load(self._restore)
 
     def _fail_soon(self, error: BaseException) -> None:
         """Stop the node from any thread, and apply nothing more until it has stopped."""
@@ -265,13 +257,8 @@ class Host(Delivery):
         growth_bytes = self.storage.written_bytes - self._paused_at_bytes
         # One pause may follow the other.
         growth_bytes = max(growth_bytes, self.backlog.value_bytes // 2)
-        return (
-            len(self.backlog) > PAUSED_BACKLOG or growth_bytes > self.compaction.memory_budget / 4
-        )
-
-    def _snapshot_files(self) -> list[Path]:
-        slot = self.compaction.durable_slot
-        return [snapshots.snapshot_path(self._snapshot_dir, slot)] if slot else []
+        budget_bytes = self.snapshots.compaction.memory_budget
+        return len(self.backlog) > PAUSED_BACKLOG or growth_bytes > budget_bytes / 4
 
     def _on_report(self, peer: NodeId, report: PeerReport) -> None:
         self.clocks.on_report(peer, report)
@@ -283,7 +270,7 @@ class Host(Delivery):
             self._tombstones.check()
         if self._skew_detector is not None and not self.failure.done():
             self._check_disk_skew(self._skew_detector, peer, report)
-        self.compaction.laggards.heard(
+        self.snapshots.compaction.laggards.heard(
             peer, report.committed, self.applied, self._loop.time(), cut=self.snapshot_slot
         )
 
@@ -334,10 +321,7 @@ class Host(Delivery):
         await self.handover.close()
         await self.file_checks.close()
         await self._damage_review.close()
-        self.file_snapshots.close()
-        self.partial_snapshot.discard()
-        await self.compaction.close()
-        await self.transfers.close()
+        await self.snapshots.close()
         deadline_s = time.monotonic() + CLOSING_S
         while time.monotonic() < deadline_s:
             if self.storage.in_flight and not self.storage.stuck:
@@ -355,9 +339,9 @@ class Host(Delivery):
         self.storage.close(
             self._restore_thread,
             self.repair.io_thread,
-            self.compaction.io_thread,
-            self.transfers.io_thread,
-            self.transfers.verify_thread,
+            self.snapshots.io_thread,
+            self.snapshots.transfers.io_thread,
+            self.snapshots.transfers.verify_thread,
             self.links.book.io_thread,
             self.clocks.io_thread,
             *gate_threads,
@@ -397,7 +381,7 @@ class Host(Delivery):
 
         def request_snapshot() -> None:
             if not self._closing:
-                self.file_snapshots.request_checkpoint()
+                self.snapshots.request_checkpoint()
                 self.wake()
 
         self.storage.release_reserve(then=request_snapshot)
@@ -427,7 +411,7 @@ class Host(Delivery):
             if not self._in_turn:
                 self.wake()
 
-    def _enqueue_message(self, src: NodeId, message: Message) -> None:
+    def enqueue_message(self, src: NodeId, message: Message) -> None:
         may_wait = isinstance(self.node, Replica) and self.node.may_wait(message)
         self._enqueue(self.node.on_message, src, message, urgent=not may_wait)
 
@@ -440,12 +424,12 @@ class Host(Delivery):
                 message = self.protocol.codec.decode(payload)
             except DecodeError as error:
                 raise FrameError(str(error)) from error
-            self._enqueue_message(src, message)
+            self.enqueue_message(src, message)
         elif kind == frames.APPLICATION:
             self.application.application_message(src, payload)
             self.wake()
         elif kind in (frames.OFFER, frames.CHUNK, frames.PROGRESS):
-            self.transfers.on_frame(src, kind, payload)
+            self.snapshots.transfers.on_frame(src, kind, payload)
             self.wake()
         elif kind in frames.REPAIR:
             self.repair.on_frame(src, kind, payload)
@@ -458,7 +442,7 @@ class Host(Delivery):
         this node's status report.
         """
         log.info("linked", node=peer)
-        self.transfers.on_linked(peer)
+        self.snapshots.transfers.on_linked(peer)
         self.links.send_report()  # other members use it to judge which of them reach each other
         self.wake()
 
@@ -500,43 +484,14 @@ class Host(Delivery):
         """
         return self._leader != self.id or self.timers.stalled_since(due_s)
 
-    def _expected_digest(self, src: NodeId, message: bytes) -> bytes | None:
-        try:
-            decoded = self.protocol.codec.decode(message)
-        except DecodeError:
-            return None
-        return self.node.expected(src, decoded) if isinstance(self.node, Replica) else b""
-
-    def _describes_slot(self, message: bytes, slot: Slot) -> bool:
-        if isinstance(self.node, Replica):
-            with contextlib.suppress(DecodeError):  # `_expected_digest` refuses such a message
-                return self.node.describes(self.protocol.codec.decode(message), slot)
-        return True
-
-    def _last_covered_slot(self) -> Slot:
-        return max(self.applied, self.snapshot_slot)
-
-    def _on_snapshot_declined(self, src: NodeId, message: bytes) -> None:
-        """Pass the node the protocol `message` that came with a declined snapshot offer from the
-        peer `src`.
-
-        This node does not need the snapshot itself, but may still have to answer the message.
-        """
-        with contextlib.suppress(DecodeError):
-            self._enqueue_message(src, self.protocol.codec.decode(message))
-
-    def _on_snapshot(self, src: NodeId, message: bytes, slot: Slot, digest: bytes) -> None:
-        try:
-            decoded = self.protocol.codec.decode(message)
-        except DecodeError as error:
-            log.error("snapshot ignored", node=src, slot=slot, error=str(error))
-            return
-        self._enqueue(self._offer_snapshot, src, decoded, slot, digest)
+    def enqueue_snapshot(self, src: NodeId, message: Message, slot: Slot, digest: bytes) -> None:
+        """Queue a message of `src` whose snapshot has arrived completely."""
+        self._enqueue(self._offer_snapshot, src, message, slot, digest)
 
     def _offer_snapshot(
         self, src: NodeId, message: Message, slot: Slot, digest: bytes, turn: Turn
     ) -> None:
-        if not self.transfers.holds(src, slot):
+        if not self.snapshots.transfers.holds(src, slot):
             return  # a newer offer has replaced it
         turn.offered = src, slot
         self.node.on_snapshot(src, message, digest, turn)
@@ -605,9 +560,7 @@ class Host(Delivery):
             application.after_turn()
             self._awaiting_disk = False
         self.links.flush()
-        self.compaction.begin_if_due()
-        if self.file_snapshots.active:
-            self.file_snapshots.consider()
+        self.snapshots.after_turn()
         if self._has_urgent_input and not storage.busy:
             self.wake()
 
@@ -626,7 +579,7 @@ class Host(Delivery):
                 self.recorder.record_step(self.node)
         if (slot := self.snapshot_slot) != self._snapshot_slot:
             self._snapshot_slot = slot
-            turn.hold(self.compaction.done, slot)
+            turn.hold(self.snapshots.compaction.done, slot)
         check_attribute_types(self.node)
         self._note_leader()
         if (gate := self.links.gate) is not None and gate.admission.strangers:

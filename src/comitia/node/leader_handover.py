@@ -242,7 +242,7 @@ class LeaderHandover:
         to = min(candidates, key=lambda id: (candidates[id], id), default=host.id)
         fastest_ms = candidates.get(to, own_ms)
         slow = _is_slow(own_ms, fastest_ms)
-        if not slow or previous_syncs == self._sync_count or host.compaction.running:
+        if not slow or previous_syncs == self._sync_count or host.snapshots.running:
             self._slow_checks = 0
             return None
         self._slow_checks += 1

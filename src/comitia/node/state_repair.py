@@ -7,9 +7,10 @@ so can use a snapshot that is *older* than its state:
 2. The protocol compacts its log up to that slot, as if the member had taken the snapshot itself.
 3. The member restarts, moves the damaged files aside, clears the record, and replays the log.
 
-Step 2 is the commit point: after a crash, `load` finds that the log begins with the replacement and
-does step 3, or else the repair begins again.  `comitia.service.contents` decides what is damaged,
-and which snapshot is sound.  Until step 1, `comitia.node.damage_review` may still end the verdict.
+`Snapshots.replace` takes these steps.  Step 2 is the commit point: after a crash, `load` finds that
+the log begins with the replacement and does step 3, or else the repair begins again.
+`comitia.service.contents` decides what is damaged, and which snapshot is sound.  Until step 1,
+`comitia.node.damage_review` may still end the verdict.
 """
 
 from __future__ import annotations
@@ -20,20 +21,19 @@ import shutil
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from msgspec.structs import replace
 
-from comitia import kernel
-from comitia.kernel import Compact, NodeId, Request, Slot
+from comitia.kernel import NodeId, Slot
 from comitia.kernel.coverage_marks import mark
 from comitia.node.application_interface import Application
 from comitia.node.clocks import wall_ms
 from comitia.node.content_report import Damage, Finding
+from comitia.node.local_node import LocalNode
 from comitia.node.peers import Peers
 from comitia.node.storage import damage_record, datadir, snapshots
 from comitia.node.storage.damage_record import DamageRecord
-from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.system import time
 from comitia.system.fsync import sync_directory
 from comitia.system.io_thread import IOThread
@@ -43,58 +43,24 @@ KEPT_COPIES = 5
 """A member keeps the wrong copies of this many repairs, so that they cannot fill its disk."""
 UNREADABLE_S = 10.0
 """A member whose files stay unreadable for this long fetches the data, if a peer has them."""
-POLL_S = 0.05
 
 log = Logger("comitia.contents")
 
 
-class LogCompaction(Protocol):
-    """What a repair needs from `Compaction`."""
-
-    durable_slot: Slot
-
-    @property
-    def running(self) -> bool:
-        """Whether a snapshot is being taken."""
-
-    def abandon(self) -> None:
-        """Cancel the snapshot in progress."""
-
-
-class RepairOwner(Protocol):
-    """What `StateRepair` needs from the `Host` that owns it."""
-
-    id: NodeId
-    protocol: kernel.Protocol
-    peers: Peers
-    transfers: SnapshotTransfers
-    application: Application
-    applied: Slot
-    can_restart: bool
-
-    @property
-    def compaction(self) -> LogCompaction:
-        """The object that takes the node's snapshots."""
-
-    @property
-    def snapshot_slot(self) -> Slot:
-        """The last slot that the node has compacted into a snapshot."""
-
-    def request(self, request: Request) -> None:
-        """Queue `request` for the node."""
-
-    def restart(self) -> None:
-        """Have the node started again."""
-
-    def wake(self) -> None:
-        """Ask the host to process its pending input soon."""
-
-
 class StateRepair:
-    """A host's record of damage, and the steps of a repair that concern its disk."""
+    """A member's record of damage, and the steps of a repair that concern that record."""
 
-    def __init__(self, host: RepairOwner, directory: Path) -> None:
-        self._host, self.directory = host, directory
+    def __init__(
+        self,
+        local: LocalNode,
+        peers: Peers,
+        application: Application,
+        directory: Path,
+        stop_sending: Callable[[], None],
+    ) -> None:
+        """`stop_sending` ends the transfers of this member's snapshots, which may be damaged."""
+        self._local, self._peers, self._application = local, peers, application
+        self.directory, self._stop_sending = directory, stop_sending
         self._loop = asyncio.get_running_loop()
         self.record = self._saved = DamageRecord()
         self.io_thread = IOThread("damage record")
@@ -125,7 +91,7 @@ class StateRepair:
     @property
     def unreadable(self) -> list[str]:
         """The services that a read error has stalled.  A copy could silently lack their files."""
-        stalled = self._host.application.files.stalled
+        stalled = self._application.files.stalled
         return [service for service in self.unreadable_since_s if service in stalled]
 
     @property
@@ -147,21 +113,18 @@ class StateRepair:
         for service, dispute in self.record.disputed.items():
             # Without the other side, this copy is the only one with which the cluster can go on.
             other_side = set(dispute.differing) - self.damaged_members(service)
-            if service not in without and not other_side.isdisjoint(self._host.peers.reachable):
+            if service not in without and not other_side.isdisjoint(self._peers.reachable):
                 return f"the members' data of {service} differ, and no majority agrees"
         return None
 
     def damaged_members(self, service: str) -> set[NodeId]:
         """Return the members, this one included, that say that their copy of `service` is wrong."""
-        host = self._host
-        peers = {id for id in host.peers.reachable if service in host.peers.reports[id].damaged}
-        return peers | {host.id} if service in self.damaged else peers
+        peers = {id for id in self._peers.reachable if service in self._peers.reports[id].damaged}
+        return peers | {self._local.id} if service in self.damaged else peers
 
     def is_served_by_peer(self, service: str) -> bool:
         """Return whether `service` is neither damaged nor stalled at some other member."""
-        return any(
-            self._host.peers.reports[id].serves(service) for id in self._host.peers.reachable
-        )
+        return any(self._peers.reports[id].serves(service) for id in self._peers.reachable)
 
     # -- verdicts --
 
@@ -201,7 +164,7 @@ class StateRepair:
         quarantine = f"{datadir.DAMAGED}/{service}-{now_ms}"
         damage = Damage(service, reason, now_ms, where, kept=quarantine, finding=finding)
         self.update(damaged={**self.damaged, service: damage})
-        self._host.transfers.stop_sending()
+        self._stop_sending()
         self.has_news.set()
         self.on_change()
 
@@ -247,6 +210,11 @@ class StateRepair:
             else:
                 self._saved = record
 
+    @property
+    def is_saved(self) -> bool:
+        """Whether the disk has the present record."""
+        return self._saved == self.record
+
     async def check_file(self) -> None:
         """Raise SnapshotError or OSError unless a start would read the record as it was saved."""
         saved = self._saved
@@ -266,7 +234,7 @@ class StateRepair:
 
     def _quarantine(self, record: DamageRecord) -> DamageRecord:
         """Move the files of the damaged services away, and return the record without damage."""
-        for name, service in self._host.application.files.services.items():
+        for name, service in self._application.files.services.items():
             if service in record.damaged and (self.directory / name).exists():
                 quarantine = self.make_quarantine_directory(record.damaged[service])
                 if not (quarantine / name).exists():  # otherwise it was moved before a crash
@@ -295,7 +263,7 @@ class StateRepair:
     def note_install(self, src: NodeId, slot: Slot) -> None:
         """Record that the protocol installs a snapshot of `src`, because this member lags."""
         self.installs += 1
-        if self._host.protocol.byzantine is None:  # otherwise a quorum has signed the snapshot
+        if self._local.protocol.byzantine is None:  # otherwise a quorum has signed the snapshot
             self.update(source=src, replacement=slot if self.damaged else 0)
             self.on_install()
 
@@ -305,47 +273,6 @@ class StateRepair:
         self.record = record
         self.update()
         self.on_change()
-
-    async def adopt(self, path: Path, slot: Slot) -> None:
-        """Replace the state by the sound snapshot of `slot` at `path`.
-
-        Raises OSError, and SnapshotError if the log no longer reaches back to that slot.
-        """
-        host, directory = self._host, self.directory / datadir.SNAPSHOTS
-        while host.applied < slot or host.compaction.running:
-            await asyncio.sleep(POLL_S)
-        if not self.damaged:
-            return
-        if host.snapshot_slot >= slot:
-            raise snapshots.SnapshotError("the log was compacted while the snapshot arrived")
-
-        def move() -> None:
-            path.rename(snapshots.snapshot_path(directory, slot))
-            sync_directory(directory)
-
-        host.compaction.abandon()
-        self.io_thread.run_blocking(move)
-        self.update(replacement=slot, source=0)
-        while host.compaction.durable_slot < slot:
-            self.update()
-            if self._saved == self.record:
-                host.request(Compact(slot))
-            await asyncio.sleep(POLL_S)
-        if host.snapshot_slot != slot:
-            if self.record.replacement == slot:
-                self.update(replacement=0)
-            raise snapshots.SnapshotError("a newer snapshot has overtaken the repair")
-        if host.can_restart:
-            host.restart()
-            return
-        assert self.replay is not None
-        host.application.restore(snapshots.read_chunks(snapshots.snapshot_path(directory, slot)))
-        host.application.snapshot_stored(slot)
-        for replayed_slot, value in self.replay:
-            if replayed_slot > slot:
-                host.application.apply(replayed_slot, value)
-        self.finish_in_place()
-        host.wake()
 
 
 _UNKNOWN = DamageRecord(replacement=-1)

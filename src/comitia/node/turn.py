@@ -79,12 +79,11 @@ class Turn(Out):
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
         slot = self._host.snapshot_slot
-        self._messages.append((self._host.post_snapshot, (to, message, slot)))
+        self._messages.append((self._host.snapshots.send, (to, message, slot)))
 
     def install(self, slot: Slot) -> None:
         assert self.offered is not None and self.offered[1] == slot, (self.offered, slot)
-        self._host.transfers.accept(*self.offered)
-        self._host.repair.note_install(*self.offered)
+        self._host.snapshots.accept(*self.offered)
         self._effects.append((self._host.install, (slot,)))
 
     def set_timer(self, timer: str, after: tuple[int, int]) -> None:
@@ -98,7 +97,7 @@ class Turn(Out):
         return random.choice(options)  # other nodes must not be able to predict it
 
     def keep(self, slot: Slot) -> None:
-        self._effects.append((self._host.compaction.keep, (slot,)))
+        self._effects.append((self._host.snapshots.compaction.keep, (slot,)))
 
     def deliver(self, slot: Slot, value: bytes) -> None:
         self._host.backlog.value_bytes += len(value)

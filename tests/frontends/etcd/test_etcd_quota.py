@@ -73,10 +73,10 @@ def test_a_full_store_refuses_what_needs_space_and_serves_the_rest(client):
 
 def test_refused_writes_stay_out_of_the_log(stage, client):
     fill(client)
-    applied = stage.members[1].host.compaction.applied_bytes
+    applied = stage.members[1].host.snapshots.compaction.applied_bytes
     for _ in range(5):
         assert client.refusal("Put", key=b"a", value=VALUE) == NO_SPACE
-    assert stage.members[1].host.compaction.applied_bytes < applied + len(VALUE)
+    assert stage.members[1].host.snapshots.compaction.applied_bytes < applied + len(VALUE)
     assert stage.door().backend.intake.size == 0
 
 

@@ -30,10 +30,12 @@ async def compact_logs(cluster: SqlCluster) -> None:
     """Make the members 1 and 2 drop the log that member 3 lacks."""
     for host in (cluster.running[id].host for id in (1, 2)):
         slot = host.applied
-        host.file_snapshots.request_checkpoint()
+        host.snapshots.request_checkpoint()
         host.wake()
         await eventually(
-            lambda at=host, slot=slot: at.compaction.laggards.give_up() or at.snapshot_slot >= slot
+            lambda at=host, slot=slot: (
+                at.snapshots.compaction.laggards.give_up() or at.snapshot_slot >= slot
+            )
         )
 
 

@@ -58,9 +58,9 @@ def test_a_deletion_makes_room_at_once(client: Raw) -> None:
 
 
 def test_refused_data_stay_out_of_the_log(alone: Alone, client: Raw) -> None:
-    applied = alone.member.host.compaction.applied_bytes
+    applied = alone.member.host.snapshots.compaction.applied_bytes
     assert {client(create("/new", DATA)).error for _ in range(5)} == {EXCEEDED}
-    assert alone.member.host.compaction.applied_bytes < applied + len(DATA)
+    assert alone.member.host.snapshots.compaction.applied_bytes < applied + len(DATA)
 
 
 def test_a_full_tree_is_full_after_a_restart(alone: Alone) -> None:

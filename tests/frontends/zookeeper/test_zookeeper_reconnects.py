@@ -118,7 +118,7 @@ def test_a_session_survives_a_restart_from_a_snapshot(tmp_path: Path) -> None:
         client, request = Raw(alone.port), create("/lock-", flags=EPHEMERAL | SEQUENTIAL)
         client.do(create("/kept", b"data"))
         client.do(request)
-        compaction = alone.member.host.compaction
+        compaction = alone.member.host.snapshots.compaction
         alone.inside(compaction.begin)
         until(lambda: not compaction.running)
         alone.stop()

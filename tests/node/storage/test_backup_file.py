@@ -42,7 +42,11 @@ class Copied:
         self.repair = SimpleNamespace(
             copy_refusal_without=lambda without: None, damaged={}, record=DamageRecord()
         )
-        self.compaction = Compaction(self, directory)  # type: ignore[arg-type]
+        observer = SimpleNamespace(on_snapshot_begun=lambda with_files: None)
+        self.compaction = Compaction(
+            self, self.storage, self.application, self.repair, directory, observer
+        )
+        self.snapshots = SimpleNamespace(copy=self.compaction.copy)
 
     async def settled(self) -> None:
         """Nothing is executed before it is decided."""

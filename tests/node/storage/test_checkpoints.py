@@ -69,9 +69,14 @@ def fake_host(file_bytes: int = 0) -> SimpleNamespace:
     )
 
 
+def policy_of(host: SimpleNamespace, directory: Path) -> FileSnapshots:
+    host.compaction.directory = directory
+    return FileSnapshots(host, host.peers, host.application, None, host.compaction, host.transfers)
+
+
 def test_no_complete_snapshot_begins_without_space_for_it(tmp_path: Path) -> None:
     with pytest.raises(OSError, match="a copy of the files needs"):
-        FileSnapshots(fake_host(1 << 60), tmp_path).request_complete(2, 7)
+        policy_of(fake_host(1 << 60), tmp_path).request_complete(2, 7)
 
 
 @pytest.mark.parametrize("stalls", [False, True])
@@ -84,7 +89,7 @@ def test_writers_are_slowed_so_that_the_log_outlasts_a_transfer_unless_it_stalls
 
     async def transfer() -> list[int]:
         nonlocal step
-        policy, writes = FileSnapshots(host, tmp_path), []
+        policy, writes = policy_of(host, tmp_path), []
         policy.note_snapshot(7, complete=True)
         while (step := step + 1) < 1000:
             policy.consider()

@@ -97,13 +97,12 @@ def test_the_snapshot_of_a_large_state_comes_early_if_it_is_cheap(
     host = SimpleNamespace(
         protocol=load("raft"),
         node=load("raft").make(1, (1,)),
-        storage=SimpleNamespace(written_bytes=grown_mib << 20),
-        repair=SimpleNamespace(damaged={}),
         applied=2,
         snapshot_slot=1,
     )
     seen = []
-    cutting = compaction.Compaction(host, tmp_path)
+    storage, repair = SimpleNamespace(written_bytes=grown_mib << 20), SimpleNamespace(damaged={})
+    cutting = compaction.Compaction(host, storage, None, repair, tmp_path, None)
     cutting.begin = lambda prioritized: seen.append("prioritized" if prioritized else "gentle")
     cutting.snapshot_count, cutting._snapshot_bytes = 1, size_mib << 20
     cutting._plan_next(0, time.monotonic(), cost_s)

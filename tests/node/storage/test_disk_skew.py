@@ -59,7 +59,7 @@ async def copy_one_after_another(cluster: Cluster) -> None:
     """What n3 shows to be decided is on neither of the other copies."""
     copy(cluster, 1, 2)
     await cluster.propose([b"late 1", b"late 2", b"late 3"])
-    cluster.hosts[3].compaction.begin()
+    cluster.hosts[3].snapshots.compaction.begin()
     await eventually(lambda: cluster.hosts[3].snapshot_slot > 0)
     await eventually(lambda: not cluster.hosts[3].storage.in_flight)
     copy(cluster, 3)

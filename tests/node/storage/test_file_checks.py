@@ -37,9 +37,9 @@ async def running(directory):
 
 
 async def compact(host):
-    host.compaction.begin()
+    host.snapshots.compaction.begin()
     await eventually(
-        lambda: host.compaction.durable_slot == host.applied and not host.storage.rewriting
+        lambda: host.snapshots.durable_slot == host.applied and not host.storage.rewriting
     )
 
 

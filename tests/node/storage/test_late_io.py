@@ -46,7 +46,7 @@ def test_a_log_never_starts_with_a_received_snapshot_that_a_later_offer_has_remo
                     "comitia.node.storage.durable_state.WINDOW", 0
                 )  # steps wait for the disk
                 host.on_frame(2, frames.CHUNK, _encode(offer(host, tmp_path, 7)))
-                await eventually(lambda: not host.transfers.receiving)
+                await eventually(lambda: not host.snapshots.transfers.receiving)
                 later = offer(host, tmp_path, 9)
             host.wake()
             await eventually(lambda: not host._inbox and not host.storage.in_flight)
@@ -72,9 +72,9 @@ def test_a_snapshot_that_is_offered_under_another_slot_is_not_received(tmp_path:
         try:
             with patch.object(type(host.node), "describes", lambda _, message, slot: slot == 9):
                 offer(host, tmp_path, 7)
-                assert not host.transfers.receiving
+                assert not host.snapshots.transfers.receiving
                 offer(host, tmp_path, 9)
-                assert host.transfers.receiving
+                assert host.snapshots.transfers.receiving
         finally:
             await cluster.stop_all()
             for sock in cluster.sockets.values():
@@ -90,8 +90,8 @@ def test_outputs_that_are_left_when_a_node_stops_begin_no_snapshot(tmp_path: Pat
         host = await cluster.start(1)
         await cluster.propose([b"a"])
         begun = []
-        host.compaction.begin = begun.append
-        host.backlog.append((host.compaction.keep, (host.applied,)))
+        host.snapshots.compaction.begin = begun.append
+        host.backlog.append((host.snapshots.compaction.keep, (host.applied,)))
         host._closing = True  # no further turn carries it out
         await cluster.stop(1)
         assert not host.backlog
@@ -115,9 +115,9 @@ def test_a_folder_stays_locked_while_a_thread_of_its_stopped_node_may_write_ther
         await cluster.propose([b"a"])
         beside: IOThread = {
             "papers": host.links.gate.io_thread,
-            "own snapshots": host.compaction.io_thread,
-            "received snapshots": host.transfers.io_thread,
-            "whole snapshots": host.transfers.verify_thread,
+            "own snapshots": host.snapshots.io_thread,
+            "received snapshots": host.snapshots.transfers.io_thread,
+            "whole snapshots": host.snapshots.transfers.verify_thread,
             "book": host.links.book.io_thread,
             "clock": host.clocks.io_thread,
         }[writer]

@@ -56,7 +56,7 @@ def play(directory: Path, scene: Callable[[Cluster, Host], Awaitable[None]]) -> 
         try:
             await cluster.start_all()
             leader = await cluster.leader()
-            leader.compaction.memory_budget = 20 * len(VALUES[0])
+            leader.snapshots.compaction.memory_budget = 20 * len(VALUES[0])
             await scene(cluster, leader)
         finally:
             await cluster.stop_all()
@@ -69,7 +69,7 @@ def test_the_log_is_cut_within_its_room_even_if_a_member_needs_it(tmp_path: Path
     async def scene(cluster: Cluster, leader: Host) -> None:
         late = next(id for id in cluster.voters if id != leader.id)
         await cluster.stop(late)
-        leader.compaction.laggards.behind.add(late)
+        leader.snapshots.compaction.laggards.behind.add(late)
         await cluster.propose(VALUES)
         await eventually(lambda: leader.snapshot_slot > len(VALUES) - 20)
 

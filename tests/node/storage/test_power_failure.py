@@ -81,14 +81,12 @@ class Life:
             await eventually(lambda number=number: len(self.acknowledged) > number)
 
     async def take_snapshot(self) -> None:
-        self.host.compaction.begin()
-        await eventually(lambda: not self.host.compaction.running)
+        self.host.snapshots.compaction.begin()
+        await eventually(lambda: not self.host.snapshots.running)
 
     async def log_starts_at(self, slot: int) -> None:
         host = self.host
-        await eventually(
-            lambda: host.compaction.durable_slot == slot and not host.storage.rewriting
-        )
+        await eventually(lambda: host.snapshots.durable_slot == slot and not host.storage.rewriting)
 
     async def check(self, copy: Path) -> None:
         """Stop, and start a node on each of the disks that could have been left."""
@@ -149,7 +147,7 @@ def test_the_snapshot_that_the_log_starts_with_outlives_later_ones_that_are_not_
         await life.take_snapshot()
         await life.log_starts_at(life.host.applied)
         # A member lags, so the log is not cut.
-        life.host.compaction._laggard_needs_log = lambda: True
+        life.host.snapshots.compaction._laggard_needs_log = lambda: True
         for _ in range(3):
             await life.write(1)
             await life.take_snapshot()

@@ -88,7 +88,7 @@ class Certification:
         """Reserve the state for a copy, so that no snapshot is reading it at the marker."""
         if (reason := self._host.waiting) is not None:
             raise SnapshotBusy(reason)
-        compaction, deadline_s = self._host.compaction, time.monotonic() + PREPARE_S
+        compaction, deadline_s = self._host.snapshots.compaction, time.monotonic() + PREPARE_S
         while compaction.reads_state and time.monotonic() < deadline_s:
             await asyncio.sleep(POLL_S)
         backup = _Backup(request, compaction.begin_copy())
@@ -148,7 +148,7 @@ class Certification:
             cluster_id=b"" if gate is None else gate.admission.identity.cluster,
         )
         try:
-            backup.captured.set_result((header, host.compaction.capture(backup.copy)))
+            backup.captured.set_result((header, host.snapshots.compaction.capture(backup.copy)))
         except (SnapshotBusy, OSError) as error:
             backup.captured.set_exception(error)
 
@@ -157,7 +157,7 @@ class Certification:
             try:
                 header, chunks = await asyncio.wait_for(backup.captured, MARKER_S)
                 if backup.request.download:
-                    directory = self._host.compaction.directory
+                    directory = self._host.snapshots.compaction.directory
                     backup.file = cleanup.enter_context(
                         tempfile.TemporaryFile(dir=directory, buffering=0)
                     )
@@ -173,7 +173,7 @@ class Certification:
             await asyncio.sleep(KEEP_S)
 
     def _finish(self, backup: _Backup) -> None:
-        self._host.compaction.end_copy(backup.copy)
+        self._host.snapshots.compaction.end_copy(backup.copy)
         backup.finished.set()
 
     async def _copy(
@@ -190,7 +190,7 @@ class Certification:
             write(b"".join(map(encoder.frame, batch)))
 
         await self._thread.run_async(partial(write, encoder.begin(header)))
-        async for batch in self._host.compaction.read_copy(backup.copy, chunks):
+        async for batch in self._host.snapshots.compaction.read_copy(backup.copy, chunks):
             await self._thread.run_async(partial(add, batch))
         await self._thread.run_async(partial(write, encoder.end()))
         return StateStatement(backup.request.challenge, header, encoder.size, digest.finish())

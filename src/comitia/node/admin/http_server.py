@@ -446,7 +446,7 @@ class AdminApi:
             pieces = backup_file.stream(self._host, confirm, without)
             head = await anext(pieces)
         except SnapshotBusy as error:
-            is_final = self._host.compaction.copy_refusal(without) is not None
+            is_final = self._host.snapshots.compaction.copy_refusal(without) is not None
             return error_response(409, str(error), again=not is_final)
         except TimeoutError:
             return error_response(504, "no quorum answers: a copy might lack what was acknowledged")

@@ -48,7 +48,12 @@ class Metrics:
     def collect(self) -> Iterator[Metric]:
         """Yield all metrics with their current values."""
         host = self._host
-        view, storage, links, snapshots = host.view, host.storage, host.links, host.compaction
+        view, storage, links, snapshots = (
+            host.view,
+            host.storage,
+            host.links,
+            host.snapshots.compaction,
+        )
         flow_control = host.application.intake
         has_leader = float(view.leader is not None)
         is_leader = float(view.leader == host.id)
@@ -68,7 +73,7 @@ class Metrics:
             (
                 "comitia_snapshot_running",
                 "A snapshot is being taken",
-                float(host.compaction.running),
+                float(host.snapshots.running),
             ),
             ("comitia_disk_full", "Whether the disk refuses writes", float(bool(storage.stuck))),
             (

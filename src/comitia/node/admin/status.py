@@ -269,9 +269,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
 def _is_progressing(host: Host, peer: int) -> bool:
     """Return whether a snapshot for `peer` is being taken, sent, or restored there."""
     report = host.links.reports.get(peer)
-    sending = host.transfers.is_sending(peer, within_s=10)
-    taking = host.file_snapshots.is_taking_for(peer) or host.partial_snapshot.is_writing
-    return sending or taking or bool(report and report.busy)
+    return host.snapshots.is_supplying(peer) or bool(report and report.busy)
 
 
 def _password_warning(host: Host, peer: int) -> str | None:

@@ -98,7 +98,7 @@ class Verifications:
         return confirm_again if await self._confirms(BEFORE_BACKUP_S, without) else None
 
     async def _confirms(self, within_s: float, without: Collection[str]) -> bool:
-        refusal = partial(self._host.compaction.copy_refusal, without)
+        refusal = partial(self._host.snapshots.compaction.copy_refusal, without)
         if self._host.write_refusal or refusal():
             return False
         try:

@@ -117,7 +117,7 @@ async def stream(
     Raises SnapshotBusy, possibly after some bytes have been yielded.
     """
     encoder = BackupEncoder()
-    async with aclosing(host.compaction.copy(without)) as copy:
+    async with aclosing(host.snapshots.copy(without)) as copy:
         header_sent = False
         async for slot, chunk in copy:
             if not header_sent:

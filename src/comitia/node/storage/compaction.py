@@ -21,19 +21,20 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection,
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import Protocol, TypeVar
 
 from comitia.kernel import Compact, Replica, Slot
 from comitia.kernel.lagging_members import LaggingMembers
+from comitia.node.application_interface import Application
+from comitia.node.local_node import NodeControl
+from comitia.node.state_repair import StateRepair
 from comitia.node.storage import snapshots
+from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.snapshots import SnapshotWriter
 from comitia.system import random, time
 from comitia.system.io_thread import CLOSING_S, IOThread
 from comitia.system.logging import Logger
 from comitia.system.memory_limit import capacity, memory_limit, trim_heap
-
-if TYPE_CHECKING:
-    from comitia.node.delivery import Delivery
 
 T = TypeVar("T")
 
@@ -163,11 +164,30 @@ class StateCopy:
         return time.monotonic() - self.progress_s > STALLED_S
 
 
+class CompactionObserver(Protocol):
+    """Learns of each snapshot that a member takes."""
+
+    def on_snapshot_begun(self, with_files: bool) -> None:
+        """Called before the state is captured; `with_files` says whether files belong to it."""
+
+    def on_snapshot_stored(self, slot: Slot, with_files: bool, complete: bool) -> None:
+        """Called when the snapshot of `slot` is durable, before the log is cut."""
+
+
 class Compaction:
     """Compacts a node's log by taking snapshots of its application, one at a time."""
 
-    def __init__(self, host: Delivery, directory: Path) -> None:
-        self._host, self._directory = host, directory
+    def __init__(
+        self,
+        local: NodeControl,
+        storage: Storage,
+        application: Application,
+        repair: StateRepair,
+        directory: Path,
+        observer: CompactionObserver,
+    ) -> None:
+        self._local, self._storage, self._application = local, storage, application
+        self._repair, self._directory, self._observer = repair, directory, observer
         self.log_bytes = LOG_BYTES
         """The least growth of the log before it is compacted, however much a snapshot costs."""
         self.memory_budget = capacity(memory_limit())
@@ -246,7 +266,7 @@ class Compaction:
     @property
     def grown_bytes(self) -> int:
         """The growth of the log since the last snapshot began."""
-        return self._host.storage.written_bytes - self._bytes_at_snapshot
+        return self._storage.written_bytes - self._bytes_at_snapshot
 
     @property
     def is_worthwhile(self) -> bool:
@@ -271,12 +291,12 @@ class Compaction:
 
         The host calls this each time the node has processed a batch of input.
         """
-        host = self._host
+        local = self._local
         if self._pending_cut is not None:
             if self.required_slot or not self._laggard_needs_log():
                 self._cut(self._pending_cut)
             return
-        written = host.storage.written_bytes
+        written = self._storage.written_bytes
         early = written < max(self.log_bytes, self._due_bytes) and not self.exceeds_budget(
             DUE_FRACTION
         )
@@ -288,13 +308,13 @@ class Compaction:
             return
         if self._busy:
             return
-        if not isinstance(host.node, Replica):
+        if not isinstance(local.node, Replica):
             # There is no application state to save: the node's own state is simply written again.
             self._due_bytes = written + 2 * self.log_bytes
             self.rewrite_log()
-        elif host.node.keeps or (not self.required_slot and self._laggard_needs_log()):
+        elif local.node.keeps or (not self.required_slot and self._laggard_needs_log()):
             return  # the node decides when, or does not want it yet
-        elif host.applied > host.snapshot_slot and time.monotonic() >= self._not_before_s:
+        elif local.applied > local.snapshot_slot and time.monotonic() >= self._not_before_s:
             self.begin(prioritized=early or (self.allows_early and not self.snapshot_count))
 
     def cut_now(self) -> None:
@@ -304,7 +324,7 @@ class Compaction:
 
     def _cut(self, request: Compact) -> None:
         """Let the node drop the log before the snapshot that was taken last."""
-        self._host.request(request)
+        self._local.request(request)
         self._pending_cut, self._uncut_bytes = None, 0
         if request.slot >= self.required_slot:
             self.required_slot = 0
@@ -321,19 +341,19 @@ class Compaction:
         Compaction stops waiting when the log reaches a size limit or the disk is full.  The lagging
         member may then have to catch up from another snapshot.
         """
-        host, behind = self._host, self.laggards.behind
-        if isinstance(host.node, Replica) and host.node.keeps and not host.snapshot_slot:
+        local, behind = self._local, self.laggards.behind
+        if isinstance(local.node, Replica) and local.node.keeps and not local.snapshot_slot:
             return False  # a member that lost its disk can begin from no snapshot yet
-        if host.protocol.byzantine is not None:
+        if local.protocol.byzantine is not None:
             if time.monotonic() > self._laggard_deadline_s:
                 return False
             behind = behind - self._members_awaiting_repair()
-        if not behind or behind.isdisjoint((*host.view.voters, *host.view.learners)):
+        if not behind or behind.isdisjoint((*local.view.voters, *local.view.learners)):
             return False
         fits = self.grown_bytes < KEPT * max(
             self.log_bytes, self._snapshot_bytes
         ) and not self.exceeds_budget(URGENT_FRACTION)
-        if fits and host.storage.space_warning is None:
+        if fits and self._storage.space_warning is None:
             return True
         self.laggards.give_up()
         return False
@@ -342,8 +362,8 @@ class Compaction:
         """Return the members with a false state, which need a later snapshot, and not the log."""
         return {
             each.replica
-            for each in self._host.view.evidence
-            if not each.repaired and each.slot >= self._host.snapshot_slot
+            for each in self._local.view.evidence
+            if not each.repaired and each.slot >= self._local.snapshot_slot
         }
 
     def start(self) -> None:
@@ -355,19 +375,16 @@ class Compaction:
         self._timer = asyncio.get_running_loop().call_later(pause_s, self._compact_if_idle)
 
     def _compact_if_idle(self) -> None:
-        if self._host.failure.done():
+        if self._local.failure.done():
             return  # the state that it has applied is unreliable
         self.start()
-        host, previous_bytes, self._bytes_at_check = (
-            self._host,
-            self._bytes_at_check,
-            self.applied_bytes,
-        )
+        local = self._local
+        previous_bytes, self._bytes_at_check = self._bytes_at_check, self.applied_bytes
         quiet = 0 <= self.applied_bytes - previous_bytes < QUIET_BYTES
         # A slow member applies little although clients write, and a snapshot would slow it further.
-        quiet = quiet and host.applied >= self.laggards.furthest
+        quiet = quiet and local.applied >= self.laggards.furthest
         due = self.applied_bytes > max(REST_BYTES, self._snapshot_bytes // 8)
-        allowed = isinstance(host.node, Replica) and not host.node.keeps and not self._busy
+        allowed = isinstance(local.node, Replica) and not local.node.keeps and not self._busy
         allowed = allowed and self._pending_cut is None
         allowed = allowed and time.monotonic() >= self._not_before_s
         if quiet and due and allowed and not self._laggard_needs_log():
@@ -381,8 +398,8 @@ class Compaction:
         """
         if self._closed:
             return  # the write could outlast this process's lock on the directory
-        if slot > self._host.snapshot_slot and not self._busy and not self._laggard_needs_log():
-            self.begin((slot, self._host.application.snapshot()))
+        if slot > self._local.snapshot_slot and not self._busy and not self._laggard_needs_log():
+            self.begin((slot, self._application.snapshot()))
 
     def begin(
         self,
@@ -398,7 +415,7 @@ class Compaction:
         snapshot is a checkpoint, unless it is `captured` or must be `complete`.
         """
         assert self._task is None
-        if self._host.repair.record.replacement:
+        if self._repair.record.replacement:
             return  # it could overwrite the sound snapshot of the same slot
         self._active_copy = None
         self._task = asyncio.create_task(
@@ -409,21 +426,21 @@ class Compaction:
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._task = None
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._host.fail(error)
+            self._local.fail(error)
 
     async def _take_snapshot(
         self, captured: tuple[Slot, Iterator[bytes]] | None, prioritized: bool, complete: bool
     ) -> None:
-        host, began_s = self._host, time.monotonic()
-        written_bytes, applied_bytes = host.storage.written_bytes, self.applied_bytes
-        slot = host.applied if captured is None else captured[0]
-        cpu_timer, make_chunks, files = CpuTimer(), host.application.snapshot, None
-        if with_files := captured is None and host.application.files.needs_checkpoints:
-            host.file_snapshots.active = True
+        local, began_s = self._local, time.monotonic()
+        written_bytes, applied_bytes = self._storage.written_bytes, self.applied_bytes
+        slot = local.applied if captured is None else captured[0]
+        cpu_timer, make_chunks, files = CpuTimer(), self._application.snapshot, None
+        with_files = captured is None and self._application.files.needs_checkpoints
+        self._observer.on_snapshot_begun(with_files)
         if with_files and not complete:
             self._attempts += 1
             files = snapshots.files_path(self._directory, slot, self._attempts)
-            make_chunks = partial(host.application.checkpoint, files)
+            make_chunks = partial(self._application.checkpoint, files)
         try:
             chunks = captured[1] if captured else cpu_timer.measure(make_chunks)
             writer = await self._write(slot, chunks, cpu_timer, prioritized, files)
@@ -442,16 +459,16 @@ class Compaction:
                 "snapshot", slot=slot, bytes=writer.size, seconds=round(self.last_duration_s, 3)
             )
             # Keep the snapshot from which the node's log starts, and the newest two.
-            self._delete_before(self._newest_slots[0], keep=(self.durable_slot, host.snapshot_slot))
+            self._delete_before(
+                self._newest_slots[0], keep=(self.durable_slot, local.snapshot_slot)
+            )
             self._newest_slots = self._newest_slots[1], slot
-            host.application.snapshot_stored(slot)
-            host.on_settled()
+            self._application.snapshot_stored(slot)
+            self._observer.on_snapshot_stored(slot, with_files, complete)
             self._pending_cut = Compact(slot, digest=writer.digest)
-            if with_files:
-                host.file_snapshots.note_snapshot(slot, complete)
             if complete:  # the member that lags waits for this snapshot, not for the log
                 self._cut(self._pending_cut)
-            host.wake()
+            local.wake()
 
     def _plan_next(self, written_bytes: int, began_s: float, cost_s: float) -> None:
         """Plan the next snapshot: set the log size and the time at which it becomes due.
@@ -477,8 +494,8 @@ class Compaction:
 
         A damaged member counts as busy while its log has room, because its repair needs that log.
         """
-        if self._host.repair.damaged and not (
-            self.exceeds_budget(URGENT_FRACTION) or self._host.storage.space_warning
+        if self._repair.damaged and not (
+            self.exceeds_budget(URGENT_FRACTION) or self._storage.space_warning
         ):
             return True
         return self._has_reader
@@ -494,7 +511,7 @@ class Compaction:
             return True
         if self._active_copy is None or self._active_copy.stalled:
             return False
-        return not (self.exceeds_budget(1) and self._host.application.files.sizes)
+        return not (self.exceeds_budget(1) and self._application.files.sizes)
 
     def abort_copy(self) -> None:
         """Make a running `copy` fail, because a state machine that it reads has failed."""
@@ -508,7 +525,7 @@ class Compaction:
         midway, if the caller consumes the chunks too slowly.
         """
         try:
-            await self._host.settled()
+            await self._local.settled()
         except TimeoutError as error:
             raise SnapshotBusy(str(error)) from error
         copy = self.begin_copy(without)
@@ -525,20 +542,20 @@ class Compaction:
         self._require_sound_state(without)
         if self._has_reader:
             raise SnapshotBusy("another copy or snapshot is being taken on this node")
-        if self._host.application.files.ahead:
+        if self._application.files.ahead:
             raise SnapshotBusy("this node is still replaying its log")
-        copy = self._active_copy = StateCopy(self._host.applied, without)
+        copy = self._active_copy = StateCopy(self._local.applied, without)
         return copy
 
     def capture(self, copy: StateCopy) -> Iterator[bytes]:
         """Return the chunks of the present state, for `read_copy`.  Raises SnapshotBusy."""
         self._note_progress(copy)
-        if self._host.application.ahead:
+        if self._application.ahead:
             raise SnapshotBusy("this node has executed commands that are not decided yet")
-        copy.slot = self._host.applied
-        if copy.without and (partial := self._host.application.partial_copies) is not None:
+        copy.slot = self._local.applied
+        if copy.without and (partial := self._application.partial_copies) is not None:
             return partial.snapshot(copy.without)
-        return self._host.application.snapshot()
+        return self._application.snapshot()
 
     async def read_copy(
         self, copy: StateCopy, chunks: Iterator[bytes]
@@ -563,11 +580,11 @@ class Compaction:
     def copy_refusal(self, without: Collection[str]) -> str | None:
         """Return why no copy without these services may be taken, however often one is tried."""
         if without:
-            if (partial := self._host.application.partial_copies) is None:
+            if (partial := self._application.partial_copies) is None:
                 return "this cluster's services cannot be copied separately"
             if reason := partial.refusal(without):
                 return reason
-        return self._host.repair.copy_refusal_without(without)
+        return self._repair.copy_refusal_without(without)
 
     def _require_sound_state(self, without: Collection[str]) -> None:
         if reason := self.copy_refusal(without):
@@ -581,9 +598,9 @@ class Compaction:
         prioritized: bool,
         files: Path | None,
     ) -> SnapshotWriter:
-        run_async, node = self.io_thread.run_async, self._host.node
+        run_async, node = self.io_thread.run_async, self._local.node
         # Members can only compare snapshots whose moments the protocol has chosen.
-        with_digest = self._host.protocol.byzantine is not None or (
+        with_digest = self._local.protocol.byzantine is not None or (
             isinstance(node, Replica) and node.keeps
         )
         writer = await run_async(lambda: SnapshotWriter(self._directory, slot, with_digest, files))
@@ -650,14 +667,14 @@ class Compaction:
         """Write the node's state to the log again, so that older segments can be removed."""
         if self._closed:
             return
-        self._host.storage.rewrite()
+        self._storage.rewrite()
         if self._rewrite_task is None:
             self._rewrite_task = asyncio.create_task(self._rewrite())
 
     async def _rewrite(self) -> None:
         try:
-            while self._host.storage.rewriting:
-                self._host.wake()
+            while self._storage.rewriting:
+                self._local.wake()
                 await asyncio.sleep(REWRITE_S)
             self.io_thread.submit(trim_heap)
         finally:

@@ -13,16 +13,17 @@ slows the writers down to the pace of the transfer.
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
-from typing import TYPE_CHECKING
 
 from comitia.kernel import NodeId, Slot
 from comitia.kernel.coverage_marks import mark
+from comitia.node.application_interface import Application
+from comitia.node.local_node import NodeControl
+from comitia.node.peers import Peers
+from comitia.node.state_repair import StateRepair
+from comitia.node.storage.compaction import Compaction
+from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.system import disk, time
 from comitia.system.logging import Logger
-
-if TYPE_CHECKING:
-    from comitia.node.delivery import Delivery
 
 UNUSED_S = 5.0
 """A checkpoint replaces a complete snapshot that no peer has needed for this long."""
@@ -42,10 +43,19 @@ log = Logger("comitia.snapshots")
 class FileSnapshots:
     """Starts the snapshots that only an application with files needs."""
 
-    def __init__(self, host: Delivery, directory: Path) -> None:
-        self._host, self._directory = host, directory
+    def __init__(
+        self,
+        local: NodeControl,
+        peers: Peers,
+        application: Application,
+        repair: StateRepair,
+        compaction: Compaction,
+        transfers: SnapshotTransfers,
+    ) -> None:
+        self._local, self._peers, self._application = local, peers, application
+        self._repair, self._compaction, self._transfers = repair, compaction, transfers
         self.active = False
-        """Whether the host must call `consider` after each turn."""
+        """Whether `consider` must be called after each turn."""
         self._complete_slot: Slot = 0  # the slot of the newest snapshot, if that contains the files
         self._last_needed_s = self._not_before_s = self._last_unthrottled_s = 0.0
         self._checkpoint_due = False
@@ -57,41 +67,37 @@ class FileSnapshots:
 
     def request_complete(self, peer: NodeId, slot: Slot) -> None:
         """Take a complete snapshot for `peer`, because the snapshot of `slot` is a checkpoint."""
-        host, now_s = self._host, time.monotonic()
-        if peer not in host.peers.reachable or host.peers.reports[peer].committed >= slot:
+        now_s = time.monotonic()
+        if peer not in self._peers.reachable or self._peers.reports[peer].committed >= slot:
             return  # the protocol asks again if the peer returns and still needs it
         if (
             self._complete_slot >= slot
-            or not host.compaction.may_begin_for_peer
+            or not self._compaction.may_begin_for_peer
             or now_s < self._not_before_s
         ):
             return
-        needed = sum(host.application.files.sizes.values()) + RESERVE_BYTES
-        free = host.transfers.io_thread.run_blocking(lambda: disk.free_bytes(self._directory))
+        needed = sum(self._application.files.sizes.values()) + RESERVE_BYTES
+        directory = self._compaction.directory
+        free = self._transfers.io_thread.run_blocking(lambda: disk.free_bytes(directory))
         if free < needed:
             self._not_before_s = now_s + RETRY_S
             raise OSError(f"a copy of the files needs {needed:,} bytes, and {free:,} are free")
         mark("snapshot.of-files-for-peer")
         log.info("taking a complete snapshot", node=peer)
-        files = host.application.files
-        for service in {files.services[name] for name in files.sizes} & {*host.repair.damaged}:
+        files = self._application.files
+        for service in {files.services[name] for name in files.sizes} & {*self._repair.damaged}:
             # A running machine would read its bad page; the backlog of a stalled one reads none.
-            host.application.stall(service, "it is damaged, and a peer needs the other services")
-        host.compaction.begin(complete=True)
+            self._application.stall(service, "it is damaged, and a peer needs the other services")
+        self._compaction.begin(complete=True)
         self._taking_for = peer
 
     def is_taking_for(self, peer: NodeId) -> bool:
         """Return whether a complete snapshot for `peer` is being taken."""
-        return peer == self._taking_for and self._host.compaction.running
+        return peer == self._taking_for and self._compaction.running
 
     def request_checkpoint(self) -> None:
         """Take a checkpoint as soon as no other snapshot is being taken."""
         self._checkpoint_due = self.active = True
-
-    def suggest_checkpoint(self) -> None:
-        """Request a checkpoint if it frees much more of the log than it writes."""
-        if self._host.compaction.is_worthwhile:
-            self.request_checkpoint()
 
     def note_snapshot(self, slot: Slot, complete: bool) -> None:
         """Record the newest snapshot, which was taken or restored while files were in use."""
@@ -101,25 +107,24 @@ class FileSnapshots:
 
     def consider(self) -> None:
         """Begin a checkpoint if one is due, and decide whether the writers must wait."""
-        host, now_s = self._host, time.monotonic()
-        compaction = host.compaction
-        fraction_sent = host.transfers.fraction_sent(UNUSED_S) if self._complete_slot else None
+        compaction, now_s = self._compaction, time.monotonic()
+        fraction_sent = self._transfers.fraction_sent(UNUSED_S) if self._complete_slot else None
         if fraction_sent is not None:
             self._last_needed_s = now_s
-        elif compaction.may_begin and host.applied:
+        elif compaction.may_begin and self._local.applied:
             unused = self._complete_slot and now_s - self._last_needed_s > UNUSED_S
             if unused or (self._checkpoint_due and not self._complete_slot):
                 self._checkpoint_due = False
-                host.transfers.stop_sending()  # an open file would keep its space
+                self._transfers.stop_sending()  # an open file would keep its space
                 compaction.begin()
         throttle = self._outruns_transfer(fraction_sent) or (
             compaction.running and compaction.exceeds_budget(1)
         )
         if not throttle or now_s - self._last_unthrottled_s > MAX_THROTTLE_S:
             throttle, self._last_unthrottled_s = False, now_s
-            if host.application.intake.throttled:
-                host.wake()
-        host.application.intake.throttled = throttle
+            if self._application.intake.throttled:
+                self._local.wake()
+        self._application.intake.throttled = throttle
         self.active = bool(
             throttle or self._complete_slot or self._checkpoint_due or compaction.running
         )
@@ -136,7 +141,7 @@ class FileSnapshots:
         if fraction_sent is None:
             self._base_bytes = None
             return False
-        grown, budget = self._host.compaction.grown_bytes, self._host.compaction.max_retained_bytes
+        grown, budget = self._compaction.grown_bytes, self._compaction.max_retained_bytes
         if self._base_bytes is None:
             self._base_bytes = max(grown, budget // 4)
         if fraction_sent != self._fraction_sent:
@@ -148,7 +153,7 @@ class FileSnapshots:
 
     def _on_timer(self) -> None:
         self._timer = None
-        self._host.wake()
+        self._local.wake()
 
     def close(self) -> None:
         """Stop the timer."""

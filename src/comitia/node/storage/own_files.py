@@ -46,7 +46,7 @@ class OwnFiles:
     async def size(self) -> int:
         """Return the approximate bytes of the log and the snapshot."""
         size = self._host.storage.wal.used_bytes
-        path = snapshots.snapshot_path(self._snapshot_dir, self._host.compaction.durable_slot)
+        path = snapshots.snapshot_path(self._snapshot_dir, self._host.snapshots.durable_slot)
         with suppress(OSError):  # there may be none, and `check_snapshot` knows
             size += (await self.io_thread.run_async(path.stat)).st_size
         return size
@@ -119,12 +119,12 @@ class OwnFiles:
         storage = self._host.storage
         await _until(lambda: storage.values is not None and not storage.rewriting)
         last_segment = storage.wal.end_segment()
-        self._host.compaction.rewrite_log()
+        self._host.snapshots.compaction.rewrite_log()
         await _until(lambda: storage.wal.oldest > last_segment)
 
     async def check_snapshot(self) -> AsyncIterator[int]:
         """Verify the snapshot with which the log starts, and the files that belong to it."""
-        compaction = self._host.compaction
+        compaction = self._host.snapshots.compaction
         if not compaction.durable_slot:
             return
         await _until(lambda: not compaction.running)  # it may replace the snapshot of its slot
@@ -147,7 +147,7 @@ class OwnFiles:
 
     async def repair_snapshot(self) -> None:
         """Take a new snapshot, or wait for the next if the protocol chooses their slots."""
-        host, compaction = self._host, self._host.compaction
+        host, compaction = self._host, self._host.snapshots.compaction
         slot = compaction.damaged_slot = compaction.durable_slot
         assert isinstance(host.node, Replica)
         if not host.node.keeps:

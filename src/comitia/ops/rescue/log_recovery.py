@@ -137,7 +137,7 @@ class LogRecovery(Bootstrap):
                 while host.application.files.ahead:
                     host.application.files.adopt()
                     await self._pause()
-            while host.compaction.running:
+            while host.snapshots.running:
                 await self._pause()
             with path.open("wb") as file:
                 async for piece in backup_file.stream(host, without=self._without):

@@ -285,7 +285,7 @@ class Comparison:
                 differing=_member_names(result.differing),
             )
         if result.verdict == "disputed":
-            host.transfers.stop_sending()
+            host.snapshots.stop_sending()
         elif host.id in result.differing:
             reason = f"its contents differ from those of {_member_names(result.agreeing)}"
             host.repair.report(service, f"{reason} at slot {result.slot}", result.where, "outvoted")

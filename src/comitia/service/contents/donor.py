@@ -97,9 +97,9 @@ class Donor:
         free_bytes = await thread.run_async(partial(disk.free_bytes, self._directory))
         if free_bytes < needed_bytes:
             raise OSError(f"a snapshot needs {needed_bytes:,} bytes, and {free_bytes:,} are free")
-        while host.compaction.running:
+        while host.snapshots.running:
             await asyncio.sleep(REPEAT_S)
-        async with contextlib.aclosing(host.compaction.copy()) as chunks:
+        async with contextlib.aclosing(host.snapshots.copy()) as chunks:
             return await write_snapshot(self._directory, chunks, thread)
 
     def _check_confirmed(self, fetch: Fetch) -> None:

@@ -173,7 +173,7 @@ class Repair:
         try:
             for damage in host.repair.damaged.values():  # more may have been found meanwhile
                 await self._save_damaged_copy(damage)
-            await host.repair.adopt(path, self._received_slot)
+            await host.snapshots.replace(path, self._received_slot)
         finally:
             self.transfers.io_thread.submit(partial(path.unlink, missing_ok=True))
 

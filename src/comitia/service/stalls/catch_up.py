@@ -156,7 +156,7 @@ class StalledService:
         """Pass the whole journal to `read`, in a thread."""
         base = self._supervisor.base
         recent = self._entries(self._supervisor.history.after(0))
-        with self._host.compaction.pinned(base):
+        with self._host.snapshots.pinned(base):
             return await self._thread.run_async(
                 lambda: read(
                     chain.from_iterable(chain(self._open_backlog(base).entries(after=0), recent))
@@ -208,10 +208,10 @@ class StalledService:
         self.pause_s = min(2 * self.pause_s, RUNAWAY_PAUSE_S)
         while (
             time.monotonic() < max(self._retry_at_s, self._hold_until_s)
-            or host.compaction.reads_state
+            or host.snapshots.reads_state
             or host.repair.record.replacement
         ):
-            if self._runaway and not host.compaction.reads_state:
+            if self._runaway and not host.snapshots.reads_state:
                 self._free_state()
                 if self._runaway is Runaway and free_bytes() > self._free_bytes + FREED_BYTES:
                     self._retry_at_s = 0.0
@@ -289,7 +289,7 @@ class StalledService:
         events = self._supervisor.history.after(slot or 0)
         chunks = self._entries(events)
         if slot is None or slot < base:
-            with host.compaction.pinned(base):
+            with host.snapshots.pinned(base):
                 backlog = await self._thread.run_async(partial(self._open_backlog, base))
                 if slot is None:
                     replay.skipped = {*backlog.header.skipped, *self._skipped(events)}
@@ -315,7 +315,7 @@ class StalledService:
         self._raise_if_interrupted()
         if replay.working_directory is None:
             self._free_state()
-        elif backlog.directory is None and self._host.compaction.durable_slot < base:
+        elif backlog.directory is None and self._host.snapshots.durable_slot < base:
             raise _Interrupted  # after a crash, the older checkpoint would need the replaced files
         opens_files = isinstance(self._machine, FileOwner) and not self._machine.files_survive
         if opens_files or size > delivery.RESTORED_BYTES:
@@ -404,7 +404,7 @@ class StalledService:
         while attempt == self.report.attempts and self._files_open:
             yield NOT_READY
         while True:
-            job = self._host.compaction.io_thread.submit(partial(_read_batch, chunks))
+            job = self._host.snapshots.io_thread.submit(partial(_read_batch, chunks))
             while not job.wait(0):
                 yield NOT_READY
             if attempt not in (None, self.report.attempts):

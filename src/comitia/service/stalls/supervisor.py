@@ -205,7 +205,7 @@ class Supervisor(Supervision):
             new.pause_s = pause_s
         self.stalled = {**self.stalled, service: new}
         if sound_at is None:
-            self.host.compaction.abort_copy()
+            self.host.snapshots.abort_copy()
         self.multiplexer.route(name, StandIn(new.shared, new.save))
         if self._deferred_calls is None:
             self._announce()
@@ -233,7 +233,7 @@ class Supervisor(Supervision):
         self.multiplexer.route(name, self.multiplexer.machine(name))
         self._announce()
         self._restart_pause_timer(service)
-        self.host.file_snapshots.request_checkpoint()  # it drops the backlog
+        self.host.snapshots.request_checkpoint()  # it drops the backlog
         self._service.resumed()
 
     def _announce(self) -> None:
@@ -308,10 +308,10 @@ class Supervisor(Supervision):
         report = self.host.peers.reports.get(peer)
         if report is not None and report.supported_level >= BACKLOG_LEVEL:
             return True
-        if self.host.snapshot_slot not in self._backlog_slots:
+        if self.host.snapshots.slot not in self._backlog_slots:
             return True
         if self.base not in self._backlog_slots:
-            self._call_soon(self.host.compaction.cut_now)  # the newest snapshot has no backlog
+            self._call_soon(self.host.snapshots.cut_now)  # the newest snapshot has no backlog
         return False
 
     # -- see `Supervision` --
@@ -378,13 +378,13 @@ class Supervisor(Supervision):
         self.base = slot
         self.history.drop(slot)
         self._backlog_slots = {
-            s for s in self._backlog_slots if self.host.snapshot_slot <= s < slot
+            s for s in self._backlog_slots if self.host.snapshots.slot <= s < slot
         }
         if self.backlog_in_snapshot:
             self.backlog_in_snapshot = False
             self._backlog_slots.add(slot)
             if not self.stalled:
-                self.host.file_snapshots.request_checkpoint()
+                self.host.snapshots.request_checkpoint()
 
     # -- skipping a command --
 
