@@ -1,1 +1,1 @@
-"""The front ends that speak the protocols of Redis, etcd and ZooKeeper; `registry` lists them."""
+"""The front ends for clients of Redis, ZooKeeper, etcd, SQL and CouchDB; `registry` lists them."""

@@ -1,1 +1,1 @@
-"""The wire and file formats of Redis, etcd and ZooKeeper: codecs only, without sockets."""
+"""The wire and file formats of Redis, ZooKeeper, etcd, SQL and CouchDB, without sockets."""
