@@ -32,7 +32,7 @@ class Trouble:
 
     def spawn(self, popen, words, **options):
         """Start a process; if it is that of the service, with the present trouble."""
-        start = sys._getframe(2).f_locals.get("start")  # of an engine
+        start = sys._getframe(4).f_locals.get("start")  # of an engine
         owner = Path(start.directory).name if start else "redis" * ("rocksdb" in str(words))
         if owner != self.case.service:
             return popen(words, **options)

@@ -11,13 +11,11 @@ from __future__ import annotations
 
 import atexit
 import os
-import subprocess
-import sys
 import threading
 from collections.abc import Callable
 from functools import cache
 from importlib import import_module
-from typing import IO, Any, TypeVar, cast
+from typing import Any, TypeVar, cast
 from weakref import WeakSet
 
 import msgspec
@@ -27,6 +25,7 @@ from comitia.embedded.errors import NotExecuted
 from comitia.embedded.lifecycle import check_class
 from comitia.embedded.machine import NOT_EXECUTED, ObjectMachine
 from comitia.embedded.proxy import ObjectProxy
+from comitia.embedded.replay_process import ReplayProcess, answer_replays
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 
@@ -206,32 +205,15 @@ class ReplayLog(msgspec.Struct, array_like=True):
 
 
 @cache
-def _replay_process(process: int) -> subprocess.Popen[bytes]:
+def _replay_process(process: int) -> ReplayProcess:
     """Start a subprocess with another PYTHONHASHSEED, which replays logs to check determinism.
 
     `process` is the caller's process ID.  It is only the cache key, so that a forked child starts
     its own subprocess.
     """
-    seed = "1" if os.environ.get("PYTHONHASHSEED") != "1" else "2"
-    other = subprocess.Popen(
-        [
-            sys.executable,
-            "-P",
-            "-c",
-            "from comitia.embedded.testing import serve_replays; serve_replays()",
-        ],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        env=os.environ | {"PYTHONHASHSEED": seed, "PYTHONPATH": os.pathsep.join(sys.path)},
-    )
-    atexit.register(other.wait)
-    atexit.register(_stdin(other).close)
+    other = ReplayProcess(__name__, 2 if os.environ.get("PYTHONHASHSEED") == "1" else 1)
+    atexit.register(other.close)
     return other
-
-
-def _stdin(other: subprocess.Popen[bytes]) -> IO[bytes]:
-    assert other.stdin is not None
-    return other.stdin
 
 
 def replay_difference(cluster: InMemoryCluster) -> str | None:
@@ -243,26 +225,13 @@ def replay_difference(cluster: InMemoryCluster) -> str | None:
     kind = cluster.kind
     if "<locals>" in kind.__qualname__:
         return None
-    other = _replay_process(os.getpid())
-    _write(_stdin(other), ReplayLog(kind.__module__, kind.__qualname__, cluster.log))
-    assert other.stdout is not None
-    after = msgspec.msgpack.decode(_read(other.stdout), type=list[bytes] | None)
+    log = ReplayLog(kind.__module__, kind.__qualname__, cluster.log)
+    after = _replay_process(os.getpid()).replay(log)
     for (_, command), here, there in zip(cluster.log, cluster.after, after or (), strict=False):
         if here != there:
             name = f"{kind.__qualname__}{command[0].decode()}"
             return f"{name} does something else where strings have other hashes: does it sort sets?"
     return None
-
-
-def serve_replays() -> None:
-    """The main loop of the subprocess that checks determinism under another hash seed.
-
-    It reads each `ReplayLog` from stdin, executes its commands, and writes the results to stdout.
-    """
-    answers = os.fdopen(os.dup(1), "wb")
-    os.dup2(2, 1)  # text that modules print during their import is no answer
-    while data := _read(sys.stdin.buffer):
-        _write(answers, _replay(msgspec.msgpack.decode(data, type=ReplayLog)))
 
 
 def _replay(replay: ReplayLog) -> list[bytes] | None:
@@ -280,11 +249,10 @@ def _replay(replay: ReplayLog) -> list[bytes] | None:
     return after
 
 
-def _write(file: IO[bytes], value: object) -> None:
-    data = msgspec.msgpack.encode(value)
-    file.write(len(data).to_bytes(8, "little") + data)
-    file.flush()
+def serve_replays() -> None:
+    """The main program of the replay process."""
+    answer_replays(_replay, ReplayLog)
 
 
-def _read(file: IO[bytes]) -> bytes:
-    return file.read(int.from_bytes(file.read(8), "little"))
+if __name__ == "__main__":
+    serve_replays()

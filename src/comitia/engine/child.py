@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
-import resource
 import select
-import signal
 import socket
-import sys
 import threading
 import time
 import traceback
@@ -24,8 +21,8 @@ from comitia.engine.messages import (
     framed,
 )
 from comitia.engine.scheduler import Scheduler
+from comitia.system.child_process import enter_storage_process
 from comitia.system.logging import Logger
-from comitia.system.memory_limit import volunteer_for_oom_killer
 from comitia.system.watchdog import CHECK_S
 
 if TYPE_CHECKING:
@@ -116,20 +113,13 @@ class MemberConnection:
 
 
 def main() -> None:
-    """Serve the member whose socket and process id are the arguments."""
-    # systemd signals all processes of a service at once, and the member still needs its engine
-    # while it hands over its leadership.
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)
-    with contextlib.suppress(ValueError, OSError):  # macOS refuses an unlimited number
-        most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each connection needs two
-    volunteer_for_oom_killer()
+    """Serve the member that has started this process."""
+    member, (descriptor,) = enter_storage_process()
     Logger.to_logging = True  # which writes warnings to the member's standard error
     code = 0
     try:
         with contextlib.suppress(ConnectionError):  # the member ended without reading everything
-            MemberConnection(socket.socket(fileno=int(sys.argv[1])), int(sys.argv[2])).serve()
+            MemberConnection(socket.socket(fileno=descriptor), member).serve()
     except BaseException:  # noqa: BLE001 - the exit below must not wait for an endless statement
         traceback.print_exc()
         code = 1

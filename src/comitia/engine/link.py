@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import select
 import socket
 import subprocess
-import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -27,6 +25,7 @@ from comitia.engine.messages import (
     framed,
 )
 from comitia.system import random, seams, time
+from comitia.system.child_process import describe_exit, start_storage_process
 from comitia.system.io_thread import CLOSING_S
 from comitia.system.periodic import PeriodicTimer
 from comitia.system.watchdog import CHECK_S, Watchdog
@@ -65,18 +64,9 @@ class ChildLink:
         """Start the process, which is killed if `watchdog` finds that it hangs.  Raises OSError."""
         self._receive, self._directory = receive, start.directory
         self._socket, theirs = socket.socketpair()
-        environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
-        arguments = "-P", "-m", "comitia.engine.child", str(theirs.fileno()), str(os.getpid())
         with theirs:
             try:
-                self._process = subprocess.Popen(
-                    [sys.executable, *arguments],
-                    stdin=subprocess.DEVNULL,
-                    stdout=subprocess.DEVNULL,
-                    pass_fds=[theirs.fileno()],
-                    env=environment,
-                    start_new_session=True,  # Ctrl-C is for the member
-                )
+                self._process = start_storage_process("comitia.engine.child", theirs.fileno())
             except OSError:
                 self._socket.close()
                 raise
@@ -123,8 +113,7 @@ class ChildLink:
             payloads = None
         if payloads is None:
             self.close()
-            code = self._process.returncode or 0
-            how = f"by signal {-code}" if code < 0 else f"with status {code}"
+            how = describe_exit(self._process.returncode or 0)
             self._receive(Fatal(f"{self._directory}: the engine's process has ended {how}"))
         for payload in payloads or ():
             if self._closed:

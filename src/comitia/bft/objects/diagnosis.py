@@ -8,11 +8,9 @@ own records, so a liar cannot make a deterministic class look guilty.
 from __future__ import annotations
 
 import math
-import os
-import subprocess
-import sys
 import threading
 from collections.abc import Callable
+from contextlib import closing
 from typing import Any
 
 import msgspec
@@ -21,6 +19,7 @@ from comitia.bft.objects.calls import DETERMINISM_ADVICE
 from comitia.bft.objects.history import Call, Step
 from comitia.bft.objects.machine import BftObjectMachine, log
 from comitia.bft.objects.replay import Replay
+from comitia.embedded.replay_process import ReplayProcess
 from comitia.kernel import Slot
 from comitia.node.clocks import elapsed_ms
 from comitia.protocols.pbft import PbftReplica
@@ -97,15 +96,5 @@ def first_differing_call(target: str, steps: list[Step]) -> Call | None:
 
 
 def _run(replay: Replay, hash_seed: int) -> list[bytes]:
-    variables = {"PYTHONHASHSEED": str(hash_seed), "PYTHONPATH": os.pathsep.join(sys.path)}
-    process = subprocess.run(
-        [sys.executable, "-P", "-m", Replay.__module__],
-        input=msgspec.msgpack.encode(replay),
-        env=os.environ | variables,
-        capture_output=True,
-        check=False,
-    )
-    if process.returncode:
-        last_words = process.stderr[-300:].decode(errors="replace")
-        raise OSError(f"exit code {process.returncode}: {last_words}")
-    return msgspec.msgpack.decode(process.stdout, type=list[bytes])
+    with closing(ReplayProcess(Replay.__module__, hash_seed)) as process:
+        return list(process.replay(replay))

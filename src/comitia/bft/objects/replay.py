@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import sys
-from contextlib import redirect_stdout
 from pkgutil import resolve_name
 
 import msgspec
@@ -13,6 +11,7 @@ import msgspec
 from comitia.bft.messages import digest, encode
 from comitia.bft.objects.history import Restore, Step
 from comitia.bft.objects.machine import BftObjectMachine
+from comitia.embedded.replay_process import answer_replays
 
 TIMEOUT_S = 300
 
@@ -49,15 +48,7 @@ def digests_of(replay: Replay) -> list[bytes]:
     return digests
 
 
-def main() -> None:
-    """Serve one `Replay` from the standard input."""
+if __name__ == "__main__":
     os.nice(10)
     signal.alarm(TIMEOUT_S)  # ends the process even if its replica was killed
-    replay = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Replay)
-    with redirect_stdout(sys.stderr):  # methods may print
-        digests = digests_of(replay)
-    sys.stdout.buffer.write(encode(digests))
-
-
-if __name__ == "__main__":
-    main()
+    answer_replays(digests_of, Replay)

@@ -6,12 +6,9 @@ Either may never end, and a regular expression would hold the engine's interpret
 from __future__ import annotations
 
 import hashlib
-import os
 import select
 import socket
 import struct
-import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -24,6 +21,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from comitia.system.child_process import start_module
 from comitia.system.memory_limit import engine_share, memory_limit
 from comitia.system.watchdog import CHECK_S, Watchdog
 from comitia.wire.couchdb.errors import CouchError, unavailable
@@ -83,10 +81,10 @@ class Sandbox:
     def __init__(self) -> None:
         ours, theirs = socket.socketpair()
         with ours, theirs:
-            self._process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "comitia.engine.couchdb.sandbox_main"],
+            self._process = start_module(
+                "comitia.engine.couchdb.sandbox_main",
+                variables={"TZ": "UTC"},
                 stdin=theirs.fileno(),
-                env={"TZ": "UTC", "PYTHONPATH": os.pathsep.join(sys.path)},
             )
             ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", SEND_S, 0))
             self._connection = Connection(ours.detach())

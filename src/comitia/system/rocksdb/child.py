@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import resource
-import signal
 import socket
 import sys
 import threading
@@ -15,7 +13,8 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from comitia.machines.file_owner import FileError, kind_of
-from comitia.system.memory_limit import share_heap, shared_limit, volunteer_for_oom_killer
+from comitia.system.child_process import enter_storage_process
+from comitia.system.memory_limit import share_heap, shared_limit
 from comitia.system.rocksdb.messages import MISSING, OUT_OF_MEMORY, Reply, receive, send
 
 SWITCH_S = 0.0005
@@ -67,16 +66,9 @@ def _limit_memory() -> None:
 
 
 def main() -> None:
-    """Serve the member whose process id and sockets are the arguments."""
-    volunteer_for_oom_killer()
+    """Serve the member that has started this process."""
+    parent, descriptors = enter_storage_process()
     _limit_memory()
-    parent, *descriptors = map(int, sys.argv[1:])
-    # systemd signals all processes of a service at once, and a stopping member still applies.
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)
-    with contextlib.suppress(ValueError, OSError):  # macOS refuses an unlimited number
-        most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     os.umask(os.umask(0) | 0o027)  # RocksDB asks for mode 644
     sys.setswitchinterval(SWITCH_S)
     server = Server()

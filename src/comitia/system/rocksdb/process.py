@@ -8,11 +8,9 @@ of its own, crashes alone, and can be killed when it hangs.
 from __future__ import annotations
 
 import contextlib
-import os
 import signal
 import socket
 import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from queue import LifoQueue
@@ -20,6 +18,7 @@ from typing import Any, Final, cast
 
 from comitia.machines.file_owner import FILE_ERRORS
 from comitia.machines.store import Changes, StoreFailed
+from comitia.system.child_process import describe_exit, start_storage_process
 from comitia.system.io_thread import CLOSING_S
 from comitia.system.rocksdb.messages import OUT_OF_MEMORY, Page, Reply, Usage, receive, send
 
@@ -47,15 +46,7 @@ class DatabaseProcess:
                 for end in (ours, theirs):
                     end.setblocking(True)  # whatever default timeout the program has set
                 self._idle.put(ours)
-            program = sys.executable, "-P", "-m", "comitia.system.rocksdb.child"
-            self._process = subprocess.Popen(
-                [*program, *map(str, (os.getpid(), *passed))],
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.DEVNULL,
-                pass_fds=passed,
-                env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)},
-                start_new_session=True,  # Ctrl-C is for the member
-            )
+            self._process = start_storage_process("comitia.system.rocksdb.child", *passed)
             on_failure.pop_all()
         self.pid: int | None = self._process.pid
 
@@ -83,8 +74,7 @@ class DatabaseProcess:
             return "RocksDB's process is out of memory"
         if code == -signal.SIGABRT:
             return "RocksDB's process has aborted, as it does when it is out of memory"
-        how = f"by signal {-code}" if code < 0 else f"with status {code}"
-        return f"RocksDB's process has ended {how}"
+        return f"RocksDB's process has ended {describe_exit(code)}"
 
     def open(self, create: bool, readonly: bool = False) -> None:
         self._call("open", str(self.directory), create, readonly)
