@@ -15,6 +15,7 @@ MAJORITY = re.compile(r"\b(Majority|reached_by_majority|Electorate)\(")
 UNCHECKED = ("quorums/", "protocols/", "sim/", "cluster_sim/")
 """Protocols have mutants that count heads, and simulators choose faults by number."""
 ALLOWED = {
+    "bft/gateway.py": (1, "a client takes the median of 2f + 1 clocks"),
     "explorer/picture/redlock.py": (1, "Redlock needs majorities"),
     "explorer/stories/variants/commit.py": (1, "the acceptors of one story"),
     "kernel/cluster_time.py": (1, "a weight makes no clock more accurate"),
