@@ -169,7 +169,7 @@ def test_a_backup_that_is_terminated_leaves_nothing(
 ) -> None:
     modes: list[int] = []
 
-    def half(at: str) -> Iterator[bytes]:
+    def half(at: str, without) -> Iterator[bytes]:
         yield b"all that the cluster holds"
         (part,) = tmp_path.iterdir()
         modes.append(part.stat().st_mode & 0o007)
@@ -177,9 +177,9 @@ def test_a_backup_that_is_terminated_leaves_nothing(
         yield b"and more"
 
     monkeypatch.setattr(backup, "cluster_status", lambda nodes: backup.ClusterStatus({}, {}, {}))
-    monkeypatch.setattr(backup, "_candidates", lambda nodes: {1: "anywhere"})
+    monkeypatch.setattr(backup, "_candidates", lambda nodes, without: {1: "anywhere"})
     monkeypatch.setattr(backup, "_chunks", half)
-    monkeypatch.setattr(backup, "_compared", lambda id, at: "no leader")
+    monkeypatch.setattr(backup, "_compared", lambda id, at, without: "no leader")
     assert "Aborted" in comitia("backup", str(tmp_path / "x"), code=1)
     assert modes == [0], "not for everybody"
     assert not list(tmp_path.iterdir())

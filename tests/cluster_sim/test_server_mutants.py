@@ -72,6 +72,8 @@ class Case(NamedTuple):
     service: str
     faults: str
     """The workload and the faults that show the bug soonest."""
+    first_seed: int = 0
+    """The search begins at this seed, which has killed the mutant before, and tries all others."""
 
     def __str__(self) -> str:
         return self.says
@@ -209,7 +211,7 @@ CASES = [
     Case(
         "a write-back saves no pages for readers",
         OldImages, {"save": lambda self, numbers: None},
-        ("snapshot-isolation",), "sql", "none",
+        ("snapshot-isolation",), "sql", "none", first_seed=20,
     ),
 ]  # fmt: skip
 
@@ -268,7 +270,7 @@ RECOVERY_CASES = [
 
 def first_seed_that_kills(case: Case, settings: ClusterSettings) -> int:
     raft = protocols.load("raft")
-    for seed in range(SEEDS):
+    for seed in (*range(case.first_seed, SEEDS), *range(case.first_seed)):
         plan = draw_plan(seed, settings)
         if case.invariants and plan.mix != HISTORIES:
             continue  # the other clients have other invariants
