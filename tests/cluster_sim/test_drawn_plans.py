@@ -10,6 +10,7 @@ import pytest
 from comitia import protocols
 from comitia.cli.support.cluster_simulation import print_marks
 from comitia.cluster_sim import member_settings
+from comitia.cluster_sim.faults import TROUBLES
 from comitia.cluster_sim.marks import RARE, declared_marks
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan
 from comitia.cluster_sim.run import run
@@ -106,3 +107,12 @@ def test_a_campaign_counts_marks_and_names_the_required_ones_that_it_has_missed(
     tally.add(Outcome(1, 0, 0, 0, 0, None, marks=(first, others[0])))
     assert print_marks(tally, "common") and print_marks(tally, "all") == (not RARE)
     assert f" 2 {others[0]}" in capsys.readouterr().out
+
+
+def test_a_shared_trouble_leaves_the_other_faults_of_its_seed_alone(monkeypatch):
+    plans = [draw_plan(seed, ClusterSettings()) for seed in range(30)]
+    monkeypatch.setattr("comitia.cluster_sim.plan.TROUBLED_SHARE", 1)
+    for seed, plan in enumerate(plans):
+        *others, trouble = draw_plan(seed, ClusterSettings()).faults
+        assert trouble.kind in TROUBLES
+        assert others == [each for each in plan.faults if each.kind not in TROUBLES]

@@ -7,8 +7,12 @@ import pytest
 from changed_data import CASES, KEY, RIGHT, WRONG, change_files, change_redis, request
 from scenario_helpers import roles, until
 
+from comitia import protocols
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused
 from comitia.cluster_sim.backups import take_backup
+from comitia.cluster_sim.faults import TROUBLES
+from comitia.cluster_sim.plan import ClusterSettings, draw_plan
+from comitia.cluster_sim.run import run
 from comitia.engine.messages import encode
 from comitia.engine.sql.database import SqlDatabase
 from comitia.machines.contents import USERS
@@ -300,3 +304,13 @@ def test_outvoted_data_do_not_help_to_outvote_the_member_that_is_right(simulated
         await all_serve(cluster, REDIS)
 
     simulated(scenario, seeds=1, compare_ms=1000)
+
+
+@pytest.mark.parametrize("trouble", TROUBLES)
+def test_a_trouble_of_several_members_passes_without_an_operator(trouble):
+    settings = ClusterSettings(faults=(trouble,), service="couchdb", nodes=3, seconds=1)
+    plan = draw_plan(1, settings)
+    (fault,) = plan.faults
+    result = run(protocols.load("raft"), plan._replace(faults=(fault._replace(lasts_s=3),)))
+    assert result.violation is None
+    assert result.marks.get("wal.disk-hangs" if trouble == "disk-hang" else "stall.ended")

@@ -88,6 +88,8 @@ class Member:
     """How many faults keep the member down."""
     damaged: bool = False
     """Whether a fault has damaged its data, so that it may refuse to run."""
+    lacked_files: bool = False
+    """Whether a fault has hidden a service's files, so that this service may stall."""
     failed: bool = False
     """Whether it has refused to run, and waits for an operator to replace it."""
 
@@ -327,6 +329,7 @@ class SimulatedCluster:
 
         def checked(name: bytes, error: BaseException, **options: Any) -> object:
             explained = isinstance(error, Defect | Behind) or self._expects(id, error)
+            explained |= self.members[id].lacked_files and isinstance(error, FileError)
             if process.alive and not explained:
                 self.world.fail("service-stalls", f"at n{id}: {describe(error)}")
             return stall(name, error, **options)

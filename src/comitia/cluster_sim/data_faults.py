@@ -107,12 +107,17 @@ class DataInjection(Injection):
 
         return await self._machine.run(execute())
 
-    async def stall(self) -> None:
-        cluster, rng, used = self._cluster, self._rng, set[str]()
-        for host in cluster.hosts().values():
+    def _used_services(self) -> set[str]:
+        """Return the services that clients have used, besides the primary one."""
+        used = set[str]()
+        for host in self._cluster.hosts().values():
             if isinstance(machine := getattr(host.application, "machine", None), Multiplexer):
                 used |= FRONTENDS.keys() & map(bytes.decode, machine.used)
-        service = rng.choice((PRIMARY, *3 * sorted(used)))
+        return used
+
+    async def stall(self) -> None:
+        cluster, rng = self._cluster, self._rng
+        service = rng.choice((PRIMARY, *3 * sorted(self._used_services())))
         ids = rng.choice(([self._victim], self._others, [*cluster.ids]))
         self._note(ids, f"in {service}")
         self._compact(ids)

@@ -17,6 +17,10 @@ class Defect(Exception):
     """The error of a state machine that a fault has broken."""
 
 
+class OutOfMemory(Defect, MemoryError):
+    """The error of a state machine whose member has no memory left."""
+
+
 @contextlib.contextmanager
 def defect(
     cluster: SimulatedCluster,
@@ -24,6 +28,7 @@ def defect(
     service: str,
     fails: Callable[[Command], bool] = lambda command: True,
     opens: bool = True,
+    error: type[Defect] = Defect,
 ) -> Iterator[None]:
     """Let `apply` raise at each command that `fails`, after it has answered those before.
 
@@ -38,13 +43,13 @@ def defect(
             for index, command in enumerate(commands):
                 if fails(command):
                     apply(machine, [*commands][:index], *more)
-                    raise Defect(f"{service} cannot apply a command")
+                    raise error(f"{service} cannot apply a command")
         return apply(machine, commands, *more)
 
     def failing(restore: Callable[..., None]) -> Callable[..., None]:
         def failing_restore(*arguments: Any) -> None:
             if cluster.world.running.machine in broken:
-                raise Defect(f"{service} cannot be opened")
+                raise error(f"{service} cannot be opened")
             restore(*arguments)
 
         return failing_restore

@@ -70,6 +70,8 @@ class Disk:
         """This many of the next writes and syncs fail with EIO."""
         self.read_failures = 0.0
         """The probability that a read of a service's file fails with EIO."""
+        self.hangs_until_s = 0.0
+        """No sync ends before this true time."""
         self.errors: set[int] = set()
         """The error numbers that the present process has got."""
         self._inodes: dict[int, Inode] = {}
@@ -223,6 +225,20 @@ class Disk:
         inode = next(inode for at, inode, _ in self._walk(self._root, "") if at == path)
         self._image[inode] = content
         self._settle(inode, None)
+
+    def move(self, name: str, to: str) -> None:
+        """Rename a subdirectory durably, over whatever has that name.  A process may be running."""
+        root = self._root or self._inode_at(self.directory)
+        if self._root is None:
+            moved = self._inode_at(self.directory / name)
+            shutil.rmtree(self.directory / to, ignore_errors=True)
+            (self.directory / name).rename(self.directory / to)
+        else:
+            present = self._image[root]
+            assert not isinstance(present, bytes)
+            moved = present[name]
+            self._image[root] = {n: each for n, each in present.items() if n != name} | {to: moved}
+        root.entries = {n: each for n, each in root.entries.items() if n != name} | {to: moved}
 
     def replace(self, source: Path | None = None) -> None:
         """Drop all files; with `source`, take a durable copy of that directory instead."""

@@ -11,10 +11,11 @@ from comitia.cluster_sim.application_faults import PREFIX, inject_into_applicati
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.forced_faults import ForcedInjection
 from comitia.cluster_sim.injection import Fault
+from comitia.cluster_sim.shared_troubles import TroubleInjection
 
 
 class FaultKind(NamedTuple):
-    """How seeds draw a kind of fault.  `ForcedInjection` has a method with its name."""
+    """How seeds draw a kind of fault.  `TroubleInjection` has a method with its name."""
 
     lasts_s: tuple[float, float]
     weight: int = 1
@@ -57,7 +58,14 @@ FAULTS = {
     "zone-loss": FaultKind((0.5, 4), 2),
     "quorums": FaultKind((0.3, 2), 3),
     "priorities": FaultKind((0, 0)),
+    "read-errors": FaultKind((0.5, 25), 3),
+    "late-volume": FaultKind((0.5, 25), 2),
+    "no-memory": FaultKind((0.5, 15)),
+    "no-space": FaultKind((0.5, 15)),
+    "disk-hang": FaultKind((2, 20)),
 }
+TROUBLES = ("read-errors", "late-volume", "no-memory", "no-space", "disk-hang")
+"""These strike several members at once.  A seed draws at most one, besides its other faults."""
 ZONE_FAULTS = ("zone-loss", "quorums", "priorities")
 """Only the seeds that give their members zones draw these, besides their other faults."""
 ONE_AT_A_TIME = (
@@ -72,7 +80,7 @@ BEGIN_AT_EVENTS = (
     "backup",
 )  # fmt: skip
 """These may wait for an event in a member.  Crashes and I/O errors even strike within one."""
-LAST = ("lag", "changed-data", "restore")
+LAST = ("lag", "changed-data", *TROUBLES, "restore")
 """These come once, when the cluster has recovered from all others."""
 LOADS = ("flood", "rush", "slow-reader")
 """The faults that only clients commit, which excuse no delay of other clients' renewals."""
@@ -82,7 +90,7 @@ class FaultInjector:
     """Injects the faults of a plan, each at its time."""
 
     def __init__(
-        self, cluster: SimulatedCluster, injection: type[ForcedInjection] = ForcedInjection
+        self, cluster: SimulatedCluster, injection: type[ForcedInjection] = TroubleInjection
     ) -> None:
         self.cluster, self._injection = cluster, injection
         self.active: list[str] = []
@@ -95,7 +103,10 @@ class FaultInjector:
 
         A restore happens only if the clients obey a `gate`.
         """
-        await asyncio.gather(*(self._inject(each) for each in faults if each.kind not in LAST))
+        await asyncio.gather(
+            *(self._inject(each) for each in faults if each.kind not in LAST),
+            *(asyncio.sleep(each.at_s) for each in faults if each.kind in TROUBLES),
+        )
         last = {each.kind: each._replace(at_s=0) for each in faults}
         for fault in filter(None, map(last.get, LAST[:-1])):
             await self.cluster.wait_until_healthy()

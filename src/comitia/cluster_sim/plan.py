@@ -14,9 +14,10 @@ from typing import Any, NamedTuple
 
 from comitia.cluster_sim.byzantine import drawing
 from comitia.cluster_sim.cluster import Hardware
-from comitia.cluster_sim.faults import FAULTS, ZONE_FAULTS
+from comitia.cluster_sim.faults import FAULTS, TROUBLES, ZONE_FAULTS
 from comitia.cluster_sim.injection import Fault
 from comitia.cluster_sim.member_settings import draw_settings
+from comitia.cluster_sim.shared_troubles import VOLUMES
 from comitia.cluster_sim.thresholds import Threshold, draw_thresholds
 from comitia.cluster_sim.zone_faults import PRIORITIES
 from comitia.options import as_text
@@ -34,12 +35,17 @@ from comitia.torture.workloads import (
 DEFAULT_SECONDS = 8
 SHARES = (0, 0.3, 0.5, 0.5, 0.7, 0.7, 0.9, 0.9)
 """A seed changes one of these shares of all thresholds and settings."""
-SERVER_FAULTS = ("slow-reader", "flood", "changed-data", "stall", "backup", "restore")
+SERVER_FAULTS = (
+    "slow-reader", "flood", "changed-data", "stall", "backup", "restore", "read-errors",
+    "late-volume", "no-memory",
+)  # fmt: skip
 """These need the services of `comitia serve`."""
 FLOODED_COMMAND_S = 500e-6
 """A run with a flood has processors this slow, so that few commands overload them."""
 ZONED_SHARE = 0.2
 """The share of the seeds whose members have zones, unless the user has chosen the faults."""
+TROUBLED_SHARE = 0.1
+"""The same for the seeds that end with one of the `TROUBLES`."""
 LAYOUTS = ("abc", "aabb", "aabc", "aabbc", "aabbc", "aaabc")
 """The zones of n1, n2 and so on."""
 
@@ -130,10 +136,27 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
     """Return the plan of `seed`."""
     if settings.byzantine:
         return _draw_byzantine_plan(seed, settings)
+    has_all = settings.faults == tuple(FAULTS)
+    others = replace(settings, faults=tuple(f for f in settings.faults if f not in TROUBLES))
+    plan = _draw_zoned_plan(seed, others, ZONED_SHARE if has_all else 1)
+    troubles = [kind for kind in settings.faults if kind in TROUBLES]
+    if plan.service == EMBEDDED:
+        troubles = [kind for kind in troubles if kind not in SERVER_FAULTS]
+    if plan.service not in VOLUMES and len(troubles) > 1:  # it would be a mere restart
+        troubles = [kind for kind in troubles if kind != "late-volume"]
+    rng = Random(f"{seed} troubles")
+    if not troubles or rng.random() >= (TROUBLED_SHARE if has_all else 1):
+        return plan
+    (kind,) = rng.choices(troubles, [FAULTS[kind].weight for kind in troubles])
+    trouble = _draw_fault(rng, kind, settings.seconds)._replace(at_s=settings.seconds)
+    return plan._replace(faults=(*plan.faults, trouble))
+
+
+def _draw_zoned_plan(seed: int, settings: ClusterSettings, share: float) -> Plan:
+    """Return a plan whose members have zones, with the probability `share`."""
     kinds = [kind for kind in settings.faults if kind in ZONE_FAULTS]
     others = replace(settings, faults=tuple(f for f in settings.faults if f not in ZONE_FAULTS))
     rng = Random(f"{seed} zones")
-    share = ZONED_SHARE if settings.faults == tuple(FAULTS) else 1
     if not kinds or rng.random() >= share:
         return _draw_unzoned_plan(seed, others)
     layout = rng.choice(LAYOUTS)

@@ -74,5 +74,7 @@ def _call(operation: Callable[..., None], *arguments: object) -> None:
     try:
         operation(*arguments)
     except OSError as error:
-        kind = apsw.FullError if error.errno == errno.ENOSPC else apsw.IOError
-        raise kind(error.strerror) from error
+        is_full = error.errno == errno.ENOSPC
+        raised: Any = (apsw.FullError if is_full else apsw.IOError)(error.strerror)
+        raised.extendedresult = apsw.SQLITE_FULL if is_full else apsw.SQLITE_IOERR
+        raise raised from error

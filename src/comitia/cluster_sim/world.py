@@ -343,6 +343,7 @@ class World:
         self.running.flush()
         long = self.running.alive and self._disk.may_tear(fd)
         if self._survives(LONG_SYNC if long else "before a sync of", fd):
+            self.running.now = max(self.running.now, self._disk.hangs_until_s)
             self.running.now += self._disk.sync(fd)
             self._survives("after a sync of", fd)
 
