@@ -6,6 +6,7 @@ import contextlib
 import csv
 import random
 import sqlite3
+import threading
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -161,6 +162,50 @@ def test_a_generator_does_not_commit_after_a_failed_row(db) -> None:
         db.executemany(INSERT, rows)
     db.rollback()
     assert db.execute("SELECT * FROM t").fetchall() == []
+
+
+def test_the_call_waits_for_the_rows_that_another_thread_sends(url, monkeypatch) -> None:
+    db = comitia.sqlite.connect(url, check_same_thread=False)
+    reader = threading.Thread(target=db.execute, args=["SELECT 1"])
+    sending, returned, send = threading.Event(), threading.Event(), SqlClient.execute_many
+
+    def slowly(*arguments):
+        sending.set()
+        returned.wait(0.3)
+        return send(*arguments)
+
+    def rows() -> Iterator[tuple]:
+        yield from [(1,), (1,)]
+        reader.start()
+        sending.wait()
+
+    monkeypatch.setattr(many, "BATCH_S", 600)
+    monkeypatch.setattr(SqlClient, "execute_many", slowly)
+    db.executescript(SCHEMA)
+    errors = load(db, INSERT, rows(), 1)
+    returned.set()
+    reader.join()
+    db.close()
+    assert errors == [sqlite3.IntegrityError]
+
+
+def test_another_thread_sees_the_rows_of_an_iterator_that_has_just_ended(url, monkeypatch) -> None:
+    db = comitia.sqlite.connect(url, check_same_thread=False)
+    seen, take = [], many.ManyCall._take
+    reader = threading.Thread(target=lambda: seen.extend(db.execute("SELECT k FROM t")))
+
+    def preempted(call: many.ManyCall) -> bool:
+        more = take(call)
+        reader.start()
+        reader.join()
+        return more
+
+    monkeypatch.setattr(many, "BATCH_S", 600)
+    monkeypatch.setattr(many.ManyCall, "_take", preempted)
+    db.executescript(SCHEMA)
+    db.executemany(INSERT, ((k,) for k in (1, 2)))
+    db.close()
+    assert seen == [(1,), (2,)]
 
 
 def test_outside_a_transaction_others_see_each_row_of_a_generator(db, url: str) -> None:

@@ -92,7 +92,7 @@ class ManyCall:
         self._backlog = Backlog(iterator, sql)
         self._changes, self._most_rows = 0, sys.maxsize
         self._failure: sqlite3.Error | None = None
-        self._is_taking = self._was_disturbed = False
+        self._was_disturbed = False
 
     def run(self) -> int:
         """Execute all rows, and return the number of changed ones."""
@@ -107,15 +107,17 @@ class ManyCall:
             session.before_use.append(self._send_before_use)
         try:
             self._send()
-            while self._backlog.end is None and self._take():
+            has_more = True
+            while has_more and self._backlog.end is None:
+                has_more = self._take()
                 self._send()
-            self._send()
             if self._backlog.end is not None:
                 raise self._backlog.end
         finally:
-            session.before_use.remove(self._send_before_use)
-            if self._failure is not None:
-                self._keep_backlog(self._failure)
+            with session.lock:
+                session.before_use.remove(self._send_before_use)
+                if self._failure is not None:
+                    self._keep_backlog(self._failure)
             del self._failure, self._backlog  # a cycle through a traceback would keep the iterator
         return self._changes
 
@@ -124,7 +126,7 @@ class ManyCall:
         backlog, sql, in_memory = self._backlog, self._sql, self._in_memory
         reads_ahead = in_memory or self._session.client.in_transaction
         room, deadline_s = BATCH_BYTES if reads_ahead else 0, time.monotonic() + BATCH_S
-        self._is_taking, self._was_disturbed, parameters = True, False, None
+        self._was_disturbed, parameters = False, None
         try:
             while True:
                 values = bind(sql, parameters := next(self._iterator))
@@ -138,30 +140,25 @@ class ManyCall:
         except Exception as end:  # noqa: BLE001 - `run` raises it after the rows before it
             backlog.end = end
         except BaseException:  # Ctrl-C takes precedence over the failure of a row
-            self._is_taking = False
             with suppress(sqlite3.Error):
                 self._send()
             raise
         finally:
-            self._is_taking = False
             if parameters is not None:
                 backlog.by_name = isinstance(parameters, Mapping)
         return False
 
     def _send_before_use(self) -> None:
-        """Send the waiting rows, because somebody else has entered the session."""
-        if self._is_taking:
-            self._was_disturbed = True
-            self._execute_backlog()
-            if self._failure is not None and threading.get_ident() == self._thread:
-                raise self._failure  # `sqlite3` would not have let the iterator come this far
+        """Send the waiting rows, because somebody has entered the session."""
+        self._was_disturbed = True
+        self._execute_backlog()
+        if self._failure is not None and threading.get_ident() == self._thread:
+            raise self._failure  # `sqlite3` would not have let the iterator come this far
 
     def _send(self) -> None:
-        if self._backlog.rows or self._failure is not None:
-            with self._session:
-                self._execute_backlog()
-        if self._failure is not None:
-            raise self._failure
+        """Send the waiting rows, or wait for the thread that does so.  Raises their failure."""
+        with self._session:
+            pass
 
     def _execute_backlog(self) -> None:
         """Execute the waiting rows, up to the first that fails.  The caller is in the session."""

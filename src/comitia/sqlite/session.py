@@ -56,12 +56,16 @@ class Session:
         if self.closed:
             raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
 
-    def __enter__(self) -> Self:
-        # Each process has its own lock: a thread that held it during a fork would never release it.
+    @property
+    def lock(self) -> threading.RLock:
+        """This process's lock: a thread that held another during a fork would never release it."""
         process = os.getpid()
         if (lock := self._locks.get(process)) is None:
             lock, self._running = self._locks.setdefault(process, threading.RLock()), False
-        lock.acquire()
+        return lock
+
+    def __enter__(self) -> Self:
+        (lock := self.lock).acquire()
         try:
             self.check()
             if self._running:
@@ -85,7 +89,7 @@ class Session:
     ) -> None:
         self._functions.forget_aggregates()
         self._running, self.client.should_stop = False, None
-        self._locks[os.getpid()].release()
+        self.lock.release()
         if isinstance(error, HranaError):
             raise exception_for(error.error) from None
 
