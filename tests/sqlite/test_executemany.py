@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import csv
+import io
 import random
 import sqlite3
 import threading
@@ -35,9 +36,10 @@ def compare(url: str, level: str | None) -> Callable:
             result = program(db), db.total_changes, db.in_transaction
             return result, db.execute("SELECT last_insert_rowid(), rowid, * FROM t").fetchall()
 
-    def run(program: Callable) -> None:
+    def run(program: Callable, options: str = "") -> None:
         expected = outcome(sqlite3.connect(":memory:", isolation_level=level), program)
-        assert outcome(comitia.sqlite.connect(url, isolation_level=level), program) == expected
+        ours = comitia.sqlite.connect(url + options, isolation_level=level)
+        assert outcome(ours, program) == expected
 
     return run
 
@@ -145,6 +147,29 @@ def test_rows_are_taken_as_they_were_and_a_dropped_generator_ends(compare) -> No
         return load(db, INSERT, reusing(), 2) + ended
 
     compare(program)
+
+
+@LEVELS
+@pytest.mark.parametrize("source", [iter, lambda lines: io.StringIO("".join(lines))])
+def test_without_reading_ahead_a_program_may_go_on_in_any_way(compare, source, caplog) -> None:
+    def program(db) -> list:
+        lines = source([f"{k}\n" for k in (1, 1, 2, 2, 3, 3, 4, 5)])
+        reader = csv.reader(lines)
+        errors = [*load(db, INSERT, reader, 1), reader.line_num]
+        errors += load(db, INSERT, map(str.split, lines), 1)
+        errors += load(db, "INSERT INTO t (k) VALUES (substr(?, 1, 1))", zip(lines), 1)
+        return [*errors, *lines]
+
+    compare(program, "&read_ahead=off")
+    assert not caplog.records
+
+
+def test_rows_that_were_read_ahead_and_not_executed_cause_one_warning(db, requests, caplog) -> None:
+    db.executescript(f"{SCHEMA} BEGIN")
+    assert load(db, INSERT, [(0,), (0,), (1,)], 1) and not caplog.records
+    assert len(load(db, INSERT, ((k,) for k in (1, 1, 2, 2, 3)))) == 2
+    (warning,) = caplog.messages
+    assert "3 further rows" in warning and "read_ahead=off" in warning
 
 
 def test_a_generator_does_not_commit_after_a_failed_row(db) -> None:

@@ -5,13 +5,16 @@ ahead instead, by these rules:
 
 1. It sends the waiting rows before anybody else uses the connection, such as the iterator itself.
 2. If a row fails, it keeps the rows after it, and executes them first when the program passes the
-   same iterator again.
+   same iterator again.  It cannot notice a program that goes on otherwise, so it logs a warning.
 3. Outside a transaction, each row must be visible and durable while the iterator computes the next.
    There it reads ahead only from rows that are in memory already, as those of a list are.
+
+With `read_ahead=off` in the URL, it reads ahead only from an iterator that the program cannot have.
 """
 
 from __future__ import annotations
 
+import logging
 import sqlite3
 import sys
 import threading
@@ -30,6 +33,8 @@ from comitia.wire.sql_text import parameter_names
 
 if TYPE_CHECKING:
     from comitia.sqlite.session import Session
+
+logger = logging.getLogger(__name__)
 
 BATCH_BYTES: Final = 256 << 10
 """A request has rows of about this size."""
@@ -124,7 +129,9 @@ class ManyCall:
     def _take(self) -> bool:
         """Take rows until they should be sent.  Return whether the iterator may have more."""
         backlog, sql, in_memory = self._backlog, self._sql, self._in_memory
-        reads_ahead = in_memory or self._session.client.in_transaction
+        client = self._session.client
+        allowed = client.target.read_ahead or not self.is_resumable
+        reads_ahead = allowed and (in_memory or client.in_transaction)
         room, deadline_s = BATCH_BYTES if reads_ahead else 0, time.monotonic() + BATCH_S
         self._was_disturbed, parameters = False, None
         try:
@@ -198,10 +205,15 @@ class ManyCall:
         if self.is_resumable and (backlog.rows or backlog.end is not None):
             self._session.keep(backlog)
         if self.is_resumable and backlog.rows:
-            failure.add_note(
+            note = (
                 f"executemany() has taken {len(backlog.rows)} further rows from the iterator, and "
-                "executes them if it gets the same iterator again."
+                "executes them if it gets the same iterator again. A program that goes on in "
+                "another way needs read_ahead=off in its URL."
             )
+            failure.add_note(note)
+            if not self._session.has_warned:  # a program that goes on has caught the note
+                self._session.has_warned = True
+                logger.warning("A row has failed (%s). %s", str(failure), note)
 
 
 def _size(values: list[Value]) -> int:

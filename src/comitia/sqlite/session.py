@@ -40,6 +40,8 @@ class Session:
         self.before_use: list[Callable[[], None]] = []
         """With these, running calls of `executemany` send their rows before other statements."""
         self.backlogs: list[Backlog] = []
+        self.has_warned = False
+        """Whether `executemany` has logged that it has left rows in a backlog."""
         self._functions = FunctionTable()
         self._thread = threading.get_ident() if check_same_thread else None
         self._locks: dict[int, threading.RLock] = {}
