@@ -25,7 +25,7 @@ STORED: Final = frozenset({"application_id", "auto_vacuum", "user_version"})
 
 _PRAGMA: Final = re.compile(  # it matches a statement's tokens, joined by zero characters
     r"pragma\0(?:(?P<schema>[^\0]+)\0\.\0)?(?P<name>[^\0]+)"
-    r"(?:\0=\0(?P<value>.+)|\0\(\0(?P<argument>.+)\0\))?",
+    r"(?:\0=(?:\0?=)?\0(?P<value>.+)|\0\(\0(?P<argument>.+)\0\))?",
     re.DOTALL,
 )
 

@@ -53,6 +53,10 @@ PROGRAMS = {
         PRAGMA automatic_index = OFF; EXPLAIN QUERY PLAN SELECT * FROM t JOIN t AS u USING (a);
         PRAGMA trusted_schema = no; SELECT * FROM pragma_trusted_schema; PRAGMA cell_size_check
     """,
+    "spellings": """
+        PRAGMA busy_timeout = 2500.0; PRAGMA busy_timeout = '40 ms'; PRAGMA busy_timeout = 0x20;
+        PRAGMA foreign_keys == ON; PRAGMA foreign_keys; PRAGMA query_only = 1.0; PRAGMA query_only
+    """,
     "mistakes": """
         PRAGMA unheard_of; PRAGMA unheard_of = 1;
         CREATE TABLE t (a); BEGIN; INSERT INTO t VALUES (1);

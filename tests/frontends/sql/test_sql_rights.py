@@ -22,6 +22,7 @@ anyio_backend, members, cluster = shared_cluster(1, in_process=True)
 WRITES = (
     "INSERT INTO t VALUES (1)", "WITH n AS (SELECT 1) INSERT INTO t SELECT * FROM n", "VACUUM",
     "DROP TABLE t", "PRAGMA user_version = 1", "BEGIN IMMEDIATE", "ANALYZE", "DROP DATABASE {}",
+    "CREATE TABLE IF NOT EXISTS u (a)", "CREATE TEMP TABLE u (a)", "CREATE TABLE [temp].u (a)",
 )  # fmt: skip
 
 
@@ -104,6 +105,7 @@ async def test_a_reader_sees_one_database_and_cannot_change_it(cluster: SqlClust
         with connect(cluster, shop) as db, connect(cluster, shop) as second:
             assert db.databases() == [shop]
             db.execute("PRAGMA query_only = OFF")
+            db.executescript("CREATE TABLE IF NOT EXISTS t (a); DROP TABLE IF EXISTS u")
             for write, *arguments in (
                 *((db.execute, sql.format(shop)) for sql in WRITES),
                 (db.executemany, "INSERT INTO t VALUES (?)", [(1,), (2,)]),

@@ -23,7 +23,7 @@ from comitia.engine.sql import functions, messages
 from comitia.engine.sql.authorizer import Authorizer, Mode
 from comitia.engine.sql.clock import statement_time
 from comitia.engine.sql.counters import ClientCounters
-from comitia.engine.sql.errors import failure, foreign_key_violation, lock_lost
+from comitia.engine.sql.errors import failure, foreign_key_violation, lock_lost, read_only
 from comitia.engine.sql.messages import MAX_RESULT, Profile, Statement, encode
 from comitia.wire.hrana import (
     UNAVAILABLE,
@@ -412,5 +412,5 @@ def _columns(cursor: apsw.Cursor) -> list[Col]:
 
 def _refuse_write(cursor: apsw.Cursor, sql: str, bindings: object) -> bool:
     if not (cursor.is_readonly or cursor.is_explain):
-        raise failure("SQLITE_READONLY", "attempt to write a readonly database")
+        raise read_only()
     return True

@@ -42,6 +42,11 @@ def lock_lost() -> HranaError:
     )
 
 
+def read_only() -> HranaError:
+    """Return the error of a write by a client that may only read."""
+    return failure("SQLITE_READONLY", "attempt to write a readonly database")
+
+
 def reads_changed() -> HranaError:
     """Return the error of a first write whose transaction has read rows that have changed since."""
     return failure(

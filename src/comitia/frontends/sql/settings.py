@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
@@ -42,6 +43,7 @@ _REMEMBERED: Final[dict[str, Value]] = {
     "query_only": 0,
 }
 """Others of that kind, which a stream may set and read back.  Only `query_only` has an effect."""
+_NUMBER: Final = re.compile(r"0x[0-9a-f]{1,15}|[+-]?[0-9]{1,18}")
 _WORDS: Final = {
     "on": 1, "yes": 1, "true": 1, "normal": 1, "file": 1, "full": 2, "memory": 2, "extra": 3,
 }  # fmt: skip
@@ -61,9 +63,9 @@ class StreamSettings:
         self._pragmas: dict[str, str] = {}  # the `Profile.pragmas`, by their settings
 
     @property
-    def readonly(self) -> bool:
-        """Whether the stream must not write."""
-        return self._session.options.readonly or bool(self._remembered.get("query_only"))
+    def query_only(self) -> bool:
+        """Whether the PRAGMA of that name is set."""
+        return bool(self._remembered.get("query_only"))
 
     def statement(self, text: Classification, args: Any, many: bool = False) -> Statement:
         """Return a statement with the stream's context."""
@@ -179,8 +181,7 @@ def _is_valid(function: Function) -> bool:
 
 
 def number_in(value: str) -> int:
-    """Return the number that the argument of a PRAGMA stands for."""
-    try:
-        return int(value[:18], 16 if value.startswith("0x") else 10)
-    except ValueError:
+    """Return the number that the argument of a PRAGMA stands for: 1 for 1.5, as in SQLite."""
+    if (number := _NUMBER.match(value)) is None:
         return _WORDS.get(value, 0)
+    return int(number[0], 16 if "x" in number[0] else 10)

@@ -18,7 +18,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from comitia.engine.sql import messages
-from comitia.engine.sql.errors import failure, time_is_up
+from comitia.engine.sql.errors import failure, read_only, time_is_up
 from comitia.engine.sql.messages import Operation, Outcome, Reply, Statement
 from comitia.frontends.sql.classification import Classification, Kind
 from comitia.frontends.sql.database_access import sqlite_version
@@ -143,15 +143,19 @@ class StatementRunner:
 
     # -- writes --
 
-    def check_writable(self) -> None:
-        """Raise HranaError if the stream or its transaction may only read."""
+    def check_writable(self, may_only_read: bool = False) -> None:
+        """Raise HranaError if the stream or its transaction must not write.
+
+        A read-only stream may try a statement that `may_only_read`; it never gets the lock.
+        """
         transaction = self._usable_transaction()
-        if self.settings.readonly or (transaction is not None and transaction.readonly):
-            raise failure("SQLITE_READONLY", "attempt to write a readonly database")
+        forbidden = self.settings.query_only or (transaction is not None and transaction.readonly)
+        if forbidden or (self.session.options.readonly and not may_only_read):
+            raise read_only()
 
     async def write(self, text: Classification, statement: Statement) -> StmtResult:
         """Execute a write."""
-        self.check_writable()
+        self.check_writable(may_only_read=self._tries(text) and not text.temporary)
         self._temporary = self._temporary or text.temporary
         if (transaction := self.transaction) is not None:
             change = messages.Change(statement, text.temporary)

@@ -11,7 +11,7 @@ import asyncio
 from typing import Final
 
 from comitia.engine.sql import messages
-from comitia.engine.sql.errors import failure, lock_lost, needs_lock, time_is_up
+from comitia.engine.sql.errors import failure, lock_lost, needs_lock, read_only, time_is_up
 from comitia.engine.sql.messages import Operation, Phase, Reply
 from comitia.frontends.sql import free_space
 from comitia.frontends.sql.engine_session import EngineSession
@@ -74,6 +74,8 @@ class Transaction:
     async def _acquire(self) -> LocalLock:
         """Take the write lock.  If that fails, the transaction can still read."""
         session = self._session
+        if session.options.readonly:
+            raise read_only()
         if self._phase == "autocommit" or session.options.stale:
             await self._databases.sync()  # a claim that this member has kept may have expired
         if self._databases.uses_statements(session.options.database):
