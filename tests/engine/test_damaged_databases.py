@@ -82,6 +82,26 @@ def test_a_changed_page_never_leaves_the_engine(opened, tmp_path, use, where):
     assert not machine.busy
 
 
+def test_a_wrong_page_gets_no_new_checksum_when_the_file_is_opened_again(opened, tmp_path):
+    check(machine := opened())
+    append(machine, last := b"this commit reuses the log")
+    check(machine)
+    path = tmp_path / "a/main.sqlite"
+    intact = path.read_bytes()
+    flip(path)
+    with path.open("r+b") as file:  # the page with the position, as after another program's commit
+        file.seek(2 * 4096 + 2048)
+        file.write(b"\1")
+    for _ in range(2):
+        with pytest.raises(FileDamaged, match="wrong checksum"):
+            check(machine)
+        machine.close_files()
+        machine = opened(notes=[*NOTES, last])
+    machine.close_files()
+    path.write_bytes(intact)
+    assert check(opened(notes=[*NOTES, last])) and not list(tmp_path.glob("a/*-mismatch"))
+
+
 def test_values_that_end_anywhere_in_a_page_are_read_and_verified(opened, tmp_path):
     notes = [b"balance-100".rjust(size) for size in range(9000, 4000, -97)]
     check(machine := opened(notes=notes))

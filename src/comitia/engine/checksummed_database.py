@@ -12,7 +12,8 @@ therefore begins with a checkpoint, which writes both again.
 An earlier version, or any program that reads the file of a stopped member, may move pages from the
 log to the main file without their checksums.  Every commit changes the page with the file's
 position, so that page shows whether the checksums belong to this state of the file.  If not, they
-are computed anew, and only the comparison of the members vouches for the rows.
+are computed anew, and only the comparison of the members vouches for the rows.  That must not
+clear a file in which a wrong page was found, so an empty file records this until a check passes.
 
 The inherited methods of `apsw.VFSFile` hold the interpreter lock.  So whatever may wait for the
 disk goes through `os`, or it would stop all other threads of the engine.
@@ -39,6 +40,7 @@ from comitia.system import disk
 from comitia.system.fsync import sync, sync_directory
 
 CHECKSUMS_SUFFIX: Final = SUFFIX + "-checksums"
+MISMATCH_SUFFIX: Final = SUFFIX + "-mismatch"
 PAGE_BYTES: Final = 4096
 _FRAME_BYTES: Final = FRAME_HEADER_BYTES + PAGE_BYTES
 _ENTRY: Final = struct.Struct("<I")
@@ -65,6 +67,7 @@ class PageChecksums:
     def __init__(self, path: Path) -> None:
         """Load or compute the checksums of the file at `path`, which SQLite has not opened yet."""
         self._main, self._path = path, path.with_suffix(CHECKSUMS_SUFFIX)
+        self._mismatch = path.with_suffix(MISMATCH_SUFFIX)
         self.lock = threading.Lock()
         """Held while the main file and its checksums may disagree."""
         self.in_wal: dict[int, int] = {}
@@ -75,7 +78,7 @@ class PageChecksums:
         with ExitStack() as opened:
             main = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
             opened.callback(os.close, main)
-            if self._belong_to(main):
+            if self._belong_to(main) or (self._entries and self._mismatch.exists()):
                 self._fd = os.open(self._path, os.O_RDWR | os.O_CLOEXEC)
             else:
                 self._compute(main)
@@ -120,8 +123,10 @@ class PageChecksums:
         return os.open(self._path, os.O_RDWR | os.O_CLOEXEC)
 
     def repair(self) -> None:
-        """Write the checksums again from memory, if their own file is missing or has changed."""
+        """After a check, write the checksums again if their own file is missing or has changed."""
         with self.lock:
+            if self.error is None:
+                self._mismatch.unlink(missing_ok=True)
             if self._stored() != bytes(self._entries):
                 old, self._fd = self._fd, self._save()
                 os.close(old)
@@ -168,6 +173,11 @@ class PageChecksums:
 
     def damaged(self, reason: str) -> apsw.CorruptError:
         """Note a wrong page, and return the error to raise."""
+        try:
+            self._mismatch.touch(0o640)
+            sync_directory(self._main.parent)
+        except OSError as error:
+            reason = f"{reason} ({self._mismatch.name} is not saved: {error.strerror})"
         self.error = FileDamaged(f"{self._main}: {reason}")
         return apsw.CorruptError(reason)
 
