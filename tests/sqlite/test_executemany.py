@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import csv
+import io
 import random
 import sqlite3
+import threading
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -34,9 +36,10 @@ def compare(url: str, level: str | None) -> Callable:
             result = program(db), db.total_changes, db.in_transaction
             return result, db.execute("SELECT last_insert_rowid(), rowid, * FROM t").fetchall()
 
-    def run(program: Callable) -> None:
+    def run(program: Callable, options: str = "") -> None:
         expected = outcome(sqlite3.connect(":memory:", isolation_level=level), program)
-        assert outcome(comitia.sqlite.connect(url, isolation_level=level), program) == expected
+        ours = comitia.sqlite.connect(url + options, isolation_level=level)
+        assert outcome(ours, program) == expected
 
     return run
 
@@ -146,6 +149,29 @@ def test_rows_are_taken_as_they_were_and_a_dropped_generator_ends(compare) -> No
     compare(program)
 
 
+@LEVELS
+@pytest.mark.parametrize("source", [iter, lambda lines: io.StringIO("".join(lines))])
+def test_without_reading_ahead_a_program_may_go_on_in_any_way(compare, source, caplog) -> None:
+    def program(db) -> list:
+        lines = source([f"{k}\n" for k in (1, 1, 2, 2, 3, 3, 4, 5)])
+        reader = csv.reader(lines)
+        errors = [*load(db, INSERT, reader, 1), reader.line_num]
+        errors += load(db, INSERT, map(str.split, lines), 1)
+        errors += load(db, "INSERT INTO t (k) VALUES (substr(?, 1, 1))", zip(lines), 1)
+        return [*errors, *lines]
+
+    compare(program, "&read_ahead=off")
+    assert not caplog.records
+
+
+def test_rows_that_were_read_ahead_and_not_executed_cause_one_warning(db, requests, caplog) -> None:
+    db.executescript(f"{SCHEMA} BEGIN")
+    assert load(db, INSERT, [(0,), (0,), (1,)], 1) and not caplog.records
+    assert len(load(db, INSERT, ((k,) for k in (1, 1, 2, 2, 3)))) == 2
+    (warning,) = caplog.messages
+    assert "3 further rows" in warning and "read_ahead=off" in warning
+
+
 def test_a_generator_does_not_commit_after_a_failed_row(db) -> None:
     def committing() -> Iterator[tuple]:
         yield from [(1,), (1,), (2,)]
@@ -161,6 +187,50 @@ def test_a_generator_does_not_commit_after_a_failed_row(db) -> None:
         db.executemany(INSERT, rows)
     db.rollback()
     assert db.execute("SELECT * FROM t").fetchall() == []
+
+
+def test_the_call_waits_for_the_rows_that_another_thread_sends(url, monkeypatch) -> None:
+    db = comitia.sqlite.connect(url, check_same_thread=False)
+    reader = threading.Thread(target=db.execute, args=["SELECT 1"])
+    sending, returned, send = threading.Event(), threading.Event(), SqlClient.execute_many
+
+    def slowly(*arguments):
+        sending.set()
+        returned.wait(0.3)
+        return send(*arguments)
+
+    def rows() -> Iterator[tuple]:
+        yield from [(1,), (1,)]
+        reader.start()
+        sending.wait()
+
+    monkeypatch.setattr(many, "BATCH_S", 600)
+    monkeypatch.setattr(SqlClient, "execute_many", slowly)
+    db.executescript(SCHEMA)
+    errors = load(db, INSERT, rows(), 1)
+    returned.set()
+    reader.join()
+    db.close()
+    assert errors == [sqlite3.IntegrityError]
+
+
+def test_another_thread_sees_the_rows_of_an_iterator_that_has_just_ended(url, monkeypatch) -> None:
+    db = comitia.sqlite.connect(url, check_same_thread=False)
+    seen, take = [], many.ManyCall._take
+    reader = threading.Thread(target=lambda: seen.extend(db.execute("SELECT k FROM t")))
+
+    def preempted(call: many.ManyCall) -> bool:
+        more = take(call)
+        reader.start()
+        reader.join()
+        return more
+
+    monkeypatch.setattr(many, "BATCH_S", 600)
+    monkeypatch.setattr(many.ManyCall, "_take", preempted)
+    db.executescript(SCHEMA)
+    db.executemany(INSERT, ((k,) for k in (1, 2)))
+    db.close()
+    assert seen == [(1,), (2,)]
 
 
 def test_outside_a_transaction_others_see_each_row_of_a_generator(db, url: str) -> None:

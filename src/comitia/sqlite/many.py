@@ -5,13 +5,16 @@ ahead instead, by these rules:
 
 1. It sends the waiting rows before anybody else uses the connection, such as the iterator itself.
 2. If a row fails, it keeps the rows after it, and executes them first when the program passes the
-   same iterator again.
+   same iterator again.  It cannot notice a program that goes on otherwise, so it logs a warning.
 3. Outside a transaction, each row must be visible and durable while the iterator computes the next.
    There it reads ahead only from rows that are in memory already, as those of a list are.
+
+With `read_ahead=off` in the URL, it reads ahead only from an iterator that the program cannot have.
 """
 
 from __future__ import annotations
 
+import logging
 import sqlite3
 import sys
 import threading
@@ -30,6 +33,8 @@ from comitia.wire.sql_text import parameter_names
 
 if TYPE_CHECKING:
     from comitia.sqlite.session import Session
+
+logger = logging.getLogger(__name__)
 
 BATCH_BYTES: Final = 256 << 10
 """A request has rows of about this size."""
@@ -92,7 +97,7 @@ class ManyCall:
         self._backlog = Backlog(iterator, sql)
         self._changes, self._most_rows = 0, sys.maxsize
         self._failure: sqlite3.Error | None = None
-        self._is_taking = self._was_disturbed = False
+        self._was_disturbed = False
 
     def run(self) -> int:
         """Execute all rows, and return the number of changed ones."""
@@ -107,24 +112,28 @@ class ManyCall:
             session.before_use.append(self._send_before_use)
         try:
             self._send()
-            while self._backlog.end is None and self._take():
+            has_more = True
+            while has_more and self._backlog.end is None:
+                has_more = self._take()
                 self._send()
-            self._send()
             if self._backlog.end is not None:
                 raise self._backlog.end
         finally:
-            session.before_use.remove(self._send_before_use)
-            if self._failure is not None:
-                self._keep_backlog(self._failure)
+            with session.lock:
+                session.before_use.remove(self._send_before_use)
+                if self._failure is not None:
+                    self._keep_backlog(self._failure)
             del self._failure, self._backlog  # a cycle through a traceback would keep the iterator
         return self._changes
 
     def _take(self) -> bool:
         """Take rows until they should be sent.  Return whether the iterator may have more."""
         backlog, sql, in_memory = self._backlog, self._sql, self._in_memory
-        reads_ahead = in_memory or self._session.client.in_transaction
+        client = self._session.client
+        allowed = client.target.read_ahead or not self.is_resumable
+        reads_ahead = allowed and (in_memory or client.in_transaction)
         room, deadline_s = BATCH_BYTES if reads_ahead else 0, time.monotonic() + BATCH_S
-        self._is_taking, self._was_disturbed, parameters = True, False, None
+        self._was_disturbed, parameters = False, None
         try:
             while True:
                 values = bind(sql, parameters := next(self._iterator))
@@ -138,30 +147,25 @@ class ManyCall:
         except Exception as end:  # noqa: BLE001 - `run` raises it after the rows before it
             backlog.end = end
         except BaseException:  # Ctrl-C takes precedence over the failure of a row
-            self._is_taking = False
             with suppress(sqlite3.Error):
                 self._send()
             raise
         finally:
-            self._is_taking = False
             if parameters is not None:
                 backlog.by_name = isinstance(parameters, Mapping)
         return False
 
     def _send_before_use(self) -> None:
-        """Send the waiting rows, because somebody else has entered the session."""
-        if self._is_taking:
-            self._was_disturbed = True
-            self._execute_backlog()
-            if self._failure is not None and threading.get_ident() == self._thread:
-                raise self._failure  # `sqlite3` would not have let the iterator come this far
+        """Send the waiting rows, because somebody has entered the session."""
+        self._was_disturbed = True
+        self._execute_backlog()
+        if self._failure is not None and threading.get_ident() == self._thread:
+            raise self._failure  # `sqlite3` would not have let the iterator come this far
 
     def _send(self) -> None:
-        if self._backlog.rows or self._failure is not None:
-            with self._session:
-                self._execute_backlog()
-        if self._failure is not None:
-            raise self._failure
+        """Send the waiting rows, or wait for the thread that does so.  Raises their failure."""
+        with self._session:
+            pass
 
     def _execute_backlog(self) -> None:
         """Execute the waiting rows, up to the first that fails.  The caller is in the session."""
@@ -201,10 +205,15 @@ class ManyCall:
         if self.is_resumable and (backlog.rows or backlog.end is not None):
             self._session.keep(backlog)
         if self.is_resumable and backlog.rows:
-            failure.add_note(
+            note = (
                 f"executemany() has taken {len(backlog.rows)} further rows from the iterator, and "
-                "executes them if it gets the same iterator again."
+                "executes them if it gets the same iterator again. A program that goes on in "
+                "another way needs read_ahead=off in its URL."
             )
+            failure.add_note(note)
+            if not self._session.has_warned:  # a program that goes on has caught the note
+                self._session.has_warned = True
+                logger.warning("A row has failed (%s). %s", str(failure), note)
 
 
 def _size(values: list[Value]) -> int:

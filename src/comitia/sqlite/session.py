@@ -40,6 +40,8 @@ class Session:
         self.before_use: list[Callable[[], None]] = []
         """With these, running calls of `executemany` send their rows before other statements."""
         self.backlogs: list[Backlog] = []
+        self.has_warned = False
+        """Whether `executemany` has logged that it has left rows in a backlog."""
         self._functions = FunctionTable()
         self._thread = threading.get_ident() if check_same_thread else None
         self._locks: dict[int, threading.RLock] = {}
@@ -56,12 +58,16 @@ class Session:
         if self.closed:
             raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
 
-    def __enter__(self) -> Self:
-        # Each process has its own lock: a thread that held it during a fork would never release it.
+    @property
+    def lock(self) -> threading.RLock:
+        """This process's lock: a thread that held another during a fork would never release it."""
         process = os.getpid()
         if (lock := self._locks.get(process)) is None:
             lock, self._running = self._locks.setdefault(process, threading.RLock()), False
-        lock.acquire()
+        return lock
+
+    def __enter__(self) -> Self:
+        (lock := self.lock).acquire()
         try:
             self.check()
             if self._running:
@@ -85,7 +91,7 @@ class Session:
     ) -> None:
         self._functions.forget_aggregates()
         self._running, self.client.should_stop = False, None
-        self._locks[os.getpid()].release()
+        self.lock.release()
         if isinstance(error, HranaError):
             raise exception_for(error.error) from None
 
