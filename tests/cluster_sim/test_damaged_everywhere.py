@@ -59,7 +59,7 @@ async def condemn(cluster, ids, service, where=()):
         host = host_of(cluster, id)
         host.repair.report(service, "a checksum is wrong", where)
         if service in ("sql", "couchdb"):  # as when their engines find damage
-            host.application.stall(service, "a checksum is wrong")
+            host.application.stalls.stall(service, "a checksum is wrong")
 
     for id in ids:
         await cluster.machine(id).run(report(id))
@@ -158,7 +158,9 @@ def test_the_senders_files_serve_again_when_they_have_recovered(simulated, fault
                     path.write_bytes(data.replace(RIGHT, WRONG))
                 else:
                     path.rename(path.with_suffix(".away"))
-            cluster.machine(id).process.call_soon(host.application.stall, "sql", "to reopen it")
+            cluster.machine(id).process.call_soon(
+                host.application.stalls.stall, "sql", "to reopen it"
+            )
             await asyncio.sleep(1)
             cluster.machine(id).process.call_soon(host.file_checks.request)
         await until(lambda: all(host_of(cluster, id).repair.withheld for id in kept))

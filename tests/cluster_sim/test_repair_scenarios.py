@@ -58,7 +58,7 @@ async def values(cluster, case=REDIS):
 
 
 async def compared(cluster, id, name="redis"):
-    return (await service(cluster, id).compare_contents()).services[name]
+    return (await service(cluster, id).contents.compare()).services[name]
 
 
 async def verdict(cluster, id, name="redis"):
@@ -96,7 +96,7 @@ def test_a_changed_key_is_named_kept_aside_and_repaired(simulated, case, role):
             case.change(service(cluster, odd).machine)
             await until(lambda: is_repaired(cluster, odd))
         assert [id for id in cluster.ids if is_repaired(cluster, id)] == [odd]
-        (damage,) = service(cluster, odd).content_report().repaired
+        (damage,) = service(cluster, odd).contents.report().repaired
         assert (damage.service, damage.where) == (case.service, (case.where,))
         (kept,) = (cluster.disk(odd).directory / damage.kept).iterdir()
         assert case is not REDIS or WRONG in kept.read_bytes()
@@ -160,7 +160,7 @@ def test_a_damaged_leader_hands_over_and_serves_the_rest_until_a_majority_return
             with pytest.raises((RequestRefused, IndeterminateOutcome)):
                 await client.get(KEY)
             assert await call(cluster, ETCD, [odd], "get", KEY) == RIGHT
-            assert "waiting for a majority" in service(cluster, odd).content_report().repair
+            assert "waiting for a majority" in service(cluster, odd).contents.report().repair
             with pytest.raises(SnapshotBusy, match="damaged"):
                 await anext(cluster.hosts()[odd].snapshots.copy())
             cluster.lose_power(odd)
@@ -181,7 +181,7 @@ def test_without_a_majority_the_members_raise_an_alarm_and_delete_nothing(simula
         cluster.lose_power(1)
         cluster.start(1)
         await asyncio.sleep(5)
-        assert service(cluster, 1).content_report().services["redis"].verdict == "disputed"
+        assert service(cluster, 1).contents.report().services["redis"].verdict == "disputed"
         assert await values(cluster) == [RIGHT, b"2", b"3"]
         await call(cluster, REDIS, (), "put", KEY, RIGHT)
         assert (await verdict(cluster, 1)).verdict == "agreed"
@@ -199,7 +199,7 @@ def test_a_damaged_leader_cannot_make_a_majority_with_its_snapshot(simulated, mo
         await outrun(cluster, odd, lagging)
         await asyncio.sleep(10)
         assert cluster.members[lagging].server.host.repair.installs == (not in_time)
-        report = service(cluster, sound).content_report()
+        report = service(cluster, sound).contents.report()
         assert report.services["redis"].verdict == "disputed"
         assert not report.damaged and not report.repaired
         # The operator decides: without the wrong member, the lagging one gets the right data.
@@ -230,7 +230,7 @@ def test_a_donor_with_unnoticed_damage_sends_nothing(simulated):
         change_redis(service(cluster, donor).machine, b"other")
         condemn(cluster, odd)
         await asyncio.sleep(15)
-        assert "no majority" in service(cluster, odd).content_report().repair
+        assert "no majority" in service(cluster, odd).contents.report().repair
         await call(cluster, REDIS, [donor], "put", KEY, RIGHT)
         assert (await verdict(cluster, donor)).verdict == "agreed"
         await until(lambda: is_repaired(cluster, odd))
@@ -500,7 +500,7 @@ def test_a_mismatch_is_in_the_status_until_the_comparison_that_it_begins(simulat
         _, odd, _ = await prepare(cluster)
         services_of(service(cluster, odd).machine)["redis"].mismatches = lambda: 1
         assert "could not repeat" in str((await health(cluster)).notes)
-        await until(lambda: service(cluster, odd).content_report().comparisons)
+        await until(lambda: service(cluster, odd).contents.report().comparisons)
         assert "could not repeat" not in str((await health(cluster)).notes)
 
     simulated(scenario, seeds=1, compare_ms=0)
@@ -517,7 +517,7 @@ def test_only_an_overdue_comparison_changes_the_verdict(simulated, monkeypatch, 
         with monkeypatch.context() as later:
             later.setattr(check, "FIRST_COMPARISON_S", 0)
             assert (await health(cluster)).verdict == ("UNVERIFIED" if compare_ms else "HEALTHY")
-            later.setattr(service(cluster, 1), "content_report", lambda: None)  # an older version
+            later.setattr(service(cluster, 1).contents, "report", lambda: None)  # an older version
             assert (await health(cluster)).verdict == "HEALTHY"
 
     simulated(scenario, seeds=1, compare_ms=compare_ms)
@@ -534,7 +534,7 @@ def test_the_key_is_named_although_another_comparison_begins_first(simulated, mo
         odd = (await prepare(cluster))[1]
         REDIS.change(service(cluster, odd).machine)
         await until(lambda: is_repaired(cluster, odd))
-        assert service(cluster, odd).content_report().repaired[0].where == (REDIS.where,)
+        assert service(cluster, odd).contents.report().repaired[0].where == (REDIS.where,)
 
     monkeypatch.setattr(Comparison, "_narrow", overtaken)
     simulated(scenario, seeds=1, compare_ms=1000)

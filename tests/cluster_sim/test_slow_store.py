@@ -49,7 +49,7 @@ def test_a_short_lease_and_the_leader_outlive_slow_reads_at_all_members(
             began_s = loop.time()
             await etcd.call("lease/keepalive", ID=lease)
             assert loop.time() < began_s + 1.2
-            has_stalled |= any(host.application.stalled for host in hosts.values())
+            has_stalled |= any(host.application.stalls.reports for host in hosts.values())
             await asyncio.sleep(0.3)
         await writing
         assert "kvs" in await etcd.call("kv/range", key=b"lock")

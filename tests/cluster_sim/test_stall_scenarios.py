@@ -101,7 +101,7 @@ async def assert_caught_up(cluster, case, *keys):
     await cluster.compare_contents(await cluster.wait_until_healthy())
     await asyncio.sleep(1)
     for id in cluster.ids:
-        report = service(cluster, id).content_report()
+        report = service(cluster, id).contents.report()
         assert not report.damaged and not report.repaired
         assert report.services[case.service].agreeing == (1, 2, 3)
         for key in keys:
@@ -128,7 +128,7 @@ def one_member(case):
             await cluster.compare_contents(odd)
             assert not await try_put(cluster, case, odd, b"refused")
             assert await take_backup(cluster, odd)
-            assert "cannot be opened" in service(cluster, odd).stalled[case.service].reason
+            assert "cannot be opened" in service(cluster, odd).stalls.reports[case.service].reason
             host = host_of(cluster, odd)
         await assert_caught_up(cluster, case, KEY, b"before", b"a", b"b", b"c")
         assert cluster.hosts()[odd] is host, "it has restarted"
@@ -179,7 +179,7 @@ def test_every_protocol_transfers_a_backlog(simulated, protocol):
 
 async def skip(cluster, name, discard=0):
     def commands():
-        stalls = (service(cluster, id).stalled.get(name) for id in cluster.ids)
+        stalls = (service(cluster, id).stalls.reports.get(name) for id in cluster.ids)
         return [each and each.command for each in stalls]
 
     await until(lambda: all(commands()) and cluster.leader())
@@ -241,7 +241,7 @@ async def executed_somewhere(cluster):
     with defect(cluster, others, "redis"):
         await call(cluster, REDIS, [sound], "put", KEY, RIGHT)
         await asyncio.sleep(3)
-        command = service(cluster, others[0]).stalled["redis"].command
+        command = service(cluster, others[0]).stalls.reports["redis"].command
         with contextlib.suppress(OSError):
             await cluster.admin(sound, "/skip", {"service": "redis", "command": command})
         with pytest.raises(OSError, match=f"does not fail at command {command} at n{sound}"):
@@ -375,7 +375,7 @@ async def recovery_during_a_skip(cluster):
             await try_put(cluster, REDIS, leader, KEY)
             await asyncio.sleep(4)
             host = host_of(cluster, healed)
-            outdated = host.application.stalled["redis"]
+            outdated = host.application.stalls.reports["redis"]
             encode = peer_status.encode
             peer_status.encode = lambda report: encode(
                 structs.replace(report, stalled=report.stalled or (outdated,))

@@ -76,7 +76,7 @@ def test_a_write_that_waits_for_an_engine_is_answered_when_its_service_stalls(si
         service(cluster, leader).machine.machine(name.encode())._client.execute = lambda *_: None
         writing = asyncio.create_task(write_at(cluster, case, leader))
         await asyncio.sleep(0.5)
-        service(cluster, leader).stall(name, "its engine hangs")
+        service(cluster, leader).stalls.stall(name, "its engine hangs")
         error = await asyncio.wait_for(writing, 3)
         assert isinstance(error, IndeterminateOutcome) and MAY_HAVE_HAPPENED in str(error), error
 
@@ -122,7 +122,7 @@ def test_a_redis_pipeline_is_answered_to_its_end_and_never_with_loading(simulate
     async def scenario(cluster):
         leader, *_ = await roles(cluster)
         pipeline = b"INCR n\r\nBLPOP list 0\r\nINCR n\r\n"
-        stall = lambda: service(cluster, leader).stall("redis", "a bug")  # noqa: E731
+        stall = lambda: service(cluster, leader).stalls.stall("redis", "a bug")  # noqa: E731
         replies = await replies_until_the_end(cluster, leader, pipeline, stall)
         assert replies == [b":1", b"-TRYAGAIN", b"-TRYAGAIN"]
         await until(lambda: not service(cluster, leader).unavailable)
@@ -229,6 +229,6 @@ def test_a_stall_for_lack_of_memory_ends_as_soon_as_there_is_more(simulated):
         assert 3 * 3 <= len(attempts) <= 3 * 5
         free_bytes = 300 << 20
         await asyncio.sleep(1)
-        assert not any(service(cluster, id).stalled for id in cluster.ids)
+        assert not any(service(cluster, id).stalls.reports for id in cluster.ids)
 
     simulated(scenario, seeds=1)

@@ -95,7 +95,7 @@ def test_read_errors_that_pass_only_stall_a_service(simulated, name, count, last
         await check_files(cluster, ids)
         await cluster.compare_contents(ids[0])
         await asyncio.sleep(lasts_s)
-        assert all(case.service in cluster.hosts()[id].application.stalled for id in ids)
+        assert all(case.service in cluster.hosts()[id].application.stalls.reports for id in ids)
         for id in ids:
             cluster.disk(id).read_failures = 0
         await all_serve(cluster, case)

@@ -40,7 +40,7 @@ def run_with(scenario, protocol, zones, priorities=(1,)):
 
 
 def placements_of(cluster, id):
-    return {host.application.placements.of(id) for host in cluster.hosts().values()}
+    return {host.application.placement.current.of(id) for host in cluster.hosts().values()}
 
 
 async def write(cluster, *ids):

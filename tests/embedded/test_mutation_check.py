@@ -78,7 +78,7 @@ def test_members_that_differ_by_a_query_nobody_looked_at_become_equal(members, m
     assert [each.kinds() for each in members] == [2, 2, 2]
     counts = {each.of("b") for each in members}
     assert len(counts) == 1 and counts.pop() > 1
-    (repaired,) = access_to(members[0]).member._service.content_report().repaired
+    (repaired,) = access_to(members[0]).member._service.contents.report().repaired
     assert repaired.where == ("attribute count",)
 
 

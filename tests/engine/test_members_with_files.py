@@ -161,9 +161,9 @@ def test_a_killed_engine_is_replaced_and_loses_nothing(
             os.kill(members.engine(1).machine.pid, signal.SIGKILL)
             service, reasons = members.running[1].host.application, []
             service.gate.on_change.append(
-                lambda: reasons.extend(each.reason for each in service.stalled.values())
+                lambda: reasons.extend(each.reason for each in service.stalls.reports.values())
             )
-            await eventually(lambda: reasons and not service.stalled)
+            await eventually(lambda: reasons and not service.stalls.reports)
             assert "ended by signal 9" in reasons[0]
             assert await members.write(b"c") == 3
             assert await members.notes(1) == [b"a", b"b", b"c"]
@@ -180,7 +180,7 @@ def test_a_rescue_applies_the_backlog_of_an_engine_that_could_not_start(
         async with cluster(tmp_path / "original", size=1) as members:
             members.engine(1).machine.executor = "missing_library:Executor"
             await members.engine(1).execute([b"main", b"a"])
-            await eventually(lambda: members.running[1].host.application.stalled)
+            await eventually(lambda: members.running[1].host.application.stalls.reports)
             await members.compact(1)
 
     async def notes() -> list[bytes]:

@@ -46,7 +46,7 @@ def looks(
         repair=SimpleNamespace(damaged={}),
         backlog=SimpleNamespace(stuck=more.get("paused", False)),
         application=SimpleNamespace(
-            unavailable=more.get("unavailable", ()), placements=Placements()
+            unavailable=more.get("unavailable", ()), placement=SimpleNamespace(current=Placements())
         ),
         peers=SimpleNamespace(unavailable_at=lambda id: reports[id].unavailable),
         sync_ms=sync_ms,

@@ -23,7 +23,9 @@ class Leader:
         for id, priority in enumerate(priorities, 1):
             placements = placements.with_member(id, None, priority)
         self.view = View("leader", 2, 1, 50, 50, (1, 2, 3))
-        self.application = SimpleNamespace(unavailable=(), placements=placements)
+        self.application = SimpleNamespace(
+            unavailable=(), placement=SimpleNamespace(current=placements)
+        )
         self.storage = SimpleNamespace(
             space_warning=None, stuck=None, syncs=SimpleNamespace(count=0)
         )
@@ -87,13 +89,17 @@ def test_transfers_to_a_member_that_never_keeps_the_leadership_get_rarer():
     assert [leader.run(1000)[1] for _ in range(7)] == [11, 20, 40, 80, 160, 320, 320]
     assert leader.run(BACKOFF_CHECKS, stuck=True) is None
     assert leader.run() == (3, STABLE_CHECKS)
-    leader.application.placements = leader.application.placements.with_member(3, None, 6)
+    leader.application.placement.current = leader.application.placement.current.with_member(
+        3, None, 6
+    )
     assert leader.run() == (3, STABLE_CHECKS)
 
 
 def test_an_operators_transfer_lasts_until_its_pin_ends_or_a_priority_is_set():
     leader = Leader(1, 1, 5)
-    pinned = leader.application.placements = leader.application.placements.with_pin(1, 50_500)
+    pinned = leader.application.placement.current = leader.application.placement.current.with_pin(
+        1, 50_500
+    )
     assert leader.run() == (3, 50 + STABLE_CHECKS)
     assert pinned.with_member(3, "b", None).is_pinned(1, 0)
     assert not pinned.with_member(3, None, 5).is_pinned(1, 0)

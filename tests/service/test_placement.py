@@ -21,7 +21,7 @@ def after(*proposed):
 
 def test_no_duplicate_rival_or_malformed_entry_undoes_a_change():
     second, rival = FIRST.with_member(3, None, 0), FIRST.with_member(2, "a", None)
-    assert after(FIRST, second, FIRST, rival, "junk").placements.members == (
+    assert after(FIRST, second, FIRST, rival, "junk").sessions.placements.members == (
         (3, Placement("b", 0)),
     )
 
@@ -30,10 +30,10 @@ def test_snapshots_and_digests_have_the_placements_only_once_there_are_some():
     assert next(after().snapshot()) == msgspec.msgpack.encode([[]])
     restored = after()
     restored.restore(after(FIRST).snapshot())
-    assert restored.placements == FIRST
+    assert restored.sessions.placements == FIRST
     assert restored.digest() == after(FIRST).digest() != after().digest()
     restored.restore(after().snapshot())
-    assert restored.placements == Placements()
+    assert restored.sessions.placements == Placements()
 
 
 def test_a_configuration_names_an_unusable_zone_or_priority():

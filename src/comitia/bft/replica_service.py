@@ -9,6 +9,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from comitia._deprecated.service_members import ReleasedServiceMembers
 from comitia.bft.agreed_time import TOLERANCE_MS
 from comitia.bft.level_certificate import LevelCertifier, decode_certificate
 from comitia.bft.messages import (
@@ -43,6 +44,7 @@ from comitia.node.clocks import wall_ms
 from comitia.node.config import TIMEOUT_MS
 from comitia.protocols.pbft import PbftReplica
 from comitia.protocols.pbft.messages import Attestation, Dispute, ReadOnly
+from comitia.service.absent_features import NoContentCheck
 from comitia.service.outcome import NotExecuted, Reason, ReplyCallback
 from comitia.service.replicated import ReplicatedService
 
@@ -106,7 +108,17 @@ class TentativeBatch(NamedTuple):
     vote: bytes
 
 
-class ReplicaService(ReplicatedService):
+class _DiagnosedContents(NoContentCheck):
+    """Byzantine replicas compare nothing, but a replica may know why it differs."""
+
+    def __init__(self, diagnosis: Callable[[], str]) -> None:
+        self._diagnosis = diagnosis
+
+    def diagnosis(self) -> str:
+        return self._diagnosis()
+
+
+class ReplicaService(ReplicatedService, ReleasedServiceMembers):
     """The replicated service on a PBFT replica.
 
     Besides what a `ReplicatedService` does, it sends replies to gateways (the PBFT clients) and
@@ -127,17 +139,11 @@ class ReplicaService(ReplicatedService):
         self._tentative: dict[Slot, TentativeBatch] = {}
         self._voter: ReplicaVoter | None = None
         self._certifier: LevelCertifier | None = None
+        self.contents = _DiagnosedContents(self.diagnosis)
 
-    # Released members, whose work the service's parts now do.
-
-    @property
-    def is_replying(self) -> bool:
-        """See `Replies.is_replying`."""
-        return self.replies.is_replying
-
-    def abandon_replies(self, count: int) -> None:
-        """See `Replies.abandon`."""
-        self.replies.abandon(count)
+    def diagnosis(self) -> str:
+        """Return the fault of the user's state machine that makes replicas differ, if known."""
+        return ""
 
     # Events of the Redis databases, for programs that embed a replica.
 

@@ -44,8 +44,9 @@ from comitia.node.storage.wal_segment import CorruptLog
 from comitia.service.member_process import ServerMember, serve_until
 from comitia.service.replicated import ReplicatedService
 from comitia.service.server import Server
-from comitia.service.stalls.supervisor import Behind
+from comitia.service.stalls.supervisor import Behind, Supervisor
 from comitia.system.addresses import Address
+from comitia.system.interception import intercept
 from comitia.torture.workloads import EMBEDDED
 
 PEER_PORT, HTTP_PORT, FIRST_FRONTEND_PORT = 7101, 7201, 7001
@@ -201,7 +202,7 @@ class SimulatedCluster:
                 return f"the disk of n{id} takes no writes: {disk}"
             if self.checks_members and host.repair.damaged:
                 return f"n{id} is not repaired: {host.repair.damaged}"
-            for stall in host.application.stalled.values():
+            for stall in host.application.stalls.reports.values():
                 return f"{stall.service} is stalled at n{id}: {stall.reason}"
             if not host.peers.caught_up or not {*self.ids} <= {id, *host.links.connected}:
                 return f"n{id} has not caught up, or does not reach all others"
@@ -323,18 +324,24 @@ class SimulatedCluster:
     def _check_stalls(self, id: int, host: Host) -> None:
         """Fail the run if a service stalls without a fault: its recovery would hide the bug."""
         service, process = host.application, self.world.running
-        if not isinstance(service, ReplicatedService) or service._supervisor is None:
+        if not isinstance(service, ReplicatedService):
             return
-        stall = service._supervisor._stall
 
-        def checked(name: bytes, error: BaseException, **options: Any) -> object:
+        def checked(
+            stall: Callable[..., object], name: bytes, error: BaseException, **options: Any
+        ) -> object:
             explained = isinstance(error, Defect | Behind) or self._expects(id, error)
             explained |= self.members[id].lacked_files and isinstance(error, FileError)
             if process.alive and not explained:
                 self.world.fail("service-stalls", f"at n{id}: {describe(error)}")
             return stall(name, error, **options)
 
-        vars(service._supervisor)["_stall"] = checked
+        def build_features(build: Callable[[Host], None], host: Host) -> None:
+            build(host)
+            if isinstance(service.stalls, Supervisor):
+                intercept(service.stalls, "_stall", checked)
+
+        intercept(service, "build_features", build_features)
 
     def _expects(self, id: int, error: BaseException) -> bool:
         """Return whether a fault of its disk allows member `id` to stop with `error`."""
@@ -450,7 +457,7 @@ class SimulatedCluster:
 
         async def compare() -> None:
             with contextlib.suppress(TimeoutError):
-                await host.application.compare_contents()
+                await host.application.contents.compare()
             done.set()
 
         self._lives.append(process.create_task(compare()))

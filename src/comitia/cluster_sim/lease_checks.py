@@ -78,7 +78,7 @@ class LeaseChecks(HostObserver):
         for lease in expired:
             if (early_s := ends[lease] - now_s) > 0:
                 self._fail("lease-term", f"would end lease {lease[0]!r} {early_s:.3f} s early")
-        if self._service.stalled or self._host.repair.damaged:
+        if self._service.stalls.reports or self._host.repair.damaged:
             self._countdowns.clear()
             return
         if now_s < self._audit_s:

@@ -150,7 +150,7 @@ class MemberChecks(HostObserver):
         A digest of the `files` writes caches back, and so would hide bugs between two snapshots.
         """
         application, id = self._host.application, self._host.id
-        if id in self._history.altered or self._host.repair.damaged or application.stalled:
+        if id in self._history.altered or self._host.repair.damaged or application.stalls.reports:
             return
         if application.ahead:  # it has executed later slots tentatively
             return

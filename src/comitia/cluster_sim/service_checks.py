@@ -56,7 +56,7 @@ class ServiceChecks(HostObserver):
     def _repeat_reads(self, *_: object) -> None:
         """Compare replies across a snapshot: unlike a digest, they depend on indexes and caches."""
         history, slot, machine = self._history, self._host.applied, self._service.machine
-        if self._host.repair.damaged or self._service.stalled:
+        if self._host.repair.damaged or self._service.stalls.reports:
             return
         if slot not in history.answers:
             history.answers[slot] = [(each, machine.read([each])) for each in history.reads]
@@ -111,7 +111,9 @@ class ServiceChecks(HostObserver):
             self._fail("refusals", f"executes batch {id}, whose clients got a refusal")
         if (slot := history.executed.setdefault(pending, host.applied)) != host.applied:
             self._fail("exactly-once", f"executes batch {id} after slots {slot} and {host.applied}")
-        if host.id not in history.altered and not (host.repair.damaged or self._service.stalled):
+        if host.id not in history.altered and not (
+            host.repair.damaged or self._service.stalls.reports
+        ):
             own = pack_replies([replies])
             if (first := history.replies.setdefault(id, own)) != own:
                 text = f"answers {[*batch.commands]!r:.300} with {own!r:.300}, not {first!r:.300}"

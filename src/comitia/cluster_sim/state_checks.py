@@ -71,7 +71,7 @@ class StateChecks(HostObserver):
 
     @property
     def _sound(self) -> bool:
-        return not (self._host.repair.damaged or self._service.stalled)
+        return not (self._host.repair.damaged or self._service.stalls.reports)
 
     def _applied(self, _: None, slot: Slot, value: bytes) -> None:
         if slot % CHECKED_SLOTS == 0 and self._sound:

@@ -363,10 +363,10 @@ class EmbeddedMember:
                 host.snapshots.compaction.begin()
             if host.view.leader == host.id and self.machine.level < self._service.usable:
                 self._service.write([NOOP], 1, lambda replies: None)
-            queries, contents = self.machine.mutation_check, self._service.contents
-            if queries is not None and queries.found and contents is not None:
+            queries = self.machine.mutation_check
+            if queries is not None and queries.found:
                 queries.found = False
-                contents.compare_soon()
+                self._service.contents.compare_soon()
 
     def _on_upgrade(self, slot: Slot) -> None:
         """Take a snapshot at once: the next release of the program may lack the older methods, and

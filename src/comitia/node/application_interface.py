@@ -16,17 +16,13 @@ from typing import Protocol
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import Node, NodeId, Request, Slot, View
-from comitia.kernel.placement import Placements
 from comitia.kernel.uniformity import Equal
 from comitia.node.application_files import ApplicationFiles
-from comitia.node.content_report import ContentReport
+from comitia.node.features import Contents, MemberPlacement, Stalls
 from comitia.node.flow_control import FlowControl
 from comitia.node.peers import Peers
-from comitia.node.stall_report import Stall
 from comitia.node.transport.peer_status import MemoryReport
 from comitia.system.operator_statistics import Reporter, Usage
-
-NO_PLACEMENTS = "only servers of raft, multipaxos, viewstamped and zab have zones and priorities"
 
 
 class PartialCopies(Protocol):
@@ -68,6 +64,9 @@ class Application:
     """Those that must not differ, each as its value and its rule."""
     files = ApplicationFiles()
     """The files in which the application keeps a part of its state, if any."""
+    stalls = Stalls()
+    contents = Contents()
+    placement = MemberPlacement()
     applies_early = False
     """Whether `apply` may get a decided value before this node's own log has it on disk.
 
@@ -196,49 +195,6 @@ class Application:
         it may take a while.
         """
         return bytes(32)
-
-    def diagnosis(self) -> str:
-        """Return the fault of the user's state machine that makes members differ, if known."""
-        return ""
-
-    def content_report(self) -> ContentReport | None:
-        """Return how the members' contents compare; None if this application does not compare."""
-        return None
-
-    async def compare_contents(self) -> ContentReport | None:
-        """Let all members compare their contents now, and then return `content_report`.
-
-        Raises TimeoutError if the cluster does not begin the comparison, as without a leader.
-        """
-        return None
-
-    @property
-    def stalled(self) -> Mapping[str, Stall]:
-        """The services that cannot apply their commands here, except those that await a repair."""
-        return {}
-
-    def stall(self, service: str, reason: str) -> None:
-        """Take `service` out of use, close its files, and let it catch up from its snapshot."""
-
-    async def skip_command(self, service: str, command: str, discard: int = 0) -> None:
-        """Let all members skip the `Stall.command` of `service`.
-
-        Raises ValueError unless it fails at every member, and `discard` is the number of commits
-        that are lost with it.  Raises TimeoutError.
-        """
-        raise ValueError(f"{service} is not stalled at this member")
-
-    @property
-    def placements(self) -> Placements:
-        """The members' zones and priorities, as of the last applied slot."""
-        return Placements()
-
-    async def change_placements(self, change: Callable[[Placements], Placements]) -> None:
-        """Commit `change(placements)` through the log; this waits as long as there is no leader.
-
-        Raises ValueError, or OperationRefused if a later attempt may succeed.
-        """
-        raise ValueError(NO_PLACEMENTS)
 
     def may_send_snapshot(self, peer: NodeId) -> bool:
         """Return whether `peer` may get this node's snapshot now; if not, the host asks again."""

@@ -86,7 +86,7 @@ class DamageReview:
             await self._resumes(service)  # so that it can vote
             host.repair.examined.add(service)
             with suppress(TimeoutError):  # the next examination asks again
-                await host.application.compare_contents()
+                await host.application.contents.compare()
 
     async def _resumes(self, service: str) -> bool:
         """Wait a while for the end of a stall, and return whether `service` runs."""

@@ -74,7 +74,9 @@ class Delivery(NodeState):
             if reports[id].committed  # a new member has no copy yet
         }
         rows[self.id] = MemberCopies(
-            tuple(self.repair.damaged), tuple(self.application.stalled), not self.peers.caught_up
+            tuple(self.repair.damaged),
+            tuple(self.application.stalls.reports),
+            not self.peers.caught_up,
         )
         members = sorted(rows.keys() & {*view.voters, *view.learners})
         return IntactCopies({id: rows[id] for id in members})

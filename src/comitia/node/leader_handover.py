@@ -106,7 +106,7 @@ class LeaderHandover:
 
     def is_last_resort(self, id: NodeId) -> bool:
         """Return whether voter `id` has priority 0, while this member has a higher one."""
-        placements = self._host.application.placements
+        placements = self._host.application.placement.current
         return placements.of(id).priority == 0 and placements.of(self._host.id).priority > 0
 
     async def transfer(self, to: NodeId) -> None:
@@ -118,7 +118,7 @@ class LeaderHandover:
                     f"n{to} has priority 0, so it leads only while no other member can: "
                     f"comitia members set n{to} --priority 1"
                 )
-            if host.application.placements.outranking(to, view.voters):
+            if host.application.placement.current.outranking(to, view.voters):
                 await self._pin(to)
         await host.operations.transfer(to)
 
@@ -126,7 +126,7 @@ class LeaderHandover:
         until_ms = self._host.now_ms() + PIN_MS
         try:
             async with asyncio.timeout(PIN_TIMEOUT_S):
-                await self._host.application.change_placements(
+                await self._host.application.placement.change(
                     lambda old: old.with_pin(id, until_ms)
                 )
         except TimeoutError:  # a leader that cannot write must still be able to hand over
@@ -164,7 +164,11 @@ class LeaderHandover:
 
     def check_priorities(self) -> NodeId | None:
         """Return the voter that should take over now because of its priority, if there is one."""
-        host, view, placements = self._host, self._host.view, self._host.application.placements
+        host, view, placements = (
+            self._host,
+            self._host.view,
+            self._host.application.placement.current,
+        )
         leads = view.leader == host.id and host.storage.stuck is None
         self._preferred.observe(host.links.reports, leads=leads)
         if not leads or not placements.members:
@@ -175,7 +179,7 @@ class LeaderHandover:
     @property
     def pinned_ms(self) -> int:
         """How much longer an operator's transfer to this member overrides the priorities."""
-        host, placements = self._host, self._host.application.placements
+        host, placements = self._host, self._host.application.placement.current
         now_ms = host.now_ms()
         if self._priority(host.id) > 0 and placements.is_pinned(host.id, now_ms):
             return placements.pinned_until_ms - now_ms
@@ -195,7 +199,7 @@ class LeaderHandover:
         return [id for id, sync_ms in candidates.items() if not _is_slow(sync_ms, fastest_ms)]
 
     def _priority(self, id: NodeId) -> int:
-        return self._host.application.placements.of(id).priority
+        return self._host.application.placement.current.of(id).priority
 
     def check(self) -> tuple[NodeId, str] | None:
         """Check whether this member should give up leadership.

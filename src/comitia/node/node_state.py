@@ -129,7 +129,7 @@ class NodeState:
             damaged=tuple(self.repair.damaged),
             unavailable=tuple(self.application.unavailable),
             stuck=self.backlog.stuck,
-            stalled=tuple(self.application.stalled.values()),
+            stalled=tuple(self.application.stalls.reports.values()),
             knows_quorum_rules=True,
         )
 

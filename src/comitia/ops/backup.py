@@ -472,7 +472,7 @@ def verify_backup(
         )
         digest = whole_digest(service.digest(), service.files.digest()())
         facts, files = service.machine.facts(), service.files.sizes
-        placed = service.placements.members
+        placed = service.sessions.placements.members
     if not backup.sealed:
         backup.write_seal(digest, certificate.encode() if certificate else b"")
     assert backup.seal is not None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from comitia._deprecated.members import old_attributes
 from comitia.machines.reply import Reply
@@ -16,10 +16,14 @@ from comitia.machines.state_machine import Command
 from comitia.node.application_interface import Application, HostAPI
 from comitia.node.config import TIMEOUT_MS, Config
 from comitia.node.flow_control import FlowControl
+from comitia.service.absent_features import NoContentCheck
 from comitia.service.availability import ServiceGate
 from comitia.service.batching.polling import ClientPolling
 from comitia.service.command_stats import CommandStats
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
+
+if TYPE_CHECKING:
+    from comitia.service.contents.check import ContentCheck
 
 DEFAULT_SETTINGS = Config()
 """The value of each setting that an operator has not set."""
@@ -113,6 +117,8 @@ class BaseService(Application):
     """The base class of services that execute clients' commands.  It connects two sides: the host
     drives it as an `Application`, and front ends call it as a `Backend`.
     """
+
+    contents: ContentCheck | NoContentCheck = NoContentCheck()
 
     def __init__(self, deadline_ms: int = TIMEOUT_MS, gate: ServiceGate | None = None) -> None:
         """A command that the cluster does not answer within `deadline_ms` times out."""

@@ -68,7 +68,7 @@ class LeaseRecovery:
         """Return the remaining times, if this member has applied the log up to `required_slot`."""
         if not self._running or self._service.host.applied < int.from_bytes(required_slot):
             return NO_ANSWER
-        if (contents := self._service.contents) is not None and contents.doubtful:
+        if self._service.contents.doubtful:
             return NO_ANSWER  # a wrong time to live would end a lease early at a sound member
         return msgspec.msgpack.encode(self._current_deadlines().remaining_times(MAX_LEASES))
 

@@ -43,6 +43,11 @@ class LocalMember:
         return self._host.now_ms()
 
     @property
+    def leader(self) -> NodeId | None:
+        """The leader, as far as this member knows."""
+        return self._node.leader
+
+    @property
     def proposer(self) -> NodeId | None:
         """The member to which this one sends its batches; None if nobody would take them.
 

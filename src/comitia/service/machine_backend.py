@@ -185,9 +185,7 @@ class MachineBackend:
         refusal = self.unavailable
         try:
             done(outcomes if refusal is None else FailedOutcomes((), refusal))
-        except Exception as error:
-            if self.service.stalls is None:
-                raise
+        except Exception as error:  # noqa: BLE001 - it stalls the service, or is raised again
             self.service.stalls.reply_failed([[self._name]], error, done)
 
     @property

@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Any
 from comitia.build_id import build_id
 from comitia.kernel import Protocol, replace
 from comitia.kernel.placement import Placement
-from comitia.node.application_interface import NO_PLACEMENTS, Application
+from comitia.node.application_interface import Application
 from comitia.node.assembly import assemble
 from comitia.node.clocks import wall_ms
 from comitia.node.config import Config, ConfigError
+from comitia.node.features import NO_PLACEMENTS
 from comitia.node.host import Host
 from comitia.node.listen_addresses import announce, initial_entries
 from comitia.node.member_settings import MemberSettings
@@ -116,22 +117,20 @@ class ClusterMember:
         credentials = {id(ring): ring for ring in (self.host.links.keyring, self.host.certificates)}
         self._renewals = [asyncio.create_task(r.keep_renewed()) for r in credentials.values() if r]
         if isinstance(service := self.host.application, ReplicatedService):
-            service.isolate_failures(self.host)
+            service.build_features(self.host)
         await self.host.start(peers)
         if isinstance(service, ReplicatedService):
-            service.check_contents(self.host)
-            if service.stalls is not None:
-                service.stalls.start()
+            service.start_features(self.host)
         if (settings := self.host.links.settings) is not None:  # a single voter meets no peer
             settings.record(self.host.links.book.io_thread)
         self._register_placement()
 
     def _register_placement(self) -> None:
-        service, configured = self.host.application, self.config.placement
+        feature, configured = self.host.application.placement, self.config.placement
         if configured == Placement():
             return
-        if isinstance(service, ReplicatedService) and service.has_placements:
-            self._registration.start(placement.register(self.host, service, configured))
+        if feature.is_supported:
+            self._registration.start(placement.register(self.host, feature, configured))
         else:
             log.warning("a setting is ignored", reason=NO_PLACEMENTS)
 
@@ -149,11 +148,8 @@ class ClusterMember:
             await self._registration.close()
             if self._http is not None:
                 await self._http.close()
-            service = self.host.application
-            if isinstance(service, ReplicatedService) and service.contents is not None:
-                await service.contents.close()
-            if isinstance(service, ReplicatedService) and service.stalls is not None:
-                await service.stalls.close()
+            if isinstance(service := self.host.application, ReplicatedService):
+                await service.close_features()
             await self.host.close()
 
 

@@ -9,16 +9,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Sequence
+from typing import Final, Protocol
 
 import msgspec
 
 from comitia.kernel import NodeId, replace
 from comitia.kernel.placement import Placement, Placements
+from comitia.machines.exactly_once import SessionTable
+from comitia.machines.state_machine import Command
 from comitia.node.admin.admin_requests import OperationRefused
-from comitia.node.application_interface import Application, HostAPI
-from comitia.service.backend import is_member
+from comitia.node.application_interface import HostAPI
+from comitia.node.features import MemberPlacement
+from comitia.service.backend import ignore_replies, is_member
+from comitia.service.local_member import LocalMember
+from comitia.service.outcome import ReplyCallback
+from comitia.service.proposals import ProposalQueue
+from comitia.service.writes import FeatureLevels
 from comitia.system import time
 
 PLACEMENT_TAG: Final = b"\xc1placement "
@@ -36,25 +43,71 @@ def apply_entry(current: Placements, value: bytes) -> Placements:
     return proposed if proposed.version == current.version + 1 else current
 
 
-async def commit(
-    service: Application, propose: Callable[[bytes], None], wanted: Placements
-) -> bool:
-    """Propose `wanted` until its version is decided; return whether it is in force then."""
-    retry_s = time.monotonic()
-    while service.placements.version < wanted.version:
-        if time.monotonic() >= retry_s:
-            retry_s = time.monotonic() + RETRY_S
-            propose(PLACEMENT_TAG + msgspec.msgpack.encode(wanted))
-        await asyncio.sleep(POLL_S)
-    return service.placements == wanted
+class LevelRaiser(FeatureLevels, Protocol):
+    """What a `PlacementLog` needs to raise the feature level; `ReplicatedService` documents it."""
+
+    @property
+    def level(self) -> int: ...
+
+    def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None: ...
 
 
-async def register(host: HostAPI, service: Application, configured: Placement) -> None:
+class PlacementLog(MemberPlacement):
+    """Proposes the entries that change the placements in `sessions`."""
+
+    is_supported = True
+
+    def __init__(
+        self,
+        sessions: SessionTable,
+        member: LocalMember,
+        proposals: ProposalQueue,
+        levels: LevelRaiser,
+    ) -> None:
+        self._sessions, self._member = sessions, member
+        self._proposals, self._levels = proposals, levels
+
+    @property
+    def current(self) -> Placements:
+        return self._sessions.placements
+
+    async def change(self, change: Callable[[Placements], Placements]) -> None:
+        if not self._member.id:
+            raise OperationRefused("this member is starting; try again")
+        if self._levels.usable < PLACEMENT_LEVEL:
+            raise OperationRefused(
+                "not all members have reported a version with zones and priorities: start and "
+                "upgrade all of them; nothing was changed"
+            )
+        committed = False
+        while not committed:  # another member's change may win
+            committed = await self._commit(change(self.current))
+
+    async def _commit(self, wanted: Placements) -> bool:
+        """Propose `wanted` until its version is decided; return whether it is in force then."""
+        retry_s = time.monotonic()
+        while self.current.version < wanted.version:
+            if time.monotonic() >= retry_s:
+                retry_s = time.monotonic() + RETRY_S
+                self._propose(PLACEMENT_TAG + msgspec.msgpack.encode(wanted))
+            await asyncio.sleep(POLL_S)
+        return self.current == wanted
+
+    def _propose(self, value: bytes) -> None:
+        levels = self._levels
+        if levels.level < PLACEMENT_LEVEL:  # the level keeps older versions out
+            levels.write([levels.level_command(levels.usable)], 0, ignore_replies)
+        elif (leader := self._member.leader) is not None:
+            self._proposals.forward(leader, value)
+            self._member.wake()
+
+
+async def register(host: HostAPI, placement: MemberPlacement, configured: Placement) -> None:
     """Put the `configured` placement into the log, unless that has one for this member."""
-    while host.id not in service.placements:
+    while host.id not in placement.current:
         if is_member(host):
             with contextlib.suppress(OperationRefused):  # it is starting, or a peer is too old
-                await service.change_placements(lambda old: _with_default(old, host.id, configured))
+                await placement.change(lambda old: _with_default(old, host.id, configured))
         await asyncio.sleep(RETRY_S)
 
 

@@ -22,21 +22,17 @@ from typing import TYPE_CHECKING, Literal, Protocol
 
 from comitia._deprecated.members import adapt, old_attributes, old_members
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
-from comitia.kernel.placement import Placements
 from comitia.machines.exactly_once import Batch, BatchStatus, SessionTable
-from comitia.machines.file_owner import FileError
 from comitia.machines.multiplexer import Multiplexer, services_of
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, StateMachine
-from comitia.node.admin.admin_requests import OperationRefused
-from comitia.node.application_interface import HostAPI
+from comitia.node.application_interface import HostAPI, PartialCopies
 from comitia.node.config import TIMEOUT_MS
-from comitia.node.content_report import ContentReport
 from comitia.node.flow_control import INITIAL_IN_FLIGHT_BYTES
-from comitia.node.stall_report import Stall
 from comitia.service import placement
+from comitia.service.absent_features import NoStalls
 from comitia.service.availability import ServiceGate
-from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies
+from comitia.service.backend import NO_MEMBER, BaseService
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.command_stats import TimedBatch
 from comitia.service.contents.check import ContentCheck
@@ -50,8 +46,6 @@ from comitia.service.proposals import ProposalQueue
 from comitia.service.reads import Reads
 from comitia.service.replies import NO_ANSWER, NO_LEADER, Replies
 from comitia.service.routes import Routes
-from comitia.service.stalls.journal import History
-from comitia.service.stalls.skipping import skip
 from comitia.service.stalls.supervisor import Supervisor
 from comitia.service.writes import Writes
 from comitia.system import seams
@@ -83,6 +77,7 @@ class ReplicatedService(BaseService):
     """This member's ID; 0 until `attach`."""
     applies_early = True
     files: MachineFiles
+    stalls: Supervisor | NoStalls = NoStalls()
 
     def __init__(
         self,
@@ -138,12 +133,6 @@ class ReplicatedService(BaseService):
         self._leader: NodeId | None = None
         self._leader_changes = 0
 
-        self.contents: ContentCheck | None = None
-        """Compares the contents with those of the other members, after `check_contents`."""
-        self._supervisor = Supervisor(self, machine) if isinstance(machine, Multiplexer) else None
-        self.stalls: Supervisor | None = None
-        """Keeps the failure of one service from the others, after `isolate_failures`."""
-
     def attach(self, host: HostAPI) -> None:
         assert isinstance(host.node, Replica), "a service needs a replicated log"
         super().attach(host)
@@ -162,106 +151,55 @@ class ReplicatedService(BaseService):
             self._channels[tags] = PeerQueries(self._local, self.routes, *tags)
         return self._channels[tags]
 
-    # -- contents: see `comitia.service.contents` --
+    # -- the optional features; until they are built, stand-ins take their calls --
 
-    def check_contents(self, host: Host) -> None:
-        """Begin to compare and repair; the caller must close `contents` before `host`."""
+    def build_features(self, host: Host) -> None:
+        """Build the features that must exist while `host` loads the state, before it starts.
+
+        They apply to several services on one log.  Byzantine replicas have none: they sign their
+        snapshots, which therefore must not differ.
+        """
+        if host.protocol.byzantine is not None or not isinstance(self.machine, Multiplexer):
+            return
+        self.stalls = Supervisor(
+            host,
+            self.machine,
+            self.sessions,
+            self.files,
+            self.gate,
+            self.routes,
+            self.replies,
+            self._proposals.propose,
+            current_slot=lambda: self.slot,
+            on_resume=self._resumed,
+        )
+        if self.supported_level >= placement.PLACEMENT_LEVEL:
+            self.placement = placement.PlacementLog(
+                self.sessions, self._local, self._proposals, self
+            )
+
+    def start_features(self, host: Host) -> None:
+        """Begin to compare, to repair and to catch up, once `host` has started."""
         if host.protocol.byzantine is None:  # a Byzantine donor could send anything
-            interval_ms = self.settings.compare_ms
+            propose, interval_ms = self._proposals.propose, self.settings.compare_ms
             self.contents = ContentCheck(
-                host, self.machine, self.gate, self.routes, self._proposals.propose, interval_ms
+                host, self.machine, self.gate, self.routes, propose, interval_ms
             )
+        self.stalls.start()
 
-    def content_report(self) -> ContentReport | None:
-        return None if self.contents is None else self.contents.report()
+    async def close_features(self) -> None:
+        """End their work; call this before the host closes."""
+        await self.contents.close()
+        await self.stalls.close()
 
-    async def compare_contents(self) -> ContentReport | None:
-        if self.contents is not None:
-            await self.contents.comparison.compare()
-        return self.content_report()
-
-    def may_send_snapshot(self, peer: NodeId) -> bool:
-        if self.stalls is not None and not self.stalls.may_send_snapshot(peer):
-            return False
-        return self.contents is None or self.contents.may_send_snapshot(peer)
-
-    # -- zones and priorities: see `comitia.service.placement` --
-
-    @property
-    def placements(self) -> Placements:
-        return self.sessions.placements
-
-    @property
-    def has_placements(self) -> bool:
-        """Whether members have zones and priorities; PBFT and replicated objects have none."""
-        return self.stalls is not None and self.supported_level >= placement.PLACEMENT_LEVEL
-
-    async def change_placements(self, change: Callable[[Placements], Placements]) -> None:
-        if not self.has_placements:
-            await super().change_placements(change)
-        if not self.member:
-            raise OperationRefused("this member is starting; try again")
-        if self.usable < placement.PLACEMENT_LEVEL:
-            raise OperationRefused(
-                "not all members have reported a version with zones and priorities: start and "
-                "upgrade all of them; nothing was changed"
-            )
-        committed = False
-        while not committed:  # another member's change may win
-            committed = await placement.commit(
-                self, self._propose_placements, change(self.placements)
-            )
+    def _resumed(self) -> None:
+        """Time the leases and keys of a service that has caught up, and compare its contents."""
+        self._changed = True
+        self.contents.doubt()
 
     def _apply_placements(self, slot: Slot, value: bytes) -> None:
-        self.sessions.placements = placement.apply_entry(self.placements, value)
-
-    def _propose_placements(self, value: bytes) -> None:
-        if self.level < placement.PLACEMENT_LEVEL:  # the level keeps older versions out
-            self.write([self.level_command(self.usable)], 0, ignore_replies)
-        elif (leader := self._node.leader) is not None:
-            self._proposals.forward(leader, value)
-            self.host.wake()
-
-    # -- stalled services: see `comitia.service.stalls` --
-
-    def isolate_failures(self, host: Host) -> None:
-        """Call this before `host` starts; then start `stalls`, and close it before `host`."""
-        if self._supervisor is not None and host.protocol.byzantine is None:  # those sign snapshots
-            self.stalls = self._supervisor
-            self.stalls.attach(host)
-
-    @property
-    def stalled(self) -> Mapping[str, Stall]:
-        if (stalls := self.stalls) is None:
-            return {}
-        damaged = stalls.host.repair.damaged
-        return {name: each.report for name, each in stalls.stalled.items() if name not in damaged}
-
-    @property
-    def partial_copies(self) -> ServiceOmission | None:
-        return None if self.stalls is None else ServiceOmission(self.stalls, self.sessions)
-
-    def stall(self, service: str, reason: str) -> None:
-        if self.stalls is not None:
-            self.stalls.stall_soon(service, FileError(reason))
-
-    async def skip_command(self, service: str, command: str, discard: int = 0) -> None:
-        if self.stalls is None:
-            await super().skip_command(service, command, discard)
-        else:
-            await skip(self.stalls, service, command, discard, self._proposals.propose)
-
-    def snapshot_stored(self, slot: Slot) -> None:
-        if self.stalls is not None:
-            self.stalls.rebase(slot)
-
-    def resumed(self) -> None:
-        """Time the leases and keys of a service that has caught up, and compare its contents."""
-        assert self.stalls is not None
-        self._changed = True
-        self.stalls.host.wake()
-        if self.contents is not None:
-            self.contents.comparison.doubt()
+        """Placements are replicated state, so even a member without the feature applies them."""
+        self.sessions.placements = placement.apply_entry(self.sessions.placements, value)
 
     # -- the front end's side: see `Backend` --
 
@@ -423,12 +361,6 @@ class ReplicatedService(BaseService):
     def may_use_reserve(self, value: bytes) -> bool:
         return self._writes.may_use_reserve(value)
 
-    def _reclaim_space(self, stalls: Supervisor, commands: Sequence[Command]) -> None:
-        if stalls.host.storage.needs_deletions and any(
-            map(stalls.multiplexer.frees_space, commands)
-        ):
-            stalls.host.reclaim_space()
-
     def _count_queued(self) -> None:
         """Update `intake.waiting`, the number of commands that are queued but not sent yet."""
         self.intake.waiting = self._reads.queued + self._writes.queued
@@ -454,7 +386,7 @@ class ReplicatedService(BaseService):
         self._reads.on_index(request.token, result)
 
     def prepare(self, slot: Slot, value: bytes) -> bool:
-        return self.stalls is None or self.stalls.cold_entries.is_loaded(slot, value)
+        return self.stalls.prepare(slot, value)
 
     def apply(self, slot: Slot, value: bytes) -> None:
         """Execute a decided batch and, if it came from this member, answer its clients."""
@@ -468,9 +400,7 @@ class ReplicatedService(BaseService):
             self.routes.entries.dispatch(slot, value)
             return
         if status is BatchStatus.NEXT:
-            if self.stalls is not None:
-                self.stalls.history.add(slot, value)
-                self._reclaim_space(self.stalls, batch.commands)
+            self.stalls.before_batch(slot, value, batch.commands)
             own_batch = self.replies.running_writes = self._take_waiting(batch)
             if seams.simulator is not None:
                 seams.simulator.executed(len(batch.commands))
@@ -529,6 +459,17 @@ class ReplicatedService(BaseService):
         """
         return self.sessions.snapshot()
 
+    @property
+    def partial_copies(self) -> PartialCopies | None:
+        stalls = self.stalls
+        return ServiceOmission(stalls, self.sessions) if isinstance(stalls, Supervisor) else None
+
+    def snapshot_stored(self, slot: Slot) -> None:
+        self.stalls.rebase(slot)
+
+    def may_send_snapshot(self, peer: NodeId) -> bool:
+        return self.stalls.may_send_snapshot(peer) and self.contents.may_send_snapshot(peer)
+
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Load the state from a snapshot.  If the snapshot already includes the effects of batches
         that this member has in flight, send the replies to their clients.
@@ -546,8 +487,7 @@ class ReplicatedService(BaseService):
     def _restored(self) -> None:
         """Begin a new history, and answer the batches in flight that the snapshot includes."""
         self._changed = True
-        if self.stalls is not None:
-            self.stalls.history = History()
+        self.stalls.restored()
         for pending, replies in self._proposals.restored():
             self.replies.callback(pending)(replies)
 

@@ -100,9 +100,7 @@ class Server:
 
         Raises TooManyAttempts after too many wrong passwords from the address `source`.
         """
-        service = self.application
-        contents = service.contents if isinstance(service, ReplicatedService) else None
-        if contents is not None and contents.users_damaged:
+        if self.application.contents.users_damaged:
             return False
         return self.auth.admits_operator(user, password, source)
 

@@ -321,7 +321,7 @@ class AdminApi:
         """
         if (refusal := self._refuse_non_operator(request)) is not None:
             return refusal
-        if stalled := self._host.application.stalled:
+        if stalled := self._host.application.stalls.reports:
             return error_response(503, f"{', '.join(stalled)} is stalled at this member")
         if self._digest_task is None or self._digest_task.done():
             self._digest_task = asyncio.create_task(self._digest())
@@ -384,7 +384,7 @@ class AdminApi:
             change, view = msgspec.json.decode(body, type=PlacementChange), self._host.view
             if not change.joining and change.node not in (*view.voters, *view.learners):
                 raise OperationRefused(f"n{change.node} is not a member")
-            await self._host.application.change_placements(
+            await self._host.application.placement.change(
                 lambda old: old.with_member(change.node, change.zone, change.priority)
             )
 
@@ -406,7 +406,7 @@ class AdminApi:
 
         async def perform(body: bytes) -> None:
             options = msgspec.json.decode(body, type=SkipRequest)
-            await self._host.application.skip_command(
+            await self._host.application.stalls.skip_command(
                 options.service, options.command, options.discard
             )
 

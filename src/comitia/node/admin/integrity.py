@@ -37,7 +37,7 @@ class Integrity(msgspec.Struct):
 
 def integrity(host: Host) -> Integrity:
     """Return the report of `host`."""
-    return Integrity(host.file_checks.report, host.application.content_report())
+    return Integrity(host.file_checks.report, host.application.contents.report())
 
 
 def damaged_services(services: Iterable[str]) -> str:
@@ -65,7 +65,7 @@ def describe(service: str, result: ServiceComparison) -> str:
 
 def content_facts(host: Host) -> Iterator[tuple[str, str]]:
     """Yield topics and their states for the event log, which records each change."""
-    if (report := host.application.content_report()) is not None:
+    if (report := host.application.contents.report()) is not None:
         for service, result in report.services.items():
             yield f"contents {service}", describe(service, result)
         for damage in report.damaged:

@@ -170,7 +170,7 @@ class Metrics:
 
     def _integrity(self) -> Iterator[Metric]:
         checks = self._host.file_checks
-        report = self._host.application.content_report() or ContentReport()
+        report = self._host.application.contents.report() or ContentReport()
         results = report.services.items()
         for name, text, values in (
             (
@@ -237,7 +237,11 @@ class Metrics:
         yield from (used, limit, refused)
 
     def _quorums(self) -> Iterator[Metric]:
-        host, view, placements = self._host, self._host.view, self._host.application.placements
+        host, view, placements = (
+            self._host,
+            self._host.view,
+            self._host.application.placement.current,
+        )
         if not view.voters:
             return
         system = system_in(view)

@@ -17,7 +17,7 @@ def summaries(host: Host) -> dict[str, Summary]:
     for name, summary in found.items():
         if (reason := reporters.get(summary.port, reporters[name]).unavailable) is not None:
             summary.alarms[UNAVAILABLE] = reason
-        if (stall := host.application.stalled.get(name)) is not None:
+        if (stall := host.application.stalls.reports.get(name)) is not None:
             summary.alarms[UNAVAILABLE] = f"{stall.reason}; {stall.remedy}"
     return found
 

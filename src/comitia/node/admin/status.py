@@ -181,7 +181,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
     connected = set(links.connected)
     members = health(host)
     placements = {
-        f"n{id}": host.application.placements.of(id) for id in (*view.voters, *view.learners)
+        f"n{id}": host.application.placement.current.of(id) for id in (*view.voters, *view.learners)
     }
     heard_since_s = asyncio.get_running_loop().time() - PREDECESSOR_TIMEOUT_S
     return NodeStatus(
@@ -242,7 +242,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         joint=view.joint,
         majorities_only=majorities_only(host.id, view, links.reports),
         evidence=view.evidence,
-        diagnosis=host.application.diagnosis(),
+        diagnosis=host.application.contents.diagnosis(),
         integrity=integrity(host).without_keys(),
         settings={} if links.settings is None else links.settings.values(),
         budget=dict(host.application.budget_usage()),
@@ -301,7 +301,7 @@ def unready(host: Host) -> list[str]:
         reasons.append("no leader is known")
     elif not host.peers.caught_up:
         reasons.append(f"n{host.id} is catching up")
-    elif (contents := host.application.content_report()) and contents.awaits_confirmation:
+    elif (contents := host.application.contents.report()) and contents.awaits_confirmation:
         reasons.append(f"n{host.id} is catching up: the members compare its snapshot")
     if not isinstance(host.node, Replica) and health(host).tolerates < 0:
         reasons.append("too many members are in trouble: no quorum answers")

@@ -64,12 +64,12 @@ class Verifications:
     async def _run(self, task: str) -> Integrity | str:
         host = self._host
         if task == "files":
-            return Integrity(await host.file_checks.check_now(), host.application.content_report())
+            return Integrity(await host.file_checks.check_now(), host.application.contents.report())
         leader = host.links.reports.get(host.view.leader or 0)
         if leader and leader.supported_level < COMPARING_LEVEL <= host.application.supported_level:
             return "the leader's version cannot begin a comparison: upgrade it"
         try:
-            if await host.application.compare_contents() is None:
+            if await host.application.contents.compare() is None:
                 return f"the members of this {host.protocol.name} cluster cannot compare their data"
         except TimeoutError as error:
             return str(error)

@@ -234,6 +234,7 @@ class LogRecovery(Bootstrap):
         service = self._service()
         host = self._assemble(node, places, SurvivorApplication(mark, service))
         if isinstance(service, ReplicatedService):  # the log may hold a failing command, or a skip
-            service.isolate_failures(host)
-            self._stalls = service.stalls
+            service.build_features(host)
+            if isinstance(service.stalls, Supervisor):
+                self._stalls = service.stalls
         return host

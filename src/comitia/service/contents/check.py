@@ -13,6 +13,7 @@ from comitia.machines.contents import USERS
 from comitia.machines.multiplexer import services_of
 from comitia.machines.state_machine import StateMachine
 from comitia.node.content_report import COMPARING_LEVEL, ContentReport, Damage
+from comitia.node.features import Contents
 from comitia.service.availability import ServiceGate
 from comitia.service.contents import messages
 from comitia.service.contents.comparison import Comparison
@@ -40,7 +41,7 @@ TRANSFER_GAP_S = 5.0
 """A request for a snapshot after a pause this long belongs to a new transfer."""
 
 
-class ContentCheck:
+class ContentCheck(Contents):
     """Compares and repairs the contents of one member, until `close`."""
 
     def __init__(
@@ -177,6 +178,14 @@ class ContentCheck:
             self._repair.on_reply(src, message)
         else:
             self.comparison.on_message(src, message)
+
+    async def compare(self) -> ContentReport:
+        await self.comparison.compare()
+        return self.report()
+
+    def doubt(self) -> None:
+        """Note that this member's state is no longer confirmed, so that it is compared again."""
+        self.comparison.doubt()
 
     def compare_soon(self) -> None:
         """Begin a comparison, and do not wait for it."""

@@ -143,7 +143,9 @@ class Repair:
         # A donor's backlog must not replace results that this member has.
         stalled = {id: {each.service for each in host.peers.reports[id].stalled} for id in damage}
         candidates = [
-            id for id in damage if not damage[id] and stalled[id] <= {*host.application.stalled}
+            id
+            for id in damage
+            if not damage[id] and stalled[id] <= {*host.application.stalls.reports}
         ]
         return sorted(candidates, key=lambda id: (len(stalled[id]), id == view.leader))
 

@@ -58,7 +58,7 @@ async def skip(
     discard: int,
     propose: Callable[[bytes], None],
 ) -> None:
-    """See `Application.skip_command`."""
+    """See `Stalls.skip_command`."""
     host = supervisor.host
     _stalls_at(host, service, command)  # raises unless all members fail at the command
     if host.view.leader != host.id:

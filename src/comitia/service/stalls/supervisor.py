@@ -6,10 +6,10 @@ import asyncio
 import contextlib
 import math
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -22,6 +22,7 @@ from comitia.machines.file_owner import FileError
 from comitia.machines.multiplexer import Multiplexer, Supervision, services_of
 from comitia.machines.state_machine import Command
 from comitia.node.clocks import wall_ms
+from comitia.node.features import Stalls
 from comitia.node.stall_report import Stall
 from comitia.node.storage import datadir
 from comitia.node.storage.snapshots import SnapshotError
@@ -39,6 +40,7 @@ from comitia.service.stalls.crash_record import CrashRecord
 from comitia.service.stalls.journal import HOLD_TAG, SKIP_TAG, Forget, History, Skip
 from comitia.service.stalls.replay import Replay
 from comitia.service.stalls.runaway import Runaway
+from comitia.service.stalls.skipping import skip
 from comitia.service.stalls.stand_in import StandIn
 from comitia.system import seams, time
 from comitia.system.logging import Logger
@@ -67,24 +69,27 @@ class Behind(FileError):
     """The reason for stalling a machine that has not failed."""
 
 
-class SupervisedService(Protocol):
-    """The interface that a `Supervisor` requires of `ReplicatedService`, which documents it."""
+class Supervisor(Supervision, Stalls):
+    """Supervises a multiplexer; build it before the host starts."""
 
-    files: MachineFiles
-    gate: ServiceGate
-    replies: Replies
-    routes: Routes
-    sessions: SessionTable
-    slot: Slot
-
-    def resumed(self) -> None: ...
-
-
-class Supervisor(Supervision):
-    """Supervises a multiplexer.  Without `attach`, every failure is raised."""
-
-    def __init__(self, service: SupervisedService, multiplexer: Multiplexer) -> None:
-        self._service, self.multiplexer, self.files = service, multiplexer, service.files
+    def __init__(
+        self,
+        host: Host,
+        multiplexer: Multiplexer,
+        sessions: SessionTable,
+        files: MachineFiles,
+        gate: ServiceGate,
+        routes: Routes,
+        replies: Replies,
+        propose: Callable[[bytes], None],
+        *,
+        current_slot: Callable[[], Slot],
+        on_resume: Callable[[], None],
+    ) -> None:
+        """`propose` puts a value into the log, and `current_slot` is the one being applied."""
+        self.host, self.multiplexer, self.files = host, multiplexer, files
+        self._sessions, self._gate, self._replies = sessions, gate, replies
+        self._propose, self._current_slot, self._on_resume = propose, current_slot, on_resume
         names = PRIMARY, *multiplexer.secondaries
         self._machine_names = dict(zip(services_of(multiplexer), names, strict=True))
         self._services = {name: service for service, name in self._machine_names.items()}
@@ -95,27 +100,13 @@ class Supervisor(Supervision):
         self.backlog_in_snapshot = False
         """Whether a backlog was written or read since the last `rebase`."""
         self._backlog_slots: set[Slot] = set()
-        self._host: Host | None = None
         self._deferred_calls: list[Callable[[], object]] | None = []  # a thread loads the state
         self._resumed: dict[bytes, tuple[float, float]] = {}  # when, and after which pause
         self._pause_timers: dict[str, asyncio.TimerHandle] = {}
         self._crashes: dict[bytes, CrashRecord] = {}
         self._closed = False
         pause = partial(self.files.hold, "prefetch")
-        self.cold_entries = ColdEntries(
-            multiplexer, service.sessions, pause, self._on_prefetch_delay
-        )
-        multiplexer.supervision = self
-
-    @property
-    def host(self) -> Host:
-        """The host, after `attach`."""
-        assert self._host is not None
-        return self._host
-
-    def attach(self, host: Host) -> None:
-        """Isolate failures from now on; call this before `host` starts."""
-        self._host = host
+        self._cold_entries = ColdEntries(multiplexer, sessions, pause, self._on_prefetch_delay)
         self._loop = asyncio.get_running_loop()
         self._tasks = Tasks(host.fail)
         self.multiplexer.initial(PRIMARY)  # it must be saved before the first command
@@ -123,12 +114,12 @@ class Supervisor(Supervision):
             path = host.repair.directory / datadir.CRASHES
             for line, name in enumerate(self._services):
                 self._crashes[name] = CrashRecord(path, line, host.now_ms)
-        service = self._service
-        service.routes.entries.add(HOLD_TAG, self.apply_hold)
-        service.routes.entries.add(SKIP_TAG, self.apply_skip)
-        service.replies.isolate_failures(self.reply_failed)
-        service.gate.refuse_writes_while(self.overgrown, exempt=self.multiplexer.renews)
-        service.gate.admit_deletions(
+        multiplexer.supervision = self
+        routes.entries.add(HOLD_TAG, self.apply_hold)
+        routes.entries.add(SKIP_TAG, self.apply_skip)
+        replies.isolate_failures(self.reply_failed)
+        gate.refuse_writes_while(self.overgrown, exempt=self.multiplexer.renews)
+        gate.admit_deletions(
             lambda command: host.accepts_deletions and self.multiplexer.serves_deletion(command)
         )
         self.files.on_failure = self.stall_soon
@@ -146,7 +137,7 @@ class Supervisor(Supervision):
     async def close(self) -> None:
         """End all attempts."""
         self._closed = True
-        self.cold_entries.stop()
+        self._cold_entries.stop()
         for timer in self._pause_timers.values():
             timer.cancel()
         await self._tasks.close()
@@ -168,8 +159,37 @@ class Supervisor(Supervision):
 
     def replay(self, name: bytes) -> Replay:
         """Return a new attempt for the machine `name`."""
-        sessions, crashes = self._service.sessions, self._crashes.get(name)
-        return Replay(self.multiplexer, name, sessions, self.files.data, crashes)
+        crashes = self._crashes.get(name)
+        return Replay(self.multiplexer, name, self._sessions, self.files.data, crashes)
+
+    # -- see `Stalls` --
+
+    @property
+    def reports(self) -> Mapping[str, Stall]:
+        damaged = self.host.repair.damaged
+        return {name: each.report for name, each in self.stalled.items() if name not in damaged}
+
+    def stall(self, service: str, reason: str) -> None:
+        self.stall_soon(service, FileError(reason))
+
+    async def skip_command(self, service: str, command: str, discard: int = 0) -> None:
+        await skip(self, service, command, discard, self._propose)
+
+    # -- following the log --
+
+    def prepare(self, slot: Slot, value: bytes) -> bool:
+        """See `Application.prepare`."""
+        return self._cold_entries.is_loaded(slot, value)
+
+    def before_batch(self, slot: Slot, value: bytes, commands: Sequence[Command]) -> None:
+        """Remember a batch for replays.  If it deletes data on a full disk, reclaim their space."""
+        self.history.add(slot, value)
+        if self.host.storage.needs_deletions and any(map(self.multiplexer.frees_space, commands)):
+            self.host.reclaim_space()
+
+    def restored(self) -> None:
+        """Begin a new history, because a snapshot has replaced the state."""
+        self.history = History()
 
     # -- stalling and resuming --
 
@@ -185,7 +205,7 @@ class Supervisor(Supervision):
             raise error
         if isinstance(client := getattr(done, "__self__", None), ClientConnection):
             client.abort()  # or it would take the next reply for this one
-        self.stall_soon(self._service.gate.service_of(commands[0]), error)
+        self.stall_soon(self._gate.service_of(commands[0]), error)
 
     def _stall(
         self, name: bytes, error: BaseException, sound_at: Slot | None = None
@@ -234,12 +254,13 @@ class Supervisor(Supervision):
         self._announce()
         self._restart_pause_timer(service)
         self.host.snapshots.request_checkpoint()  # it drops the backlog
-        self._service.resumed()
+        self.host.wake()
+        self._on_resume()
 
     def _announce(self) -> None:
         """Tell the files, the clients' gate and the peers which services are stalled."""
         self.files.set_stalled(self.stalled)
-        self._service.gate.set("stall", {each: UNAVAILABLE.format(each) for each in self.stalled})
+        self._gate.set("stall", {each: UNAVAILABLE.format(each) for each in self.stalled})
         self.host.peers.send_report()
 
     def _restart_pause_timer(self, service: str) -> None:
@@ -284,22 +305,18 @@ class Supervisor(Supervision):
             for id, report in host.peers.reports.items()
             if id in host.peers.reachable and report.serves(service) and report.committed >= slot
         ]
-        if service not in self._service.gate.closed:
+        if service not in self._gate.closed:
             serving.append(host.id)
         return enough_witnesses(host.view, serving)
 
     def overgrown(self) -> dict[str, str]:
         """Return the services whose writes would fill the disks of stalled peers, with reasons."""
-        host = self.host
+        peers = self.host.peers
         reasons = {}
-        for id, report in host.peers.reports.items():
+        for id, report in peers.reports.items():
             for stall in report.stalled:
                 name = stall.service
-                if (
-                    stall.overgrown
-                    and id in host.peers.reachable
-                    and not self._is_served(name, slot=0)
-                ):
+                if stall.overgrown and id in peers.reachable and not self._is_served(name, slot=0):
                     reasons[name] = OVERGROWN.format(name, id)
         return reasons
 
@@ -320,31 +337,28 @@ class Supervisor(Supervision):
         self, name: bytes, time_ms: int, first: int, count: int
     ) -> contextlib.AbstractContextManager[None] | None:
         if count and (crashes := self._crashes.get(name)):
-            slot = self._service.slot
+            slot = self._current_slot()
             if crashes.covers(slot, time_ms) and not self.multiplexer.is_stalled(name):
                 return crashes.running(slot, first, count)
         return None
 
     def failed(self, name: bytes, error: Exception) -> None:
         # A stall cures neither a release that is too old nor a failure in a front end's callback.
-        is_replying = self._service.replies.is_replying
-        if self._host is None or isinstance(error, UnsupportedLevel) or is_replying:
+        if isinstance(error, UnsupportedLevel) or self._replies.is_replying:
             raise error
         stalled = self._stall(name, error)
         if isinstance(error, Runaway):
-            stalled.ran_away(error, self._service.slot)
+            stalled.ran_away(error, self._current_slot())
 
     def failed_aside(self, name: bytes, error: Exception) -> None:
-        if self._host is None:
-            raise error
         self.stall_soon(self._services[name], error)
 
     def abandoned(self, count: int) -> None:
-        self._service.replies.abandon(count)
+        self._replies.abandon(count)
 
     def forgot(self, origin: int) -> None:
-        if self._host is not None:
-            self.history.add(self._service.slot, Forget(self._service.slot, origin))
+        slot = self._current_slot()
+        self.history.add(slot, Forget(slot, origin))
 
     def restore(
         self, multiplexer: Multiplexer, name: bytes, chunks: Iterator[bytes], directory: str | None
@@ -352,7 +366,7 @@ class Supervisor(Supervision):
         first = shared = next(chunks, b"")
         chunks = chain((first,), chunks) if first else chunks
         stalled = self.stalled.get(self._services[name])
-        if first.startswith(MAGIC) and self._host is not None:
+        if first.startswith(MAGIC):
             backlog = Backlog(chunks, directory)
             self.backlog_in_snapshot = True
             mark("stall.backlog-restored")
@@ -364,9 +378,7 @@ class Supervisor(Supervision):
                 return
             except (SnapshotError, UnsupportedLevel):
                 raise  # they concern the snapshot, and so all services
-            except Exception as error:
-                if self._host is None:
-                    raise
+            except Exception as error:  # noqa: BLE001 - it stalls the service
                 stalled = self._stall(name, error)
         deque(chunks, maxlen=0)  # skip the rest; the next attempt reads it from the disk
         stalled.retry()

@@ -37,7 +37,7 @@ def check(file: Path) -> None:
     from comitia.cli.support.object_loader import protocol_named
     from comitia.frontends.registry import config_class, frontends_of, keeps_log
     from comitia.kernel.placement import Placement
-    from comitia.node.application_interface import NO_PLACEMENTS
+    from comitia.node.features import NO_PLACEMENTS
     from comitia.node.listener_security_check import check_protected
     from comitia.node.tls.certificates import Certificates
     from comitia.node.tls.keyring import name_of

@@ -1,0 +1,72 @@
+"""What the host and operators may ask of an application's optional features.
+
+Each class is an interface, and also stands in for its feature where that does not apply.
+`comitia.service` has the implementations.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from comitia.kernel.placement import Placements
+from comitia.node.content_report import ContentReport
+from comitia.node.stall_report import Stall
+
+NO_PLACEMENTS = "only servers of raft, multipaxos, viewstamped and zab have zones and priorities"
+
+
+class Stalls:
+    """Keeps the failure of one service from the others."""
+
+    @property
+    def reports(self) -> Mapping[str, Stall]:
+        """The services that cannot apply their commands here, except those that await a repair."""
+        return {}
+
+    def stall(self, service: str, reason: str) -> None:
+        """Take `service` out of use, close its files, and let it catch up from its snapshot."""
+
+    async def skip_command(self, service: str, command: str, discard: int = 0) -> None:
+        """Let all members skip the `Stall.command` of `service`.
+
+        Raises ValueError unless it fails at every member, and `discard` is the number of commits
+        that are lost with it.  Raises TimeoutError.
+        """
+        raise ValueError(f"{service} is not stalled at this member")
+
+
+class Contents:
+    """Compares this member's data with those of the others."""
+
+    def report(self) -> ContentReport | None:
+        """Return how the members' contents compare; None if this application does not compare."""
+        return None
+
+    async def compare(self) -> ContentReport | None:
+        """Let all members compare their contents now, and then return the `report`.
+
+        Raises TimeoutError if the cluster does not begin the comparison, as without a leader.
+        """
+        return None
+
+    def diagnosis(self) -> str:
+        """Return the fault of the user's state machine that makes members differ, if known."""
+        return ""
+
+
+class MemberPlacement:
+    """Keeps the members' zones and priorities."""
+
+    is_supported = False
+
+    @property
+    def current(self) -> Placements:
+        """The members' zones and priorities, as of the last applied slot."""
+        return Placements()
+
+    async def change(self, change: Callable[[Placements], Placements]) -> None:
+        """Commit `change(current)` through the log; this waits as long as there is no leader.
+
+        Raises ValueError, or OperationRefused if a later attempt may succeed.
+        """
+        raise ValueError(NO_PLACEMENTS)
