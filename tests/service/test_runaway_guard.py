@@ -11,12 +11,16 @@ from stores import redis_on_disk
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis.machine import Redis
+from comitia.machines.safe_points import SafePoints, safe_points_of
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
 from comitia.machines.zookeeper.wire_records import CREATE, NO_MORE_STEPS, STEP, string
 from comitia.node.storage.compaction import CpuTimer
+from comitia.service.replicated import ReplicatedService
 from comitia.service.stalls import runaway
 from comitia.system import suspension
+
+POINTS = safe_points_of((Redis, Etcd, ZooKeeper))
 
 
 def etcd(name, **request):
@@ -62,12 +66,36 @@ every_service = pytest.mark.parametrize("service", ["redis", "etcd", "zookeeper"
 @every_service
 def test_an_interruption_never_becomes_a_reply(service, monkeypatch):
     async def run():
-        guarded(machine.apply, command, runaway.RunawayGuard())
+        guarded(machine.apply, command, runaway.RunawayGuard(POINTS))
 
     machine, command = prepared(service)
     monkeypatch.setattr(runaway, "LONGEST_S", -1)
     with pytest.raises(runaway.TookTooLong):
         asyncio.run(run())
+
+
+class Doubler(Redis):
+    """A machine of another package, with a safe point of its own."""
+
+    safe_points = SafePoints(modules=(__name__,))
+
+    def apply(self, commands, *_):
+        return [twice(len(each)) for each in commands]
+
+
+def twice(number):
+    return 2 * number
+
+
+def test_only_a_machine_that_declares_its_points_is_interrupted(monkeypatch):
+    async def run(points):
+        return guarded(machine.apply, [b"a"], runaway.RunawayGuard(points))
+
+    machine = Multiplexer(Doubler(), {})
+    monkeypatch.setattr(runaway, "LONGEST_S", -1)
+    assert asyncio.run(run(POINTS)) == [2]
+    with pytest.raises(runaway.TookTooLong):
+        asyncio.run(run(ReplicatedService(machine).safe_points))
 
 
 def interrupt_at_each_point(prepare, monkeypatch):
@@ -80,7 +108,7 @@ def interrupt_at_each_point(prepare, monkeypatch):
             raise runaway.Runaway("interrupted")
 
     async def run():
-        return guarded(machine.apply, command, runaway.RunawayGuard())
+        return guarded(machine.apply, command, runaway.RunawayGuard(POINTS))
 
     monkeypatch.setattr(runaway.Budget, "check", check)
     for point in count(1):
@@ -125,7 +153,7 @@ def test_a_suspended_batch_has_the_same_result(service, monkeypatch):
         pauses.append(machine.machine(b"etcd").store.free(1))
 
     async def run():
-        guard = runaway.RunawayGuard()
+        guard = runaway.RunawayGuard(POINTS)
         return await suspension.run_suspendable(
             lambda: guarded(machine.apply, command, guard), meanwhile
         )
@@ -146,7 +174,7 @@ def test_a_replay_that_uses_only_the_cached_keys_of_a_store_is_interrupted(tmp_p
 
     async def run():
         nonlocal guard
-        guard = runaway.RunawayGuard()
+        guard = runaway.RunawayGuard(POINTS)
         await suspension.run_suspendable(work, budget.check, timer.measure)
 
     guard, multiplexer = None, Multiplexer(redis_on_disk(1 << 20, tmp_path), {})

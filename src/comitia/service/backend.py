@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from comitia._deprecated.members import old_attributes
 from comitia.machines.reply import Reply
+from comitia.machines.safe_points import SafePoints
 from comitia.machines.state_machine import Command
 from comitia.node.application_interface import Application, HostAPI
 from comitia.node.config import TIMEOUT_MS, Config
@@ -119,6 +120,8 @@ class BaseService(Application):
     """
 
     contents: ContentCheck | NoContentCheck = NoContentCheck()
+    safe_points = SafePoints()
+    """Where the state machines of this service may be interrupted."""
 
     def __init__(self, deadline_ms: int = TIMEOUT_MS, gate: ServiceGate | None = None) -> None:
         """A command that the cluster does not answer within `deadline_ms` times out."""

@@ -134,7 +134,7 @@ async def run(config: Config, protocol: KernelProtocol, make_server: Callable[[]
         member = ServerMember(config, protocol, make_server)
         member.host.on_settled = collector.freeze
         can_stall = protocol.byzantine is None
-        guard = RunawayGuard().check if can_stall else None
+        guard = RunawayGuard(member.server.application.safe_points).check if can_stall else None
         allocations = checking_memory(check_allocation) if guard else contextlib.nullcontext()
         with HeartbeatWatchdog(member.host.report_busy, guard).running(), allocations:
             await serve_until(member, stopped)

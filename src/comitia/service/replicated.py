@@ -25,6 +25,7 @@ from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
 from comitia.machines.exactly_once import Batch, BatchStatus, SessionTable
 from comitia.machines.multiplexer import Multiplexer, services_of
 from comitia.machines.reply import Reply
+from comitia.machines.safe_points import safe_points_of
 from comitia.machines.state_machine import Command, StateMachine
 from comitia.node.application_interface import HostAPI, PartialCopies
 from comitia.node.config import TIMEOUT_MS
@@ -98,6 +99,7 @@ class ReplicatedService(BaseService):
         super().__init__(deadline_ms, ServiceGate(services_of(machine)))
         adapt(machine, StateMachine, "knows")
         self.machine = machine
+        self.safe_points = safe_points_of(services_of(machine).values())
         self.sessions = SessionTable(machine)
         self.files = MachineFiles(machine)
         self.slot: Slot = 0

@@ -31,6 +31,7 @@ from comitia.machines.etcd.users import OPERATOR, READ, WRITE, AuthStore, Permit
 from comitia.machines.exactly_once import NOT_BUILT
 from comitia.machines.reply import Reply
 from comitia.machines.reply_budget import ReplyBudget
+from comitia.machines.safe_points import SafePoints
 from comitia.machines.sliced_work import run_to_completion, sorted_in_runs
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.state_machine import Command, Millis, OnReplies
@@ -86,6 +87,7 @@ class Etcd:
     """The etcd state machine: keys, leases and users.  `StateMachine` documents its methods."""
 
     supported_level = level = 0
+    safe_points = SafePoints(modules=("comitia.machines.etcd.transactions",))
 
     def __init__(self) -> None:
         self.store = MvccStore()

@@ -32,6 +32,7 @@ from comitia.machines.redis.transactions import INTERNAL, MANY, decode_exec, wit
 from comitia.machines.redis.types.value_base import Container
 from comitia.machines.redis.value_cache import StoreStatistics
 from comitia.machines.reply import Reply
+from comitia.machines.safe_points import SafePoints
 from comitia.machines.state_machine import OnReplies
 from comitia.machines.store import DiskSpace, StoreName
 
@@ -83,6 +84,14 @@ class Redis:
     service_name = "redis"
     supported_level = LEVEL
     """The newest feature level of this version: see `comitia.machines.cluster_state`."""
+    safe_points = SafePoints(
+        modules=("comitia.machines.redis.commands.",),
+        interpreter_modules=("comitia.machines.redis.scripts.",),
+        # A signal that arrives while Lua runs, or copies a command's arguments, is handled here.
+        script_callbacks=("LuaEngine._invoke", "LuaEngine._kilobytes"),
+        script_starts=("LuaEngine.run", "LuaEngine.call"),
+        excluded=("LuaEngine._allows",),
+    )
 
     def __init__(self, level: int = 0, timed: bool = True) -> None:
         """Create an empty state at the feature `level`, which all members must support.

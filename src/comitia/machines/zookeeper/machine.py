@@ -42,6 +42,7 @@ from comitia.extension import USED, native
 from comitia.kernel import DecodeError
 from comitia.machines.contents import ContentQuery, Contents, keyed_contents, single_part
 from comitia.machines.reply import Reply
+from comitia.machines.safe_points import SafePoints
 from comitia.machines.sliced_work import run_to_completion
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.state_machine import Command, Millis, OnReplies
@@ -106,6 +107,7 @@ class ZooKeeper:
     """ZooKeeper's tree and sessions: a `StateMachine`, a `ChangeSource` and a `LeaseOwner`."""
 
     supported_level = level = 0  # the first machine of the log keeps the level
+    safe_points = SafePoints(modules=("comitia.machines.zookeeper.writes",))
 
     def __init__(self) -> None:
         self.tree = DataTree.initial()

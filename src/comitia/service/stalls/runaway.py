@@ -4,7 +4,8 @@ A few bytes can ask for that, as a script that calls KEYS or SETRANGE in a loop.
 every member, and again after each start.  The point of interruption differs between members, so it
 must not become a reply: it stalls the service, which discards its state.
 
-The replay of a stalled service is suspended at the same points, so it blocks nobody.
+Each machine declares where it may be interrupted (`comitia.machines.safe_points`).  The replay of a
+stalled service is suspended at the same points, so it blocks nobody.
 """
 
 from __future__ import annotations
@@ -16,25 +17,13 @@ from types import FrameType
 
 from comitia.machines.file_owner import FileError
 from comitia.machines.memory_check import HARMLESS_BYTES
+from comitia.machines.safe_points import SafePoints
 from comitia.system import suspension, time
 from comitia.system.memory_limit import memory_left, memory_limit
 
 LONGEST_S = 60.0
 """The processor time that one batch may take."""
 
-_COMMAND_MODULES = (
-    "comitia.machines.redis.commands.",
-    "comitia.machines.etcd.transactions",
-    "comitia.machines.zookeeper.writes",
-)
-"""These let a request multiply its work, and none of their callers hides an exception."""
-_LUA_MODULES = "comitia.machines.redis.scripts."
-_LUA_CALLBACKS = "LuaEngine._invoke", "LuaEngine._kilobytes"
-"""A signal that arrives while Lua runs, or copies the arguments of a command, is handled here."""
-_LUA_STARTS = "LuaEngine.run", "LuaEngine.call"
-"""Or here, if the script ends first.  Lua is then no longer on the stack."""
-_LUA_PERMISSION_CHECK = "LuaEngine._allows"
-"""It calls into the modules of the commands, and passes their exceptions to the script."""
 _CALLER_MODULES = "comitia.machines.multiplexer", "comitia.service.stalls.replay"
 
 
@@ -91,14 +80,15 @@ class Budget:
 class RunawayGuard:
     """Measures the running batch, from the signal handler of the `HeartbeatWatchdog`."""
 
-    def __init__(self) -> None:
+    def __init__(self, points: SafePoints) -> None:
+        self._points = points
         self._loop = asyncio.get_running_loop()
         self._caller: FrameType | None = None
         self._budget = Budget(time.thread_time)
 
     def check(self, frame: FrameType) -> None:
         """Suspend the interrupted `frame` or raise into it, if that is necessary and safe."""
-        if (caller := _caller_of_command(frame)) is None:
+        if (caller := _caller_of_command(frame, self._points)) is None:
             return
         try:
             if suspension.can_suspend():
@@ -109,7 +99,7 @@ class RunawayGuard:
                 self._caller, self._budget = caller, Budget(time.thread_time)
                 self._loop.call_soon(self._forget)
         except BaseException as error:
-            if frame.f_code.co_qualname not in _LUA_CALLBACKS:
+            if frame.f_code.co_qualname not in self._points.script_callbacks:
                 raise
             frame.f_locals["self"].abort(error)  # the script could catch an exception
 
@@ -117,19 +107,20 @@ class RunawayGuard:
         self._caller = None
 
 
-def _caller_of_command(frame: FrameType) -> FrameType | None:
+def _caller_of_command(frame: FrameType, points: SafePoints) -> FrameType | None:
     """Return the frame that has called the machine, if `frame` is at a safe point of a command."""
-    in_command = frame.f_code.co_qualname in _LUA_CALLBACKS + _LUA_STARTS
+    in_command = frame.f_code.co_qualname in points.script_callbacks + points.script_starts
     for each, _ in walk_stack(frame):
         module = each.f_globals.get("__name__", "")
         if module in _CALLER_MODULES:
             return each if in_command else None
         if module.startswith(("comitia.frontends.", "comitia.service.")):
             return None  # a callback of the machine, whose failure would stop the member
-        if each.f_code.co_qualname == _LUA_PERMISSION_CHECK:
+        if each.f_code.co_qualname in points.excluded:
             return None
-        in_command |= module.startswith(_COMMAND_MODULES)
-        in_machine = module.startswith("comitia.machines.") and not module.startswith(_LUA_MODULES)
+        in_command |= module.startswith(points.modules)
+        in_interpreter = module.startswith(points.interpreter_modules)
+        in_machine = module.startswith("comitia.machines.") and not in_interpreter
         if not (in_command or in_machine):
             return None  # a script could catch the exception, and other code may hold a lock
     return None
