@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, Protocol
+from typing import Literal, Protocol
 
 from comitia._deprecated.members import adapt, old_attributes, old_members
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
@@ -37,6 +37,7 @@ from comitia.service.backend import NO_MEMBER, BaseService
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.command_stats import TimedBatch
 from comitia.service.contents.check import ContentCheck
+from comitia.service.feature_hosts import FeatureHost
 from comitia.service.key_expiry import KeyExpiry
 from comitia.service.local_member import LocalMember
 from comitia.service.machine_files import MachineFiles
@@ -50,9 +51,6 @@ from comitia.service.routes import Routes
 from comitia.service.stalls.supervisor import Supervisor
 from comitia.service.writes import Writes
 from comitia.system import seams
-
-if TYPE_CHECKING:
-    from comitia.node.host import Host
 
 
 class LeaseTimer(Protocol):
@@ -155,7 +153,7 @@ class ReplicatedService(BaseService):
 
     # -- the optional features; until they are built, stand-ins take their calls --
 
-    def build_features(self, host: Host) -> None:
+    def build_features(self, host: FeatureHost) -> None:
         """Build the features that must exist while `host` loads the state, before it starts.
 
         They apply to several services on one log.  Byzantine replicas have none: they sign their
@@ -180,12 +178,18 @@ class ReplicatedService(BaseService):
                 self.sessions, self._local, self._proposals, self
             )
 
-    def start_features(self, host: Host) -> None:
+    def start_features(self, host: FeatureHost) -> None:
         """Begin to compare, to repair and to catch up, once `host` has started."""
         if host.protocol.byzantine is None:  # a Byzantine donor could send anything
-            propose, interval_ms = self._proposals.propose, self.settings.compare_ms
             self.contents = ContentCheck(
-                host, self.machine, self.gate, self.routes, propose, interval_ms
+                host,
+                self.machine,
+                self.files,
+                self.stalls,
+                self.gate,
+                self.routes,
+                self._proposals.propose,
+                self.settings.compare_ms,
             )
         self.stalls.start()
 

@@ -6,27 +6,25 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from comitia.kernel import NodeId, Slot
 from comitia.machines.contents import USERS
 from comitia.machines.multiplexer import services_of
 from comitia.machines.state_machine import StateMachine
+from comitia.node.application_files import ApplicationFiles
 from comitia.node.content_report import COMPARING_LEVEL, ContentReport, Damage
-from comitia.node.features import Contents
+from comitia.node.features import Contents, Stalls
 from comitia.service.availability import ServiceGate
 from comitia.service.contents import messages
 from comitia.service.contents.comparison import Comparison
 from comitia.service.contents.donor import Donor
 from comitia.service.contents.repair import Repair
 from comitia.service.contents.rounds import peers_of
+from comitia.service.feature_hosts import ContentHost
 from comitia.service.routes import Routes
 from comitia.system import time
 from comitia.system.periodic import PeriodicTimer
 from comitia.system.tasks import Tasks
-
-if TYPE_CHECKING:
-    from comitia.node.host import Host
 
 TICK_S = 1.0
 CONFIRM_S = 3.0
@@ -46,8 +44,10 @@ class ContentCheck(Contents):
 
     def __init__(
         self,
-        host: Host,
+        host: ContentHost,
         machine: StateMachine,
+        files: ApplicationFiles,
+        stalls: Stalls,
         gate: ServiceGate,
         routes: Routes,
         propose: Callable[[bytes], None],
@@ -58,9 +58,9 @@ class ContentCheck(Contents):
         self._interval_s = interval_ms / 1000
         self._services = tuple(services_of(machine))
         self._tasks = Tasks(host.fail)
-        self.comparison = Comparison(host, machine, propose, self._tasks)
-        self._repair = Repair(host, machine, self.comparison)
-        self._donor = Donor(host, self.comparison, self._repair.transfers, self._tasks)
+        self.comparison = Comparison(host, machine, files, propose, self._tasks)
+        self._repair = Repair(host, machine, stalls, self.comparison)
+        self._donor = Donor(host, files, self.comparison, self._repair.transfers, self._tasks)
         self._repair_task: asyncio.Task[None] | None = None
         self._snapshot_wanted_s: dict[NodeId, float] = {}
         self._closed = False

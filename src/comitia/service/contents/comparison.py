@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -14,6 +13,7 @@ from comitia.machines.contents import ContentQuery, ContentSource
 from comitia.machines.file_owner import FileOwner
 from comitia.machines.multiplexer import Multiplexer, services_of
 from comitia.machines.state_machine import StateMachine
+from comitia.node.application_files import ApplicationFiles
 from comitia.node.content_report import Damage, ServiceComparison
 from comitia.quorums.witnesses import enough_witnesses
 from comitia.service.contents.hashing import ContentHasher
@@ -29,12 +29,10 @@ from comitia.service.contents.messages import (
 )
 from comitia.service.contents.rounds import Round, peers_of
 from comitia.service.contents.tally import differing_parts, is_decisive, tally, witnesses
+from comitia.service.feature_hosts import ContentHost
 from comitia.system import time
 from comitia.system.logging import Logger
 from comitia.system.tasks import Tasks
-
-if TYPE_CHECKING:
-    from comitia.node.host import Host
 
 REST_FACTOR = 25
 """The next comparison waits for at least this multiple of the time that hashing took.  Hashing uses
@@ -60,12 +58,14 @@ class Comparison:
 
     def __init__(
         self,
-        host: Host,
+        host: ContentHost,
         machine: StateMachine,
+        files: ApplicationFiles,
         propose: Callable[[bytes], None],
         tasks: Tasks,
     ) -> None:
         self._host, self._machine, self._propose, self._tasks = host, machine, propose, tasks
+        self._files = files
         self.results = dict(host.repair.record.disputed)
         """The latest result for each service."""
         self.count = 0
@@ -172,7 +172,7 @@ class Comparison:
         hashers = {
             name: ContentHasher(name, sources[name], ContentQuery(part, rate))
             for name, part in wanted_parts.items()
-            if name in sources and name not in host.application.files.stalled
+            if name in sources and name not in self._files.stalled
         }
         round = self._rounds[slot] = Round(host, slot, marker, hashers)
         # A round over single parts only collects votes, which `_narrow` evaluates.

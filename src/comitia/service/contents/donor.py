@@ -7,10 +7,10 @@ import contextlib
 from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from comitia.kernel import NodeId, Slot
 from comitia.machines.file_owner import FileError
+from comitia.node.application_files import ApplicationFiles
 from comitia.node.storage import datadir, snapshots
 from comitia.node.storage.compaction import SnapshotBusy
 from comitia.node.storage.file_snapshots import RESERVE_BYTES
@@ -19,13 +19,11 @@ from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.service.contents.comparison import Comparison
 from comitia.service.contents.messages import Fetch, FetchReply, send
 from comitia.service.contents.tally import is_decisive
+from comitia.service.feature_hosts import ContentHost
 from comitia.system import disk, time
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
 from comitia.system.tasks import Tasks
-
-if TYPE_CHECKING:
-    from comitia.node.host import Host
 
 REPEAT_S = 0.25
 SILENT_S = 5.0
@@ -38,10 +36,15 @@ class Donor:
     """Answers `Fetch`, for one member at a time."""
 
     def __init__(
-        self, host: Host, comparison: Comparison, transfers: SnapshotTransfers, tasks: Tasks
+        self,
+        host: ContentHost,
+        files: ApplicationFiles,
+        comparison: Comparison,
+        transfers: SnapshotTransfers,
+        tasks: Tasks,
     ) -> None:
         self._host, self._comparison, self._transfers = host, comparison, transfers
-        self._tasks = tasks
+        self._files, self._tasks = files, tasks
         self._directory = host.repair.directory / datadir.REPAIR
         self._task: asyncio.Task[None] | None = None
         self._serving: tuple[NodeId, Fetch] | None = None
@@ -93,7 +96,7 @@ class Donor:
         """Write a snapshot for a repair, if the disk has room for it, and return its slot."""
         host, thread = self._host, self._transfers.verify_thread
         await thread.run_async(partial(self._directory.mkdir, exist_ok=True))
-        needed_bytes = sum(host.application.files.sizes.values()) + RESERVE_BYTES
+        needed_bytes = sum(self._files.sizes.values()) + RESERVE_BYTES
         free_bytes = await thread.run_async(partial(disk.free_bytes, self._directory))
         if free_bytes < needed_bytes:
             raise OSError(f"a snapshot needs {needed_bytes:,} bytes, and {free_bytes:,} are free")

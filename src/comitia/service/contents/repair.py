@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 from functools import partial
-from typing import TYPE_CHECKING
 
 from comitia.kernel import NodeId, Slot
 from comitia.machines.file_owner import FileOwner
@@ -16,6 +15,7 @@ from comitia.machines.multiplexer import services_of
 from comitia.machines.state_machine import StateMachine
 from comitia.node.clocks import wall_ms
 from comitia.node.content_report import Damage
+from comitia.node.features import Stalls
 from comitia.node.storage import datadir, snapshots
 from comitia.node.storage.compaction import paced
 from comitia.node.storage.snapshots import SnapshotError
@@ -26,11 +26,9 @@ from comitia.service.contents.comparison import Comparison
 from comitia.service.contents.donor import REPEAT_S, SILENT_S, write_snapshot
 from comitia.service.contents.messages import NO_NODE, Fetch, FetchReply, send
 from comitia.service.contents.tally import is_decisive
+from comitia.service.feature_hosts import ContentHost
 from comitia.system import time
 from comitia.system.logging import Logger
-
-if TYPE_CHECKING:
-    from comitia.node.host import Host
 
 LONGEST_PAUSE_S = 60.0
 """The pause after a failed attempt doubles up to this, because each may cost a donor a snapshot."""
@@ -47,8 +45,11 @@ log = Logger("comitia.contents")
 class Repair:
     """Repairs this member."""
 
-    def __init__(self, host: Host, machine: StateMachine, comparison: Comparison) -> None:
+    def __init__(
+        self, host: ContentHost, machine: StateMachine, stalls: Stalls, comparison: Comparison
+    ) -> None:
         self._host, self._machine, self._comparison = host, machine, comparison
+        self._stalls = stalls
         self._directory = host.repair.directory / datadir.REPAIR
         self.transfers = SnapshotTransfers(
             host.links,
@@ -143,9 +144,7 @@ class Repair:
         # A donor's backlog must not replace results that this member has.
         stalled = {id: {each.service for each in host.peers.reports[id].stalled} for id in damage}
         candidates = [
-            id
-            for id in damage
-            if not damage[id] and stalled[id] <= {*host.application.stalls.reports}
+            id for id in damage if not damage[id] and stalled[id] <= {*self._stalls.reports}
         ]
         return sorted(candidates, key=lambda id: (len(stalled[id]), id == view.leader))
 

@@ -5,15 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Collection
-from typing import TYPE_CHECKING
 
 from comitia.kernel import NodeId, Slot
 from comitia.service.contents.hashing import ContentHasher, hash_all
 from comitia.service.contents.messages import Hashing, Marker, Vote, VoteRequest, send
+from comitia.service.feature_hosts import StateHost
 from comitia.system import time
-
-if TYPE_CHECKING:
-    from comitia.node.host import Host
 
 REPEAT_S = 0.25
 MAX_UNANSWERED = 12
@@ -26,7 +23,7 @@ class Round:
     """The votes for one marker."""
 
     def __init__(
-        self, host: Host, slot: Slot, marker: Marker, hashers: dict[str, ContentHasher]
+        self, host: StateHost, slot: Slot, marker: Marker, hashers: dict[str, ContentHasher]
     ) -> None:
         self._host, self.slot, self.marker, self._hashers = host, slot, marker, hashers
         self._source = host.repair.record.source
@@ -91,7 +88,7 @@ class Round:
             self._voted.set()
 
 
-def peers_of(host: Host) -> list[NodeId]:
+def peers_of(host: StateHost) -> list[NodeId]:
     """Return the other members that `host` reaches."""
     view = host.view
     return sorted({*view.voters, *view.learners} & {*host.peers.reachable})

@@ -20,6 +20,7 @@ from comitia.node import delivery
 from comitia.node.stall_report import Stall
 from comitia.node.storage import datadir, snapshots
 from comitia.node.storage.compaction import CpuTimer
+from comitia.service.feature_hosts import StateHost
 from comitia.service.stalls import journal
 from comitia.service.stalls.backlog import BASE, DATA, FILE, JOURNAL, Backlog, local_to
 from comitia.service.stalls.crash_record import FatalBatch
@@ -32,7 +33,6 @@ from comitia.system.logging import Logger
 from comitia.system.suspension import run_suspendable
 
 if TYPE_CHECKING:
-    from comitia.node.host import Host
     from comitia.service.stalls.supervisor import Supervisor
 
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 10.0
@@ -96,7 +96,7 @@ class StalledService:
     def __init__(
         self,
         supervisor: Supervisor,
-        host: Host,
+        host: StateHost,
         name: bytes,
         report: Stall,
         shared: SharedState | None,

@@ -18,11 +18,11 @@ import msgspec
 
 from comitia.machines.state_machine import Command, CommandSkipper
 from comitia.node.stall_report import Stall
+from comitia.service.feature_hosts import StallHost
 from comitia.service.stalls.journal import HOLD_TAG, SKIP_TAG, Calls, Entry
 from comitia.system import time
 
 if TYPE_CHECKING:
-    from comitia.node.host import Host
     from comitia.service.stalls.supervisor import Supervisor
 
 TIMEOUT_S, POLL_S = 10.0, 0.05
@@ -84,7 +84,7 @@ async def skip(
             await asyncio.sleep(POLL_S)
 
 
-def _stalls_at(host: Host, service: str, command: str) -> list[Stall]:
+def _stalls_at(host: StallHost, service: str, command: str) -> list[Stall]:
     """Return the report of each member.  Raises ValueError unless all fail at `command`."""
     reports = {id: host.peers.reports[id] for id in host.peers.reachable} | {host.id: host.report()}
     stalls = []

@@ -9,7 +9,6 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -29,6 +28,7 @@ from comitia.node.storage.snapshots import SnapshotError
 from comitia.quorums.witnesses import enough_witnesses
 from comitia.service.availability import ServiceGate
 from comitia.service.connection import ClientConnection
+from comitia.service.feature_hosts import StallHost
 from comitia.service.machine_files import MachineFiles
 from comitia.service.outcome import ReplyCallback
 from comitia.service.prefetching import ColdEntries
@@ -45,9 +45,6 @@ from comitia.service.stalls.stand_in import StandIn
 from comitia.system import seams, time
 from comitia.system.logging import Logger
 from comitia.system.tasks import Tasks
-
-if TYPE_CHECKING:
-    from comitia.node.host import Host
 
 LONGEST_DELAY_S = 2.0
 """A slow machine may pause the delivery to all for this long; then it falls behind alone."""
@@ -74,7 +71,7 @@ class Supervisor(Supervision, Stalls):
 
     def __init__(
         self,
-        host: Host,
+        host: StallHost,
         multiplexer: Multiplexer,
         sessions: SessionTable,
         files: MachineFiles,
