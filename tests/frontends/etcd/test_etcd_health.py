@@ -80,6 +80,7 @@ def test_a_full_disk_is_the_alarm_nospace_for_as_long_as_it_lasts(stage, client,
     host = stage.members[1].host
     with monkeypatch.context() as patched:
         patched.setattr(Host, "write_refusal", "No space left on device")
+        patched.setattr(type(host.storage), "lacks_space", True)
         stage.inside(host.storage.on_writability_change)
         assert client.refusal("Put", key=b"a") == NO_SPACE
         assert unhealthy(stage.port) == "ALARM NOSPACE"
