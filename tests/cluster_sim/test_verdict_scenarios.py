@@ -314,3 +314,18 @@ def test_a_trouble_of_several_members_passes_without_an_operator(trouble):
     result = run(protocols.load("raft"), plan._replace(faults=(fault._replace(lasts_s=3),)))
     assert result.violation is None
     assert result.marks.get("wal.disk-hangs" if trouble == "disk-hang" else "stall.ended")
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_write_ahead_log_that_is_damaged_everywhere_is_never_cut_short(simulated, nodes):
+    async def scenario(cluster):
+        await call(cluster, COUCHDB, (), "put", KEY, RIGHT)
+        await call(cluster, COUCHDB, (), "put", b"later", b"1")
+        await asyncio.sleep(1)
+        await spoil(cluster, COUCHDB, cluster.ids)
+        await asyncio.sleep(20)
+        assert await is_refused(cluster, COUCHDB, 1) and not ended(cluster)
+        assert change_files(files_of(cluster, 1, COUCHDB), WRONG, RIGHT)
+        await all_serve(cluster, COUCHDB)
+
+    simulated(scenario, seeds=1, nodes=nodes)

@@ -102,6 +102,21 @@ def test_a_wrong_page_gets_no_new_checksum_when_the_file_is_opened_again(opened,
     assert check(opened(notes=[*NOTES, last])) and not list(tmp_path.glob("a/*-mismatch"))
 
 
+@pytest.mark.parametrize("harm", [flip, os.unlink])
+def test_a_damaged_log_is_not_laid_over_the_file_but_may_be_put_right(opened, tmp_path, harm):
+    machine, wal = opened(), tmp_path / "a/main.sqlite-wal"
+    intact = wal.read_bytes()
+    harm(wal)
+    with pytest.raises(FileDamaged):
+        check(machine)
+    machine.close_files()
+    with pytest.raises(FileDamaged, match="still damaged"):
+        opened()
+    wal.write_bytes(intact)
+    machine = opened()
+    assert read(machine) == NOTES and check(machine)
+
+
 def test_values_that_end_anywhere_in_a_page_are_read_and_verified(opened, tmp_path):
     notes = [b"balance-100".rjust(size) for size in range(9000, 4000, -97)]
     check(machine := opened(notes=notes))

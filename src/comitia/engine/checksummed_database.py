@@ -13,7 +13,11 @@ An earlier version, or any program that reads the file of a stopped member, may 
 log to the main file without their checksums.  Every commit changes the page with the file's
 position, so that page shows whether the checksums belong to this state of the file.  If not, they
 are computed anew, and only the comparison of the members vouches for the rows.  That must not
-clear a file in which a wrong page was found, so an empty file records this until a check passes.
+clear a file in which a wrong page was found, so a file records this until a check passes.
+
+At a start SQLite drops a damaged log from its first bad frame on, and lays the older frames over
+pages that a checkpoint has already moved: a mixture with valid checksums.  So after damage of the
+log that file holds the log's checksums, and the database opens only when the log matches them.
 
 The inherited methods of `apsw.VFSFile` hold the interpreter lock.  So whatever may wait for the
 disk goes through `os`, or it would stop all other threads of the engine.
@@ -44,6 +48,7 @@ MISMATCH_SUFFIX: Final = SUFFIX + "-mismatch"
 PAGE_BYTES: Final = 4096
 _FRAME_BYTES: Final = FRAME_HEADER_BYTES + PAGE_BYTES
 _ENTRY: Final = struct.Struct("<I")
+_WAL_ENTRY: Final = struct.Struct("<QI")  # offset, checksum
 _EMPTY: Final[int] = crc32c(bytes(PAGE_BYTES))
 _AUTO_VACUUM_AT: Final = 52  # in SQLite's header
 
@@ -59,6 +64,25 @@ def _entry_at(offset: int) -> int:
 
 def _split(data: bytes, size: int, offset: int) -> Iterator[tuple[bytes, int]]:
     return ((data[at : at + size], offset + at) for at in range(0, len(data), size))
+
+
+def _matches(wal: Path, entries: bytes) -> bool:
+    with wal.open("rb") as file:
+        return all(
+            crc32c(read(wal, file.fileno(), PAGE_BYTES, offset)) == checksum
+            for offset, checksum in _WAL_ENTRY.iter_unpack(entries)
+        )
+
+
+def _replace(path: Path, data: bytes | bytearray) -> None:
+    """Give `path` these contents, atomically and durably."""
+    making = path.with_name(f"{path.name}.making")
+    with making.open("wb") as file:
+        file.write(data)
+        file.flush()
+        sync(file.fileno())
+    making.rename(path)
+    sync_directory(path.parent)
 
 
 class PageChecksums:
@@ -78,6 +102,7 @@ class PageChecksums:
         with ExitStack() as opened:
             main = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
             opened.callback(os.close, main)
+            self._require_intact_wal()
             if self._belong_to(main) or (self._entries and self._mismatch.exists()):
                 self._fd = os.open(self._path, os.O_RDWR | os.O_CLOEXEC)
             else:
@@ -85,6 +110,15 @@ class PageChecksums:
                 self._fd = self._save()
             opened.pop_all()
         self._main_fd = main  # closed after all connections, whose locks would end with it
+
+    def _require_intact_wal(self) -> None:
+        """Raise FileDamaged if the write-ahead log was found damaged, and still is."""
+        if not (self._mismatch.exists() and (entries := self._mismatch.read_bytes())):
+            return
+        wal = self._main.with_suffix(WAL_SUFFIX)
+        if len(entries) % _WAL_ENTRY.size or not wal.exists() or not _matches(wal, entries):
+            raise FileDamaged(f"{self._main}: its write-ahead log is still damaged or missing")
+        _replace(self._mismatch, b"")
 
     def _compute(self, main: int) -> None:
         self._entries.clear()
@@ -113,13 +147,7 @@ class PageChecksums:
         )
 
     def _save(self) -> int:
-        making = self._path.with_name(f"{self._path.name}.making")
-        with making.open("wb") as file:
-            file.write(self._entries)
-            file.flush()
-            sync(file.fileno())
-        making.rename(self._path)
-        sync_directory(self._path.parent)
+        _replace(self._path, self._entries)
         return os.open(self._path, os.O_RDWR | os.O_CLOEXEC)
 
     def repair(self) -> None:
@@ -169,13 +197,19 @@ class PageChecksums:
     def verify_in_wal(self, page: bytes, offset: int) -> None:
         """Do the same for the write-ahead log; SQLite verifies the pages of an earlier run."""
         if self.in_wal.setdefault(offset, found := crc32c(page)) != found:
-            raise self.damaged(f"its write-ahead log has a wrong checksum at offset {offset}")
+            raise self.damaged(
+                f"its write-ahead log has a wrong checksum at offset {offset}", in_wal=True
+            )
 
-    def damaged(self, reason: str) -> apsw.CorruptError:
+    def damaged(self, reason: str, in_wal: bool = False) -> apsw.CorruptError:
         """Note a wrong page, and return the error to raise."""
         try:
-            self._mismatch.touch(0o640)
-            sync_directory(self._main.parent)
+            if in_wal:
+                entries = (_WAL_ENTRY.pack(*each) for each in self.in_wal.copy().items())
+                _replace(self._mismatch, b"".join(entries))
+            else:
+                self._mismatch.touch(0o640)
+                sync_directory(self._main.parent)
         except OSError as error:
             reason = f"{reason} ({self._mismatch.name} is not saved: {error.strerror})"
         self.error = FileDamaged(f"{self._main}: {reason}")
@@ -231,6 +265,12 @@ class _WalFile(_File):
         super().xWrite(data, offset)
         if len(data) == PAGE_BYTES:
             self._checksums.in_wal[offset] = crc32c(bytes(data))
+
+    def xTruncate(self, newsize: int) -> None:
+        super().xTruncate(newsize)
+        in_wal = self._checksums.in_wal
+        for offset in [each for each in in_wal.copy() if each + PAGE_BYTES > newsize]:
+            del in_wal[offset]
 
     def xSync(self, flags: int) -> None:
         self._checksums.sync_wal()
@@ -301,6 +341,9 @@ class ChecksummedDatabase(Database):
         self._checksums.repair()
 
     def size(self) -> int:
+        # Without its log, the file would open again, perhaps in the middle of a checkpoint.
+        if self._checksums.error is None and not self._wal.exists() and self.path.exists():
+            self._checksums.damaged("its write-ahead log is missing", in_wal=True)
         if self._checksums.error is not None:
             raise self._checksums.error
         return super().size()

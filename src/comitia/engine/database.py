@@ -209,7 +209,8 @@ class Database:
         try:
             found, wal = self.path.stat(), self._wal.stat()
         except FileNotFoundError as error:
-            raise FileUnreadable(f"{error.filename} is missing") from error
+            kind = FileDamaged if self.path.exists() else FileUnreadable  # it opens without its log
+            raise kind(f"{error.filename} is missing") from error
         if not os.path.samestat(found, os.fstat(self._fd)):
             raise FileDamaged(f"{self.path} was replaced while it was in use")
         return found.st_size + wal.st_size

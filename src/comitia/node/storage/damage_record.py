@@ -42,7 +42,9 @@ def _with_finding(damage: Damage) -> Damage:
     """Older versions stored only the reason, and took a read error for a wrong checksum."""
     if damage.finding is not None:
         return damage
-    is_outvoted = damage.reason.startswith("its contents ")
+    # Only a peer can vouch for a file that SQLite has opened with a damaged write-ahead log.
+    lost_wal = "its write-ahead log" in damage.reason or "-wal is missing" in damage.reason
+    is_outvoted = lost_wal or damage.reason.startswith("its contents ")
     return replace(damage, finding="outvoted" if is_outvoted else "checksum")
 
 

@@ -312,7 +312,9 @@ class Comparison:
     def _refutes(self, result: ServiceComparison, damage: Damage, round: Round) -> bool:
         """Return whether `result` speaks for this member's data.  Only a quorum undoes a quorum."""
         if damage.finding == "outvoted":
-            return self._confirms(result, round) and not result.differing
+            return (
+                self._confirms(result, round) and len(result.agreeing) > 1 and not result.differing
+            )
         return self._host.id in result.agreeing and is_decisive(result, self._host.view)
 
     async def _narrow(self, request: MarkerRequest, results: dict[str, ServiceComparison]) -> None:
