@@ -164,6 +164,7 @@ def test_a_history_that_cannot_be_kept_is_not_recorded(tmp_path: Path) -> None:
     assert "comitia up" not in said
 
 
+@pytest.mark.heavy
 def test_a_backup_that_is_terminated_leaves_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -171,10 +171,12 @@ def test_a_standby_with_a_timeout_hears_of_an_outage(
         session.lead("x", wait=100).run(lambda held: held.token)
 
 
+@pytest.mark.heavy
 def test_a_standby_hears_that_its_password_is_wrong(
     url: str, connect: Connect, monkeypatch
 ) -> None:
     monkeypatch.setattr(cluster, "RETRY_S", 3600)
-    session = connect(url.replace("127.0.0.1", "nobody:wrong@127.0.0.1"), ttl=60)
+    ttl = 60 if url.startswith("comitia") else 2  # Redlock asks its servers for that long
+    session = connect(url.replace("127.0.0.1", "nobody:wrong@127.0.0.1"), ttl=ttl)
     with pytest.raises(comitia.Unreachable, match="invalid username-password pair"):
         session.lead("x").run(lambda held: held.token)

@@ -180,6 +180,7 @@ def test_a_class_inside_a_function_is_refused_with_the_reason():
         values.pack(Inner())
 
 
+@pytest.mark.heavy
 def test_equal_values_are_equal_bytes_under_every_hash_seed():
     program = (
         "from comitia.embedded.serialization import Serializer;"

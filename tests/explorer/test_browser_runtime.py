@@ -61,6 +61,7 @@ def test_a_failed_download_names_both_files_and_writes_no_site(registry: Path) -
     assert runtime.PYODIDE.url in advice and runtime.MSGSPEC.url in advice
 
 
+@pytest.mark.heavy
 def test_an_export_does_not_overwrite_another_site(registry: Path) -> None:
     (registry / "index.html").write_text("my home page")
     result = CliRunner().invoke(main, ["explore", "--export", str(registry)])

@@ -11,6 +11,7 @@ from comitia.explorer.manual_simulation import ImpossibleAction
 from comitia.explorer.session import Action, Session
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("lesson", LESSONS, ids=lambda lesson: lesson.name)
 def test_hints_reach_every_goal(lesson: Lesson) -> None:
     actions, moments = lesson.solution()

@@ -122,6 +122,7 @@ def test_a_class_and_its_specification_stand_side_by_side(tab: Any) -> None:
         playwright.expect(tab.locator(".promises li", has_text="Refinement")).to_have_count(1)
 
 
+@pytest.mark.heavy
 def test_the_variables_of_the_specification_follow_the_run_and_go_back_with_it() -> None:
     session = Session(Scenario(protocol="raft"), refining(RAFT))
 

@@ -322,6 +322,7 @@ def test_a_node_serves_although_its_standard_streams_are_closed(tmp_path: Path) 
     assert node.returncode == 0
 
 
+@pytest.mark.heavy
 def test_without_a_cluster_status_says_how_to_start_one() -> None:
     (port,) = free_ports(1)
     shown = comitia("status", "--node", f"127.0.0.1:{port}", code=1)

@@ -55,6 +55,7 @@ def test_any_bytes_behind_a_right_head_are_a_message_or_a_decode_error(data: byt
         assert "test v3" in str(error)
 
 
+@pytest.mark.heavy
 @given(MESSAGES, st.data())
 def test_a_cut_frame_is_refused(message: Message, data: st.DataObject) -> None:
     frame = CODEC.encode(message)

@@ -58,7 +58,7 @@ class VersionsOfALog(RuleBasedStateMachine):
                 assert log[shared + 1] != other[shared + 1]
 
 
-TestVersionsOfALog = VersionsOfALog.TestCase
+TestVersionsOfALog = pytest.mark.heavy(VersionsOfALog.TestCase)
 
 
 def test_appending_to_the_newest_version_shares_the_backing_list() -> None:
@@ -90,6 +90,7 @@ def test_a_position_outside_is_an_index_error_never_another_item(items: list[int
 SIZES = st.lists(st.integers(0, 5), min_size=1, max_size=6)
 
 
+@pytest.mark.heavy
 @given(SIZES, st.integers(0, 12), st.data())
 def test_a_message_takes_what_fits_and_never_nothing(
     sizes: list[int], limit: int, data: st.DataObject
@@ -102,6 +103,7 @@ def test_a_message_takes_what_fits_and_never_nothing(
     assert last == log.last or size + log[last + 1] > limit
 
 
+@pytest.mark.heavy
 @given(SIZES, st.integers(0, 12), st.integers(0, 7), st.data())
 def test_what_is_kept_behind_a_snapshot_has_a_number_and_a_size(
     sizes: list[int], limit: int, most: int, data: st.DataObject

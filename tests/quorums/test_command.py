@@ -88,6 +88,7 @@ def test_a_property_that_does_not_hold_exits_with_1_and_says_why(
     assert why in result.output
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("arguments", "why"),
     [

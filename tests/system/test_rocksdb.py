@@ -243,6 +243,7 @@ def test_writes_views_and_checkpoints_do_not_wait_for_rocksdb(bench, child) -> N
     assert {path.stat().st_mode & 0o007 for path in bench.directory.rglob("*.sst")} == {0}
 
 
+@pytest.mark.heavy
 def test_a_prefetch_does_not_wait_for_rocksdb_and_its_hang_is_noticed(tmp_path, child, monkeypatch):
     machine = redis_on_disk(0, tmp_path)
     machine.apply([[b"SET", b"k", bytes(5000)]])

@@ -128,6 +128,7 @@ def test_a_request_that_gets_missing_stub_has_stored_nothing(db: Client) -> None
     assert db.ok("POST", "/_bulk_docs", {"docs": [{"_id": "d"} | STUB]})[0]["error"] == "conflict"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("level", "sizes"), [(4, [12]), (99, [1] * 12)])
 def test_each_conflict_is_validated_once(
     db: Client, monkeypatch: pytest.MonkeyPatch, level: int, sizes: list[int]

@@ -175,6 +175,7 @@ def test_validation_sees_an_unchanged_document_as_unchanged(db: Client) -> None:
     assert [*new.items()] == [*old.items()] == [*db.get("/d?revs=true").items()]
 
 
+@pytest.mark.heavy
 def test_a_stored_revision_is_not_refused_and_cannot_smuggle_a_history(db: Client) -> None:
     assert db.merge("d", 1, "a") == db.merge("d", 2, "z") == []
     db.put("_design/a", validate_doc_update="() => { throw {forbidden: 'closed'} }")

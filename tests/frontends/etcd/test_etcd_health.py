@@ -76,6 +76,7 @@ def test_the_alarm_corrupt_fails_readiness(stage, client):
     assert client.call("Alarm", alarm=1).get("alarms") is None
 
 
+@pytest.mark.heavy
 def test_a_full_disk_is_the_alarm_nospace_for_as_long_as_it_lasts(stage, client, monkeypatch):
     host = stage.members[1].host
     with monkeypatch.context() as patched:

@@ -160,6 +160,7 @@ class Scene:
         return told
 
 
+@pytest.mark.heavy
 @pytest.mark.peer("redis-server")
 @pytest.mark.parametrize("version", [2, 3])
 @pytest.mark.parametrize("scene", SCENES)

@@ -425,6 +425,7 @@ def test_redis_benchmark_works(port: int) -> None:
     assert "WARNING" not in said.stderr
 
 
+@pytest.mark.heavy
 @pytest.mark.peer("redis-server")
 def test_clients_learn_from_command_info_where_keys_are(
     connect: Callable[[], Peer], peer: Callable[[], Peer]

@@ -59,6 +59,7 @@ async def test_a_message_that_arrives_twice_is_executed_once(
     assert locks.holder(cluster.database) == owner
 
 
+@pytest.mark.heavy
 async def test_a_lost_write_is_repeated_and_its_late_message_ignored(
     cluster: SqlCluster, route: Route, monkeypatch: pytest.MonkeyPatch
 ) -> None:

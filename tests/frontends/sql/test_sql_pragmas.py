@@ -113,6 +113,7 @@ async def test_no_other_client_inherits_a_setting(cluster: SqlCluster) -> None:
     assert [await each.value("PRAGMA secure_delete") for each in (other, db)] == [0, 1]
 
 
+@pytest.mark.heavy
 async def test_no_pragma_of_this_sqlite_harms_the_member_or_another_client(
     cluster: SqlCluster, tmp_path: Path
 ) -> None:

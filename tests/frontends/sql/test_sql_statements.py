@@ -46,6 +46,7 @@ async def test_a_write_at_one_member_is_read_at_every_other(cluster: SqlCluster)
     assert (await one.execute("UPDATE t SET y = 1")).affected_row_count == 5
 
 
+@pytest.mark.heavy
 async def test_time_and_random_numbers_are_equal_on_all_members(cluster: SqlCluster) -> None:
     db = cluster.client()
     await db.script("""
@@ -357,6 +358,7 @@ async def test_a_file_whose_schema_no_client_could_load_is_refused(cluster: SqlC
             await send_file(cluster.client(), plain.serialize())
 
 
+@pytest.mark.heavy
 async def test_unknown_names_count_only_while_they_have_a_stream(
     cluster: SqlCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -45,6 +45,7 @@ async def test_others_see_a_transaction_only_after_its_commit(
     assert "no transaction is active" in (await db.fails("COMMIT")).message
 
 
+@pytest.mark.heavy
 async def test_a_transaction_is_refused_only_if_its_reads_have_changed(
     cluster: SqlCluster, db: Client
 ) -> None:

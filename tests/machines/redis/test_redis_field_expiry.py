@@ -80,6 +80,7 @@ def seen(machine) -> list[list[str]]:
     return [sorted(map(repr, each)) if isinstance(each, list | dict) else each for each in flat]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", range(3))
 def test_a_backlog_of_expired_fields_is_invisible_and_equal_in_both_stores(
     seed: int, monkeypatch: pytest.MonkeyPatch

@@ -328,6 +328,7 @@ def test_an_error_in_a_transaction_does_not_stop_the_rest() -> None:
     assert [type(each) for each in reply] == [Failure, int, Failure, Failure]
 
 
+@pytest.mark.heavy
 @given(
     st.sampled_from([command.name.encode() for command in DATA]),
     st.lists(st.binary(max_size=5) | st.integers().map(lambda n: b"%d" % n), max_size=6),

@@ -88,6 +88,7 @@ def member(tmp_path, monkeypatch) -> Member:
     return Member(tmp_path)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("kind", CALLS | LATER_CALLS)
 def test_no_random_command_waits(member: Member, kind: str) -> None:
     for time_ms, command in enumerate(calls(kind, 20 if kind == "hyperloglog" else 200, 1)):
@@ -105,6 +106,7 @@ def test_the_patterns_of_sort_do_not_wait(member: Member) -> None:
     assert member.read(b"SORT_RO list BY w* LIMIT 0 1".split()) == [b"b"]
 
 
+@pytest.mark.heavy
 def test_no_command_of_the_table_waits(member: Member) -> None:
     for name, command in DATA.quick().items():
         for extra in range(2 if name.isupper() else 0):

@@ -373,6 +373,7 @@ def script_calls() -> list[list[bytes]]:
     return [[name, each.encode(), b"0"] for name in (b"EVAL", b"EVAL_RO") for each in scripts]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("version", [2, 3])
 def test_scripts_return_the_same(version: int, peer: Callable[[], Peer]) -> None:
     pair = Pair(peer(), version)

@@ -107,6 +107,7 @@ def assert_members_agree(kind: str, count: int, seed: int) -> None:
             members[1] = rng.choice((restarted, copied))(members[1], 3000)
 
 
+@pytest.mark.heavy
 @pytest.mark.usefixtures("small_limits")
 @pytest.mark.parametrize("kind", CALLS | LATER_CALLS)
 def test_members_with_different_caches_give_the_same_replies_and_digests(kind: str) -> None:

@@ -204,6 +204,7 @@ def read(content: bytes) -> tuple[list[bytes], int | None]:
     return keys, None
 
 
+@pytest.mark.heavy
 def test_a_file_that_is_cut_off_is_read_up_to_there() -> None:
     content = FILES[0].read_bytes()
     whole, none = read(content)

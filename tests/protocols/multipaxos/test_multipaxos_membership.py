@@ -423,6 +423,7 @@ def test_leadership_is_handed_to_no_learner_and_to_no_stranger() -> None:
     assert world.answer(11) is None
 
 
+@pytest.mark.heavy
 def test_a_leader_waits_for_no_dead_acceptor_that_knew_more() -> None:
     """n2 leads and lacks a slot of the next acceptors; only n4 knows that it is decided, and dies.
 

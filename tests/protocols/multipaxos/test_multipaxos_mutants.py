@@ -217,6 +217,7 @@ def test_nothing_is_found_where_nothing_is_broken(settings: Settings, seeds: ran
 # Seeds that once found a mistake, and a small world explored whole.
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", [139, 163, 208, 349, 1259, 1327, 20954, 100196, 300391])
 def test_a_seed_that_once_found_a_mistake_finds_none(seed: int) -> None:
     with_their_disks = Settings(faults=parse_faults("all,-identity"))

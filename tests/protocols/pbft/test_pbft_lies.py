@@ -365,6 +365,7 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
 ]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("mutant", "rule"), MUTANTS, ids=[str(case[0]) for case in MUTANTS])
 def test_a_rule_s_own_test_kills_its_mutant(
     mutant: Mutant, rule: Callable[[], None], monkeypatch: pytest.MonkeyPatch

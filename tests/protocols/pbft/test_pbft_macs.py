@@ -167,6 +167,7 @@ def test_a_checkpoint_is_stable_when_one_correct_replica_says_so() -> None:
     assert cluster.nodes[2].low == 3
 
 
+@pytest.mark.heavy
 def test_what_has_prepared_is_kept_until_a_quorum_calls_it_stable() -> None:
     cluster = world(checkpoint_every=2, window=8)
     for name in "abc":
@@ -506,6 +507,7 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
 ]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("mutant", "rule"), MUTANTS, ids=[str(case[0]) for case in MUTANTS])
 def test_a_rule_s_own_test_kills_its_mutant(
     mutant: Mutant, rule: Callable[[], None], monkeypatch: pytest.MonkeyPatch

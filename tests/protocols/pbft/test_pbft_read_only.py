@@ -109,6 +109,7 @@ def test_what_is_executed_here_alone_would_not_be_enough(monkeypatch: pytest.Mon
     )
 
 
+@pytest.mark.heavy
 def test_what_is_read_of_the_members_of_before_is_not_answered() -> None:
     """Their quorums need not meet those by which is written now."""
     cluster = HandWorld(PROTOCOL, 4)

@@ -547,6 +547,7 @@ def test_who_was_away_for_more_than_a_window_goes_on_saying_what_it_has_reached(
 # View changes.
 
 
+@pytest.mark.heavy
 def test_a_silent_primary_is_replaced_and_what_committed_stays() -> None:
     cluster = world()
     cluster.propose(1, "x")
@@ -680,6 +681,7 @@ def test_who_has_left_a_view_accepts_nothing_in_it() -> None:
 # Byzantine nodes that are detected.
 
 
+@pytest.mark.heavy
 def test_who_signs_what_no_correct_replica_signs_is_suspected_and_nobody_else() -> None:
     cluster, first, second = world(), batch("x"), batch("x", "y")
     for what in (first, second):

@@ -25,6 +25,7 @@ def test_the_specification_refuses(mutant, settings, request) -> None:
     refused(PROTOCOL, mutant, (known("zab", mutant, request) or 0, *range(300)), settings)
 
 
+@pytest.mark.heavy
 def test_the_specification_refuses_a_past_in_which_one_server_delivered_alone() -> None:
     model = recovery()
     nodes = {**model.nodes, 2: partial(OracleServer, 2, (1, 2, 3), OPTIONS)}

@@ -192,6 +192,7 @@ PLAYS: dict[type[ZabServer], Callable[[], None]] = {
 }
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("bug", PLAYS, ids=lambda bug: bug.__name__)
 def test_with_zookeepers_mistake_the_play_breaks_a_promise(
     bug: type[ZabServer], monkeypatch: pytest.MonkeyPatch
