@@ -107,7 +107,7 @@ def test_a_restored_cluster_has_the_zones_of_its_own_configuration():
 def test_zones_wait_until_all_members_support_them(monkeypatch):
     old = {3}
     monkeypatch.setattr(
-        "comitia.node.peers.Peers.common_level", property(lambda peers: 3 if old else 4)
+        "comitia.node.peers.Peers.common_level", property(lambda peers: 3 if old else LEVEL)
     )
 
     async def scenario(cluster):
