@@ -60,7 +60,7 @@ from comitia.protocols.commit.messages import (
     Task,
     Willing,
 )
-from comitia.service.member import ClusterMember
+from comitia.service.member import ClusterMember, MemberKind
 from comitia.system.logging import Logger
 
 PART_BYTES = 16 << 20
@@ -154,7 +154,7 @@ class TransactionProcess(Application):
             )
             try:
                 self._member = ClusterMember(
-                    config, protocol, self, operated=False, fixed_members=True
+                    config, protocol, self, MemberKind(operated=False, fixed_members=True)
                 )
             except ConfigError as error:
                 if isinstance(error.__cause__, TypeError):  # options are keyword arguments here

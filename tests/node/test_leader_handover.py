@@ -153,7 +153,7 @@ def test_in_every_log_a_leader_without_room_hands_over_and_leadership_stays_ther
         # It would find room.
         monkeypatch.setattr(leader.storage, "_update_space_warning", lambda: None)
         leader.storage.space_warning = FULL
-        leader.storage.on_writability_change()
+        leader._on_writability_change()
         assert cluster.ledger(leader.id).refusing == FULL
         await served_by_another(cluster, leader)
         await eventually(lambda: cluster.ledger(leader.id).refusing is None)  # it passes writes on

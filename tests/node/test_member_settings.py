@@ -17,7 +17,7 @@ from comitia.node.config import Config, ConfigError
 from comitia.ops.cluster_health import assess_health
 from comitia.ops.local_cluster import COMITIA, LocalCluster, Ports
 from comitia.ops.setting_differences import describe_differences
-from comitia.service.member import ClusterMember
+from comitia.service.member import ClusterMember, MemberKind
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 
@@ -31,7 +31,7 @@ async def running(directory, protocol, ports, options):
         for id, own in enumerate(options, 1):
             data = str(directory / f"n{id}")
             config = Config(node=id, protocol=protocol, data=data, members=addresses, options=own)
-            member = ClusterMember(config, protocols.load(protocol), Application())
+            member = ClusterMember(config, protocols.load(protocol), Application(), MemberKind())
             listener = stack.enter_context(socket.create_server(("127.0.0.1", ports[id].peer)))
             stack.push_async_callback(member.close)
             stack.callback(asyncio.create_task(member.start(listener)).cancel)

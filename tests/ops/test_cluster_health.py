@@ -20,6 +20,7 @@ from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.admin.metrics import Metrics
 from comitia.node.admin.password_consistency import fingerprints
 from comitia.node.admin.status import NodeStatus, status, unready
+from comitia.node.host_options import HostOptions
 from comitia.node.transport.address_book import AddressEntry
 from comitia.node.transport.peer_status import PeerReport
 from comitia.ops.cluster_health import ClusterHealth, assess_health, slow_disks
@@ -150,7 +151,7 @@ def test_a_certificate_is_named_before_and_after_it_ends_also_when_its_node_is_n
         def told() -> PeerReport:
             return replace(report(), certificate_expiry_s=end_s)
 
-        other.links.reporter = told
+        other.report = told
         await eventually(lambda: leader.links.reports[other.id].certificate_expiry_s == end_s)
         metrics = Metrics(leader).text().decode()
         assert f'comitia_certificate_end_seconds{{member="n{other.id}"}}' in metrics
@@ -267,19 +268,19 @@ def test_nodes_that_want_different_passwords_of_clients_are_named(tmp_path: Path
         leader = await cluster.leader()
         other = next(host for host in cluster.hosts.values() if host is not leader)
         for host in cluster.hosts.values():
-            host.passwords = lambda: fingerprints(["old", "new"])
+            host.options = HostOptions(passwords=lambda: fingerprints(["old", "new"]))
         for passwords, told in (
             (["new"], ""),
             (["else"], f"n{other.id} and n{leader.id} want different passwords of clients"),
             ([], f"n{leader.id} asks clients for a password, and n{other.id} for none"),
         ):
             wanted = fingerprints(passwords)
-            other.passwords = lambda wanted=wanted: wanted
+            other.options = HostOptions(passwords=lambda wanted=wanted: wanted)
             for host in cluster.hosts.values():
                 host.links.send_report()
             await eventually(
                 lambda: all(
-                    report.passwords == cluster.hosts[id].passwords()
+                    report.passwords == cluster.hosts[id].options.passwords()
                     for id, report in leader.links.reports.items()
                 )
             )

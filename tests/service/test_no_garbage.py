@@ -93,8 +93,8 @@ async def starts_again():
     os.kill(os.getpid(), signal.SIGTERM)
 
 class Noted(process.ServerMember):
-    def __init__(self, *given):
-        super().__init__(*given)
+    def __init__(self, *given, **named):
+        super().__init__(*given, **named)
         members.append(weakref.ref(self))
 
 async def main():

@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import socket
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from pathlib import Path
 
 from comitia.kernel import NodeId, Propose, Protocol, QuorumRule, Request, Slot
@@ -98,8 +99,10 @@ class Cluster:
         storage = Storage(directory, identity, StableCodec(type(node)), self.segment_bytes)
         places = [AddressEntry(other, address) for other, address in self.addresses.items()]
         gate = AdmissionGate(directory, identity, self.voters) if self.gated else None
-        links = PeerLinks(identity, AddressBook(directory / "book", places), gate)
-        return self.host_type(node, self.protocol, storage, links, Ledger(), directory)
+        make_links = partial(
+            PeerLinks, identity, AddressBook(directory / "book", places), gate, None, None
+        )
+        return self.host_type(node, self.protocol, storage, make_links, Ledger(), directory)
 
     async def start_all(self) -> None:
         for id in self.voters:

@@ -59,13 +59,13 @@ def test_what_the_owner_said_while_the_disk_was_full_counts_when_there_is_space(
         while storage.in_flight:  # the end of a write would show that there is space
             await asyncio.sleep(0.001)
         storage.stuck = "no space"
-        storage.on_writability_change()
+        storage._events.on_writability_change()
         owner.let.set()
         await asyncio.sleep(0.05)  # its answer is turned away
         with pytest.raises(NotBegun, match="no space"):
             await party.commit({1: b"another"})
         storage.stuck = None
-        storage.on_writability_change()
+        storage._events.on_writability_change()
         assert await outcome
         while not owner.committed:
             await asyncio.sleep(0.001)

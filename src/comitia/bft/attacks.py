@@ -122,7 +122,7 @@ class Attacker:
 
     def _attach(self, attach: Callable[[Host], None], host: Host) -> None:
         intercept(host, "send_application", self._send_application)
-        intercept(host.links, "reporter", self._report)
+        intercept(host, "report", self._report)
         attach(host)
 
     def _apply(

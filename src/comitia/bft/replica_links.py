@@ -17,7 +17,7 @@ from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring, KeysError, name_of
 from comitia.node.transport import frames
 from comitia.node.transport.address_book import AddressBook, AddressEntry
-from comitia.node.transport.links import PeerLinks, duplicate_process_advice
+from comitia.node.transport.links import LinkOwner, PeerLinks, duplicate_process_advice
 from comitia.node.transport.peer_status import PeerReport
 from comitia.protocols.pbft import PROTOCOL, Ed25519
 from comitia.protocols.pbft.keys import signed
@@ -70,7 +70,7 @@ class MemoryAddressBook(AddressBook):
         """Do nothing: there is no disk."""
 
 
-class ReplicaLinks:
+class ReplicaLinks(LinkOwner):
     """A gateway's network connections to the PBFT replicas; implements `ReplicaTransport`."""
 
     def __init__(self, settings: GatewaySettings) -> None:
@@ -82,7 +82,7 @@ class ReplicaLinks:
         places = [AddressEntry(id, at) for id, at in settings.members.items()]
         self._ring = ring
         self.links = PeerLinks(
-            identity, MemoryAddressBook(Path("/dev/null/book"), places), None, ring
+            identity, MemoryAddressBook(Path("/dev/null/book"), places), None, ring, owner=self
         )
         self.gateway = Gateway(
             ring.id, self._members, self, settings.timeout_ms, settings.witnesses
@@ -90,7 +90,6 @@ class ReplicaLinks:
 
     def start(self) -> None:
         """Connect to all replicas."""
-        self.links.on_report = self._on_report
         self.links.dial(self)
 
     async def follow_membership(self) -> None:
@@ -151,8 +150,8 @@ class ReplicaLinks:
         log.info("members", of=", ".join(map(name_of, members)))
         self.links.book.update([*came, *(replace(place, gone=True) for place in left)], wall_ms())
 
-    def _on_report(self, src: NodeId, report: PeerReport) -> None:
-        self.gateway.on_report(src, report.now_ms, report.supported_level)
+    def on_report(self, peer: NodeId, report: PeerReport) -> None:
+        self.gateway.on_report(peer, report.now_ms, report.supported_level)
 
     @property
     def connected(self) -> list[NodeId]:

@@ -39,6 +39,7 @@ from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.node.config import Config
 from comitia.node.host import Host
+from comitia.node.host_options import HostOptions
 from comitia.node.listen_addresses import listening_socket
 from comitia.protocols.raft import PROTOCOL
 from comitia.protocols.raft.raft import Raft
@@ -47,7 +48,7 @@ from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.group_commit import CallerRounds
 from comitia.service.lease_expiry import LeaseExpiry
 from comitia.service.lease_recovery import LeaseRecovery
-from comitia.service.member import ClusterMember
+from comitia.service.member import ClusterMember, MemberKind
 from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Logger
 
@@ -168,7 +169,7 @@ class EmbeddedMember:
         self._ended: tuple[type[NotExecuted], str] | None = None
         """Once the member has stopped: the exception class and the message for later calls."""
         self._ready: Future[None] = Future()
-        self._closing = asyncio.Event()
+        self._restored, self._closing = asyncio.Event(), asyncio.Event()
         self._start_thread()
 
     def _start_thread(self) -> None:
@@ -286,17 +287,8 @@ class EmbeddedMember:
     async def _serve(self, member: ClusterMember, listen: socket.socket | None) -> None:
         """Start the cluster `member`, and keep running until it fails or is closed."""
         host = member.host
-        restored = asyncio.Event()
-
-        def on_settled() -> None:
-            if not restored.is_set():
-                applied_index = self._service.applied_index = AppliedIndex(Path(self._config.data))
-                applied_index.replay(host, self.machine.alone)
-                restored.set()
-
-        host.on_settled = on_settled
         starting = asyncio.ensure_future(self._start(member, listen))
-        loaded = asyncio.ensure_future(restored.wait())
+        loaded = asyncio.ensure_future(self._restored.wait())
         closing = asyncio.ensure_future(self._closing.wait())
         maintaining: asyncio.Task[None] | None = None
         try:
@@ -330,14 +322,25 @@ class EmbeddedMember:
         timeouts = CLUSTER_TIMEOUTS if self._config.members else SINGLE_MEMBER_TIMEOUTS
         options: dict[str, Any] = {**timeouts}
         config = dataclasses.replace(self._config, options=options)
-        member = ClusterMember(
-            config, PROTOCOL, self._service, operated=self._operated, segment_bytes=SEGMENT_BYTES
+        kind = MemberKind(
+            HostOptions(on_settled=self._replay_once),
+            operated=self._operated,
+            segment_bytes=SEGMENT_BYTES,
+            log_bytes=LOG_BYTES,
+            early_snapshots=False,
+            tunes_switch_interval=False,
         )
-        host = self._host = member.host
-        compaction = host.snapshots.compaction
-        compaction.log_bytes, compaction.allows_early = LOG_BYTES, False
-        host.storage.tunes_switch_interval = False
+        member = ClusterMember(config, PROTOCOL, self._service, kind)
+        self._host = member.host
         return member
+
+    def _replay_once(self) -> None:
+        """Once the snapshot is loaded, apply the log as far as the last run had."""
+        if not self._restored.is_set():
+            assert self._host is not None
+            applied_index = self._service.applied_index = AppliedIndex(Path(self._config.data))
+            applied_index.replay(self._host, self.machine.alone)
+            self._restored.set()
 
     async def _start(self, member: ClusterMember, listen: socket.socket | None) -> None:
         await member.start(listen)

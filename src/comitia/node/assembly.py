@@ -6,12 +6,15 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Collection
+from functools import partial
 from pathlib import Path
 
 from comitia.kernel import Node, NodeId, Protocol
 from comitia.kernel.stable_state import StableCodec
 from comitia.node.application_interface import Application
 from comitia.node.host import Host
+from comitia.node.host_options import HostOptions
+from comitia.node.member_settings import MemberSettings
 from comitia.node.storage import datadir
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.file_modes import close_to_others
@@ -38,13 +41,16 @@ def assemble(
     founders: Collection[NodeId] | None = None,
     credentials: PeerCredentials | None = None,
     segment_bytes: int = SEGMENT_BYTES,
+    settings: MemberSettings | None = None,
+    options: HostOptions | None = None,
 ) -> Host:
     """Build the `Host` that runs `node`, with its data in `directory`.
 
     `addresses` are the members' addresses.  `founders` are the configured initial members; if they
     are given, members check each other's disk identities, to detect lost or outdated disks.
     `credentials` are those, if any, with which members authenticate each other by TLS.
-    `segment_bytes` is the size of each file of the write-ahead log.
+    `segment_bytes` is the size of each file of the write-ahead log.  `settings` are compared with
+    those of each peer.
 
     Raises DirectoryLocked, AddressBookError, SnapshotError, LawBroken, OSError.
     """
@@ -67,7 +73,7 @@ def assemble(
                 else 0
             )
             gate = AdmissionGate(directory, identity, founders, signed, max_faulty)
-        links = PeerLinks(identity, book, gate, credentials)
-        host = Host(node, protocol, storage, links, application, directory)
+        make_links = partial(PeerLinks, identity, book, gate, credentials, settings)
+        host = Host(node, protocol, storage, make_links, application, directory, options)
         cleanup.pop_all()
     return host

@@ -28,7 +28,6 @@ from comitia.kernel import (
     Request,
     Slot,
 )
-from comitia.kernel.admission import Disk
 from comitia.kernel.node_contract import check_attribute_types, check_node
 from comitia.kernel.stable_state import StableCodec
 from comitia.node import timeout_extension
@@ -38,25 +37,21 @@ from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
 from comitia.node.damage_review import DamageReview
 from comitia.node.delivery import Delivery
+from comitia.node.disk_admission import DiskAdmission
 from comitia.node.effect_queue import EffectQueue
+from comitia.node.host_options import HostOptions
 from comitia.node.leader_handover import LeaderHandover
 from comitia.node.node_state import ELECTION_BYTES
 from comitia.node.peers import Peers
-from comitia.node.quorum_support import uses_rule
 from comitia.node.snapshots import Snapshots
 from comitia.node.state_repair import StateRepair
-from comitia.node.step_trace import StepRecorder
-from comitia.node.storage.disk_skew import DiskSkewDetector, skew_advice
-from comitia.node.storage.durable_state import FILE_REMOVED, Storage
+from comitia.node.storage.durable_state import FILE_REMOVED, Storage, StorageEvents
 from comitia.node.storage.file_checks import FileChecks
-from comitia.node.storage.identity import OutdatedDisk
 from comitia.node.timers import Timers
-from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring
-from comitia.node.tombstones import TombstoneRepair
 from comitia.node.transport import frames
 from comitia.node.transport.frames import FrameError
-from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.links import LinkOwner, PeerLinks
 from comitia.node.transport.peer_status import PeerReport
 from comitia.node.turn import Turn
 from comitia.system import time
@@ -88,22 +83,28 @@ class Host(Delivery):
         node: Node,
         protocol: Protocol,
         storage: Storage,
-        links: PeerLinks,
+        make_links: Callable[[LinkOwner], PeerLinks],
         application: Application,
         directory: Path,
+        options: HostOptions | None = None,
     ) -> None:
         """Prepare to run `node`, whose data directory is `directory`.
 
+        `make_links` gets this host, and returns its connections to the peers.
         Raises LawBroken if the node violates the rules that `check_node` enforces for all
         protocols.
         """
         check_node(node)
         self.node, self.protocol, self.id = node, protocol, node.id
-        self.storage, self.links, self.application = storage, links, application
+        self.storage, self.application = storage, application
+        self.options = options = options or HostOptions()
+        self.can_restart, self._recorder = options.can_restart, options.recorder
+        self.links = links = make_links(self)
         self._codec = StableCodec(type(node))
         self._loop = asyncio.get_running_loop()  # each lookup costs a system call
-        self.client_addresses: dict[str, Address | None] = {}
-        self.peers = Peers(self, links, lambda: application.supported_level, self.client_addresses)
+        self.peers = Peers(
+            self, links, lambda: application.supported_level, options.client_addresses
+        )
         self.timers = Timers(self._on_timer_due)
         self._directory = directory
         self.repair = StateRepair(
@@ -117,7 +118,7 @@ class Host(Delivery):
             application,
             self.repair,
             directory,
-            lambda: self.on_settled(),
+            options.on_settled,
         )
         self.file_checks = FileChecks(self, directory)
         self._damage_review = DamageReview(self)
@@ -133,15 +134,12 @@ class Host(Delivery):
         # Unreleased turns with outputs for the application.
         self._unreleased_turns: deque[Turn] = deque()
         self.restart_needed = asyncio.Event()
-        self.can_restart = False
         self.listening = False
         """Whether the node has read its data and is reachable; it may still wait for some peers."""
         self._settle_waiters = 0  # the number of callers in `settled`
         self._turn_unfinished = False  # the node has taken steps, but its turn has not ended yet
         self.operations = AdminOperations(self)
-        self._tombstones = TombstoneRepair(
-            self.links.book, lambda: self.view.leader == self.id, self.operations.catch_up
-        )
+        self.admission = DiskAdmission(self, storage, links, self.operations.catch_up)
         self.handover = LeaderHandover(self)
         self._postponed: dict[str, tuple[float, float]] = {}
         """For each delayed timer (see `timeout_extension.py`): its new and its original due time.
@@ -150,17 +148,9 @@ class Host(Delivery):
         self._snapshot_slot: Slot = 0
         self._leader: NodeId | None = None
         self._last_write_refusal: str | None = None
-        self._started = False
-        self._last_slot_at_start: Slot | None = None  # the end of the log when this process started
-        self._skew_detector: DiskSkewDetector | None = None
-        self._ahead_of: tuple[NodeId, ...] = ()  # members with older copies of their disks
-        self.links.on_keys_changed = self._on_keys_changed
+        self.started = False
         self.applied: Slot = 0
         self.turns = self.leader_changes = self.shed_messages = 0
-        self.certificates: Certificates | None = None
-        self.recorder: StepRecorder | None = None
-        self.passwords: Callable[[], tuple[bytes, ...]] = tuple
-        self.on_settled: Callable[[], None] = lambda: None
         self.failure: asyncio.Future[None] = self._loop.create_future()
 
     async def start(self, listen: Address | socket.socket | None) -> None:
@@ -182,38 +172,21 @@ class Host(Delivery):
         self.application.files.open(self._directory, controls)
         # In a thread: meanwhile, clients and operators can learn why they wait.
         await self._restore_thread.run_async(self._load)
-        self.storage.on_writability_change = self._on_writability_change
-        self.storage.on_failure = self.fail
-        self.storage.on_long_write = self.links.send_report
+        self.storage.report_to(
+            StorageEvents(self._on_writability_change, self.links.send_report, self.fail)
+        )
         self.storage.watch(self.snapshots.needed_files)
-        self.on_settled()
+        self.options.on_settled()
         log.info("starting", node=self.id, torn=self.storage.wal.torn, applied=self.applied)
-        self.links.reporter = self.report
-        self.links.on_report = self._on_report
-        self.links.book.is_member = lambda id: id in (*self.view.voters, *self.view.learners)
-        self.links.level = lambda: self.application.level
-        if self.protocol.quorum_needs is not None:
-            self.links.has_quorum_rule = lambda: uses_rule(self.view)
-        gate = self.links.gate
-        if gate is not None:
-            gate.start(self.storage.mark, new_log=self.storage.values is None)
-            gate.on_outdated = self._on_outdated
-            gate.on_superseded = self._on_superseded
-            if gate.successor and not self.can_restart:
-                raise OutdatedDisk(gate.waiting)
-            if isinstance(self.node, Replica) and self.protocol.byzantine is None:
-                self._watch_disk_skew(self.node, dict(gate.disks_at_start))
+        self.admission.start()
         await self.links.start(listen, self)
         self.listening = True
-        if gate is not None:
-            if gate.waiting is not None:
-                log.info("waiting", node=self.id, reason=gate.waiting)
-            await gate.admitted.wait()
-            if gate.rejoins and self.storage.values is None and isinstance(self.node, Replica):
-                self.node.forgotten = True
-        if self.recorder is not None:
-            self.recorder.start(self.node, empty_disk=self.storage.values is None)
-        self._started = True
+        await self.admission.wait()
+        if self.admission.has_forgotten and isinstance(self.node, Replica):
+            self.node.forgotten = True
+        if self._recorder is not None:
+            self._recorder.start(self.node, empty_disk=self.storage.values is None)
+        self.started = True
         self.snapshots.compaction.start()
         self.file_checks.start()
         self._damage_review.start()
@@ -260,54 +233,6 @@ class Host(Delivery):
         budget_bytes = self.snapshots.compaction.memory_budget
         return len(self.backlog) > PAUSED_BACKLOG or growth_bytes > budget_bytes / 4
 
-    def _on_report(self, peer: NodeId, report: PeerReport) -> None:
-        self.clocks.on_report(peer, report)
-        if self._started:
-            self._update_write_refusal()
-            if self.links.gate is not None:
-                self.links.gate.note_quorum_rule(self.links.has_quorum_rule())
-        if not self._closing:
-            self._tombstones.check()
-        if self._skew_detector is not None and not self.failure.done():
-            self._check_disk_skew(self._skew_detector, peer, report)
-        self.snapshots.compaction.laggards.heard(
-            peer, report.committed, self.applied, self._loop.time(), cut=self.snapshot_slot
-        )
-
-    def _watch_disk_skew(self, node: Replica, known_disks: dict[NodeId, Disk]) -> None:
-        self._last_slot_at_start = max(node.decided_slot, self.view.last)
-        self._skew_detector = DiskSkewDetector.for_node(self.protocol, node, known_disks)
-
-    def _check_disk_skew(self, skew: DiskSkewDetector, peer: NodeId, report: PeerReport) -> None:
-        """Stop the node if the status `report` of `peer` reveals that the members were started from
-        disk copies taken at different times.
-
-        Such members could decide conflicting values; see `disk_skew.py`.
-        """
-        gate = self.links.gate
-        if self.id in report.ahead_of and self.view.committed <= (self._last_slot_at_start or 0):
-            self.fail(OutdatedDisk(skew_advice(peer, report.ahead_of)))
-        elif outdated_peers := skew.on_report(peer, report):
-            assert gate is not None
-            gate.freeze_peer_records()
-            self._ahead_of = outdated_peers
-            self.links.send_report()
-            self.fail(OutdatedDisk(skew_advice(self.id, outdated_peers)))
-
-    def _on_outdated(self, reason: str) -> None:
-        self.fail(OutdatedDisk(reason))
-
-    def _on_superseded(self) -> None:
-        """Stop serving, because another cluster has taken over this one's data."""
-        gate = self.links.gate
-        assert gate is not None
-        if not self.can_restart:
-            self.fail(OutdatedDisk(gate.waiting))
-        elif self._started:
-            self.restart_needed.set()
-        else:
-            gate.admitted.clear()
-
     async def close(self) -> None:
         """Stop the node cleanly: process no more input, and end the write-ahead log with a stop
         record.
@@ -317,7 +242,7 @@ class Host(Delivery):
         self._closing = True
         self.timers.close()
         self.clocks.close()
-        self._tombstones.close()
+        self.admission.close()
         await self.handover.close()
         await self.file_checks.close()
         await self._damage_review.close()
@@ -417,7 +342,7 @@ class Host(Delivery):
 
     def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
         """Handle a frame from the peer `src`.  Raises FrameError."""
-        if self._closing or not self._started:
+        if self._closing or not self.started:
             return  # lost, as messages may be
         if kind == frames.MESSAGE:
             try:
@@ -446,7 +371,16 @@ class Host(Delivery):
         self.links.send_report()  # other members use it to judge which of them reach each other
         self.wake()
 
-    def _on_keys_changed(self) -> None:
+    def on_report(self, peer: NodeId, report: PeerReport) -> None:
+        self.clocks.on_report(peer, report)
+        if self.started:
+            self._update_write_refusal()
+        self.admission.on_report(peer, report)
+        self.snapshots.compaction.laggards.heard(
+            peer, report.committed, self.applied, self._loop.time(), cut=self.snapshot_slot
+        )
+
+    def on_keys_changed(self) -> None:
         """Pass the clients' public keys to the node, after the keyring has changed."""
         keyring = self.links.keyring
         assert isinstance(keyring, Keyring)
@@ -501,12 +435,7 @@ class Host(Delivery):
 
     def _guarded_turn(self) -> None:
         self._turn_scheduled = False
-        if (
-            self._closing
-            or not self._started
-            or self.failure.done()
-            or self.restart_needed.is_set()
-        ):
+        if self._closing or not self.started or self.failure.done() or self.restart_needed.is_set():
             return  # after a failed step, the node's state is unreliable
         self._in_turn = True
         try:
@@ -575,23 +504,20 @@ class Host(Delivery):
         for step, arguments in inbox:
             turn.step()
             step(*arguments, turn)
-            if self.recorder is not None:
-                self.recorder.record_step(self.node)
+            if self._recorder is not None:
+                self._recorder.record_step(self.node)
         if (slot := self.snapshot_slot) != self._snapshot_slot:
             self._snapshot_slot = slot
             turn.hold(self.snapshots.compaction.done, slot)
         check_attribute_types(self.node)
         self._note_leader()
-        if (gate := self.links.gate) is not None and gate.admission.strangers:
-            view = self.view
-            if gate.admission.note_members((*view.voters, *view.learners)):
-                gate.save()
+        self.admission.note_members()
         self.links.flush()  # early messages overtake the disk
         self._commit(turn)
 
     def _commit(self, turn: Turn) -> None:
-        if self.recorder is not None:
-            self.recorder.record_batch()
+        if self._recorder is not None:
+            self._recorder.record_batch()
         if turn.has_effects:
             self._unreleased_turns.append(turn)
         self.storage.commit(self._codec.values(self.node), lambda: self._release(turn))
@@ -613,8 +539,8 @@ class Host(Delivery):
         if self.failure.done() or self.restart_needed.is_set():
             return  # it is on disk, and will be delivered again
         try:
-            if self.recorder is not None:
-                self.recorder.record_release()
+            if self._recorder is not None:
+                self._recorder.record_release()
             turn.release()
             if self._unreleased_turns and self._unreleased_turns[0] is turn:
                 self._unreleased_turns.popleft()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 
 from comitia.kernel import (
     Node,
@@ -17,15 +16,16 @@ from comitia.kernel import (
 )
 from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
+from comitia.node.disk_admission import DiskAdmission
 from comitia.node.effect_queue import EffectQueue
+from comitia.node.host_options import HostOptions
 from comitia.node.peers import Peers
+from comitia.node.quorum_support import uses_rule
 from comitia.node.state_repair import StateRepair
 from comitia.node.storage.durable_state import Storage
-from comitia.node.tls.certificates import Certificates
-from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.links import LinkOwner, PeerLinks
 from comitia.node.transport.peer_status import PeerReport
 from comitia.system import time
-from comitia.system.addresses import Address
 
 SYNCS = 20
 """The speed of a disk is measured over this many syncs."""
@@ -38,7 +38,7 @@ BUSY_REPORT_INTERVAL_S = 0.05
 """How often a node sends its peers a sign of life while its application blocks the loop."""
 
 
-class NodeState:
+class NodeState(LinkOwner):
     """The base class of `Host`, which runs a node.
 
     It holds the node with its storage, connections and application, and answers queries about their
@@ -50,7 +50,9 @@ class NodeState:
     protocol: Protocol
     storage: Storage
     links: PeerLinks
+    options: HostOptions
     peers: Peers
+    admission: DiskAdmission
     application: Application
     backlog: EffectQueue
     clocks: Clocks
@@ -59,21 +61,11 @@ class NodeState:
     """The last slot included in the application's state."""
     failure: asyncio.Future[None]
     """Fails when the node must stop: a bug was found, or the disk failed."""
-    on_settled: Callable[[], None]
-    """Called after the state was loaded or a snapshot taken, when the live objects are long-lived.
-    """
-    client_addresses: dict[str, Address | None]
-    """The addresses for clients on other machines, by the name of the front end."""
-    certificates: Certificates | None
-    """The certificates that prove this node's identity, if its connections are encrypted."""
-    passwords: Callable[[], tuple[bytes, ...]]
-    """Returns the fingerprints of this node's client passwords; see `password_consistency.py`."""
+    started: bool
+    """Whether the node takes part in its cluster."""
     _next_busy_report_s = 0.0  # until when peers need no new report: see `report_busy`
     _loop_blocked = False  # `report_busy` was called in this turn of the loop
-    _started: bool
     _settle_waiters: int  # the number of callers in `settled`
-    _last_slot_at_start: Slot | None  # the end of the log when this process started
-    _ahead_of: tuple[NodeId, ...]  # members with older copies of their disks
 
     def wake(self) -> None:
         """Schedule the processing of the queued input for the next iteration of the event loop."""
@@ -90,24 +82,17 @@ class NodeState:
     @property
     def waiting(self) -> str | None:
         """Return why the node does not participate in its cluster yet; None once it does."""
-        if self._started:
+        if self.started:
             return None
-        gate = self.links.gate
-        return (gate and gate.waiting) or "the state is being restored"
+        return self.admission.waiting or "the state is being restored"
 
     def report(self) -> PeerReport:
         """Return the status report that this node sends to its peers: its clock, disk health,
         commit index and so on.
         """
-        introduction = None
-        if self.links.gate is not None:
-            admission, view = self.links.gate.admission, self.view
-            admission.mark = self.storage.mark
-            if self._started:
-                admission.members = frozenset((*view.voters, *view.learners))
-            introduction = admission.introduction()
+        addresses, certificates = self.options.client_addresses, self.options.certificates
         return PeerReport(
-            introduction=introduction,
+            introduction=self.admission.introduction(),
             now_ms=self.clocks.wall_ms(),
             sync_ms=self.sync_ms,
             disk=self.storage.stuck or self.storage.space_warning,
@@ -115,15 +100,15 @@ class NodeState:
             time_ms=self.now_ms() if self.knows_cluster_time else 0,
             linked=tuple(self.links.connected),
             supported_level=self.application.supported_level,
-            served=self.client_addresses.get("redis"),
-            certificate_expiry_s=0.0 if self.certificates is None else self.certificates.expiry_s,
+            served=addresses.get("redis"),
+            certificate_expiry_s=0.0 if certificates is None else certificates.expiry_s,
             busy=self.storage.in_long_write or time.monotonic() < self._next_busy_report_s,
             service_addresses=tuple(
-                (name, at) for name, at in self.client_addresses.items() if at and name != "redis"
+                (name, at) for name, at in addresses.items() if at and name != "redis"
             ),
-            passwords=self.passwords(),
-            last_slot_at_start=self._last_slot_at_start,
-            ahead_of=self._ahead_of,
+            passwords=self.options.passwords(),
+            last_slot_at_start=self.admission.last_slot_at_start,
+            ahead_of=self.admission.ahead_of,
             loop_blocked=self._loop_blocked,
             memory=self.application.memory,
             damaged=tuple(self.repair.damaged),
@@ -132,6 +117,16 @@ class NodeState:
             stalled=tuple(self.application.stalls.reports.values()),
             knows_quorum_rules=True,
         )
+
+    def required_level(self) -> int:
+        return self.application.level
+
+    def has_quorum_rule(self) -> bool:
+        return self.protocol.quorum_needs is not None and uses_rule(self.view)
+
+    def is_member(self, id: NodeId) -> bool:
+        view = self.view
+        return id in view.voters or id in view.learners
 
     def report_busy(self) -> None:
         """Notify the peers that this node is busy but alive, so that they extend their timeouts.
@@ -187,7 +182,7 @@ class NodeState:
         Until the node has begun to participate in its cluster, the summary names no leader.
         """
         view = self.protocol.view(self.node)
-        return view if self._started else replace(view, leader=None)
+        return view if self.started else replace(view, leader=None)
 
     @property
     def write_refusal(self) -> str | None:

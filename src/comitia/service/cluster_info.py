@@ -157,12 +157,12 @@ class ClusterInfo:
     @property
     def encrypted(self) -> bool:
         """Whether this member has a certificate, so that its listeners speak TLS."""
-        return self._host.certificates is not None
+        return self._host.options.certificates is not None
 
     def tls_context(self, protocols: list[str]) -> ssl.SSLContext | None:
         """Return a server context that offers `protocols` by ALPN; None without a certificate.
 
         Clients may present a certificate of the cluster's authority.
         """
-        certificates = self._host.certificates
+        certificates = self._host.options.certificates
         return None if certificates is None else certificates.alpn_context(protocols)

@@ -5,6 +5,7 @@ serve transactions all use this module.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import socket
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
@@ -19,6 +20,7 @@ from comitia.node.clocks import wall_ms
 from comitia.node.config import Config, ConfigError
 from comitia.node.features import NO_PLACEMENTS
 from comitia.node.host import Host
+from comitia.node.host_options import HostOptions
 from comitia.node.listen_addresses import announce, initial_entries
 from comitia.node.member_settings import MemberSettings
 from comitia.node.step_trace import StepRecorder
@@ -42,41 +44,53 @@ if TYPE_CHECKING:
 log = Logger("comitia.node")
 
 
+@dataclasses.dataclass(frozen=True)
+class MemberKind:
+    """All that distinguishes one kind of member from another, besides its application."""
+
+    host: HostOptions = dataclasses.field(default_factory=HostOptions)
+    """The member adds its `certificates` and its `recorder`, as its settings ask."""
+    operated: bool = True
+    """Whether the member announces the HTTP address at which `serve_operators` listens."""
+    fixed_members: bool = False
+    """Whether the members and their addresses never change.  Each member then starts by itself,
+    without a common bootstrap, and does not check the identity of the others' data.
+    """
+    segment_bytes: int = SEGMENT_BYTES
+    """The size of each file of the log."""
+    log_bytes: int | None = None
+    """The least growth of the log before it is compacted; None for that of a server."""
+    early_snapshots: bool = True
+    """Whether cheap snapshots may come early; false if a child process bears their unknown cost."""
+    tunes_switch_interval: bool = True
+    """Whether the member may shorten the interpreter's thread switch interval on a slow disk."""
+
+
 class ClusterMember:
     """One running member of a cluster.  It combines the `Host`, which runs the consensus node for
     an application, with the member's keys, certificates and HTTP API for operators.
     """
 
     def __init__(
-        self,
-        config: Config,
-        protocol: Protocol,
-        application: Application,
-        *,
-        operated: bool = True,
-        segment_bytes: int = SEGMENT_BYTES,
-        fixed_members: bool = False,
+        self, config: Config, protocol: Protocol, application: Application, kind: MemberKind
     ) -> None:
         """Lock the data directory and build the `Host` that runs the node; nothing runs before
         `start`.
-
-        If `operated` is true, the member announces the HTTP address at which `serve_operators`
-        listens.  `segment_bytes` is the size of each file of the log.
-
-        If `fixed_members` is true, the members and their addresses never change.  Each member then
-        starts by itself, without a common bootstrap, and does not check the identity of the others'
-        data.
 
         Raises DirectoryLocked, AddressBookError, SnapshotError, KeysError, CertificateError,
         ConfigError and OSError.
         """
         self.config = config
-        self.host = _build_host(
-            config, protocol, application, operated, segment_bytes, fixed_members
-        )
+        self.host = _build_host(config, protocol, application, kind)
         self._http: HttpServer | None = None
         self._renewals: list[asyncio.Task[None]] = []
         self._registration = Tasks(self.host.fail)
+
+    @property
+    def restart_requests(self) -> list[asyncio.Event]:
+        """One of these events is set when the member must be closed and built again."""
+        gate = self.host.links.gate
+        return [*([] if gate is None else [gate.renumbered]), self.host.restart_needed]
 
     def serve_operators(
         self,
@@ -105,7 +119,7 @@ class ClusterMember:
             else AdminApi(self.host, addresses, admits)
         )
         api.events = events
-        certificates = self.host.certificates
+        certificates = self.host.options.certificates
         tls = None if certificates is None else certificates.clients
         self._http = HttpServer(api, listen, tls, self.config.tls_optional)
 
@@ -114,7 +128,8 @@ class ClusterMember:
 
         From now on, renewed keys and certificates are loaded.  Raises what `Host.start` raises.
         """
-        credentials = {id(ring): ring for ring in (self.host.links.keyring, self.host.certificates)}
+        rings = self.host.links.keyring, self.host.options.certificates
+        credentials = {id(ring): ring for ring in rings}
         self._renewals = [asyncio.create_task(r.keep_renewed()) for r in credentials.values() if r]
         if isinstance(service := self.host.application, ReplicatedService):
             service.build_features(self.host)
@@ -157,9 +172,7 @@ def _build_host(
     config: Config,
     protocol: Protocol,
     application: Application,
-    operated: bool,
-    segment_bytes: int,
-    fixed_members: bool,
+    kind: MemberKind,
 ) -> Host:
     """Create the protocol's node, with its keys and addresses, and the host that runs it."""
     check_owners(Path(config.data))
@@ -187,8 +200,11 @@ def _build_host(
         config, protocol, node, application.compared_settings, application.equal_settings
     )
     addresses = initial_entries(config, configured_id if configured_id != config.node else 0)
-    if not operated:
+    if not kind.operated:
         addresses[-1] = replace(addresses[-1], http=None)
+    recorder = None
+    if config.trace:
+        recorder = StepRecorder(Path(config.trace), protocol, tuple(config.initial_members()))
     host = assemble(
         node,
         protocol,
@@ -196,16 +212,18 @@ def _build_host(
         data,
         addresses,
         application,
-        None if fixed_members else config.initial_members(),
+        None if kind.fixed_members else config.initial_members(),
         ring or certificates,
-        segment_bytes,
+        kind.segment_bytes,
+        settings,
+        dataclasses.replace(kind.host, certificates=certificates, recorder=recorder),
     )
     record_object(config)
-    host.certificates = certificates
-    host.links.settings = settings
-    if config.trace:
-        host.recorder = StepRecorder(Path(config.trace), protocol, tuple(config.initial_members()))
-    if not fixed_members:
+    host.storage.tunes_switch_interval = kind.tunes_switch_interval
+    host.snapshots.compaction.allows_early = kind.early_snapshots
+    if kind.log_bytes is not None:
+        host.snapshots.compaction.log_bytes = kind.log_bytes
+    if not kind.fixed_members:
         announce(host.links.book, addresses[-1], wall_ms())
     return host
 

@@ -16,13 +16,14 @@ from comitia.node.admin.event_log import EventLog
 from comitia.node.admin.password_consistency import fingerprints
 from comitia.node.admin.systemd_status import StatusNotifier
 from comitia.node.config import Config
+from comitia.node.host_options import HostOptions
 from comitia.node.listen_addresses import listening_socket
 from comitia.node.storage import datadir
 from comitia.node.storage.file_modes import create_privately
 from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.service.auth import PasswordFile
 from comitia.service.heartbeat_watchdog import HeartbeatWatchdog
-from comitia.service.member import ClusterMember
+from comitia.service.member import ClusterMember, MemberKind
 from comitia.service.server import Server
 from comitia.service.stalls.runaway import RunawayGuard, check_allocation
 from comitia.system import gc as collector
@@ -46,9 +47,10 @@ class ServerMember:
         protocol: KernelProtocol,
         make_server: Callable[[], Server],
         segment_bytes: int = SEGMENT_BYTES,
+        on_settled: Callable[[], None] = lambda: None,
     ) -> None:
         """Bind all of this member's sockets, and build its `Server` by calling the factory
-        `make_server`.
+        `make_server`.  For `on_settled`, see `HostOptions`.
 
         Raises PortTaken, and any exception of the constructor of `ClusterMember`.
         """
@@ -62,22 +64,25 @@ class ServerMember:
         }
         self._peer_socket = listening_socket("peer", config.peer)
         self._http_socket = listening_socket("http", config.http)
-        self._member = ClusterMember(
-            config, protocol, self.server.application, segment_bytes=segment_bytes
+        options = HostOptions(
+            can_restart=True,
+            client_addresses={name: config.advertised_service(name) for name in self.doors},
+            passwords=self._password_fingerprints,
+            on_settled=on_settled,
         )
-        self.host = self._member.host
+        kind = MemberKind(options, segment_bytes=segment_bytes)
+        self._member = ClusterMember(config, protocol, self.server.application, kind)
+        self.host, self.restart_requests = self._member.host, self._member.restart_requests
         self._passwords = PasswordFile(config.password_file, self.server.protect)
-        if self.host.certificates is not None:
-            self.server.encrypt(self.host.certificates.clients, config.tls_optional)
-        self.host.can_restart = True
-        self.host.client_addresses.update(
-            {name: config.advertised_service(name) for name in self.doors}
-        )
-        self.host.passwords = lambda: fingerprints(self._passwords.passwords)
+        if (certificates := self.host.options.certificates) is not None:
+            self.server.encrypt(certificates.clients, config.tls_optional)
         self.serves = False
         """Whether the member has opened its ports to clients."""
         self._password_reloader: asyncio.Task[None] | None = None
         self._events = EventLog(self.host, Path(config.data) / datadir.EVENTS)
+
+    def _password_fingerprints(self) -> tuple[bytes, ...]:
+        return fingerprints(self._passwords.passwords)
 
     async def open(self) -> None:
         """Restore the member's state from disk, join the cluster, and begin to serve clients.
@@ -131,8 +136,7 @@ async def run(config: Config, protocol: KernelProtocol, make_server: Callable[[]
     share_heap()
     create_privately()
     while not stopped.is_set():
-        member = ServerMember(config, protocol, make_server)
-        member.host.on_settled = collector.freeze
+        member = ServerMember(config, protocol, make_server, on_settled=collector.freeze)
         can_stall = protocol.byzantine is None
         guard = RunawayGuard(member.server.application.safe_points).check if can_stall else None
         allocations = checking_memory(check_allocation) if guard else contextlib.nullcontext()
@@ -148,13 +152,8 @@ async def serve_until(member: ServerMember, stopped: asyncio.Event) -> None:
     """Start `member` and serve clients until the event `stopped` is set, the node fails, or the
     node needs a restart (for example to take a new ID).
     """
-    gate = member.host.links.gate
-    assert gate is not None
     stop_request: asyncio.Future[Any] = asyncio.ensure_future(stopped.wait())
-    restart_requests = [
-        asyncio.ensure_future(event.wait())
-        for event in (gate.renumbered, member.host.restart_needed)
-    ]
+    restart_requests = [asyncio.ensure_future(event.wait()) for event in member.restart_requests]
     startup: asyncio.Future[Any] = asyncio.ensure_future(member.open())
     end_conditions = {stop_request, *restart_requests, member.host.failure}
     notifier = StatusNotifier(member.host)

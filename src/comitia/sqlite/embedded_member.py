@@ -21,11 +21,12 @@ from comitia.embedded.ipc.server import open_listener
 from comitia.embedded.member import SINGLE_MEMBER_TIMEOUTS
 from comitia.errors import Error
 from comitia.frontends.registry import server_factory
+from comitia.node.host_options import HostOptions
 from comitia.node.listen_addresses import listening_socket
 from comitia.node.storage import datadir
 from comitia.node.storage.durable_state import DirectoryLocked
 from comitia.protocols.raft import PROTOCOL
-from comitia.service.member import ClusterMember
+from comitia.service.member import ClusterMember, MemberKind
 from comitia.service.member_process import stop_signal_event
 from comitia.sqlite.embedded import LOCKED, SETTINGS_VARIABLE, MemberSettings
 from comitia.system.event_loop import run
@@ -43,9 +44,9 @@ async def serve(settings: MemberSettings) -> None:
     protocol, make_server = server_factory(PROTOCOL, config.reads, config.timeout_ms)
     server = make_server()
     server.application.settings = config
-    member = ClusterMember(config, protocol, server.application, operated=settings.operated)
+    kind = MemberKind(HostOptions(can_restart=True), operated=settings.operated)
+    member = ClusterMember(config, protocol, server.application, kind)
     host, stopped = member.host, stop_signal_event()
-    host.can_restart = True
     peers = listening_socket("peer", config.peer) if config.members else None
     if settings.operated:
         member.serve_operators(listening_socket("http", config.http))
@@ -58,9 +59,8 @@ async def serve(settings: MemberSettings) -> None:
         await server.open(host, sockets)
         await asyncio.shield(host.failure)
 
-    assert host.links.gate is not None
     running = asyncio.create_task(start())
-    events = stopped, host.links.gate.renumbered, host.restart_needed
+    events = stopped, *member.restart_requests
     waits: list[asyncio.Task[Any]] = [asyncio.create_task(event.wait()) for event in events]
     await asyncio.wait([running, *waits], return_when=asyncio.FIRST_COMPLETED)
     if running.done():

@@ -82,7 +82,7 @@ def test_a_full_disk_is_the_alarm_nospace_for_as_long_as_it_lasts(stage, client,
     with monkeypatch.context() as patched:
         patched.setattr(Host, "write_refusal", "No space left on device")
         patched.setattr(type(host.storage), "lacks_space", True)
-        stage.inside(host.storage.on_writability_change)
+        stage.inside(host._on_writability_change)
         assert client.refusal("Put", key=b"a") == NO_SPACE
         assert unhealthy(stage.port) == "ALARM NOSPACE"
         assert client.call("Alarm")["alarms"] == [{"memberID": 1, "alarm": 1}]
@@ -91,7 +91,7 @@ def test_a_full_disk_is_the_alarm_nospace_for_as_long_as_it_lasts(stage, client,
         assert code == 503 and "[-]disk_space failed" in text
         assert unhealthy(stage.port, "?exclude=NOSPACE&serializable=true") == ""  # no restart
         assert word(stage, b"isro") == b"ro"
-    stage.inside(host.storage.on_writability_change)
+    stage.inside(host._on_writability_change)
     assert (unhealthy(stage.port), word(stage, b"isro")) == ("", b"rw")
     assert client.call("Alarm").get("alarms") is None
 

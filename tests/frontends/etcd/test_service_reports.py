@@ -261,10 +261,10 @@ def test_redis_counts_a_write_that_a_full_disk_refuses_and_has_an_alarm_beyond_m
     with redis.Redis.from_url(f"redis://{member.config.redis}") as other:
         with monkeypatch.context() as patched:
             patched.setattr(Host, "write_refusal", "No space left on device")
-            stage.inside(member.host.storage.on_writability_change)
+            stage.inside(member.host._on_writability_change)
             with pytest.raises(redis.ResponseError, match="space"):
                 other.set("a", 1)
-        stage.inside(member.host.storage.on_writability_change)
+        stage.inside(member.host._on_writability_change)
         assert summary(stage, "redis").totals["failures"] == 1
         other.set("a", bytes(100_000))
         assert other.memory_stats()["keys.count"] == 1  # not those of etcd

@@ -17,7 +17,7 @@ from node_cluster import eventually
 
 from comitia.kernel import Log, Node
 from comitia.kernel.stable_state import StableCodec, Values
-from comitia.node.storage.durable_state import WINDOW, DirectoryLocked, Storage
+from comitia.node.storage.durable_state import WINDOW, DirectoryLocked, Storage, StorageEvents
 from comitia.node.storage.wal_segment import CorruptLog, Identity
 
 
@@ -312,7 +312,7 @@ def test_a_full_disk_holds_back_call_backs_and_goes_on_when_space_returns(
         storage.recover()
         storage.slow, storage._p90_s = slow, 1.0 if slow else 0.0001
         told: list[str | None] = []
-        storage.on_writability_change = lambda: told.append(storage.stuck)
+        storage.report_to(StorageEvents(on_writability_change=lambda: told.append(storage.stuck)))
         done: list[int] = []
         values: Values = (0, Log[bytes]())
         for number in itertools.count():
@@ -408,7 +408,7 @@ def test_a_failing_disk_stops_the_node_instead_of_being_tried_again(
         storage = opened(tmp_path)
         storage.recover()
         failed: list[OSError] = []
-        storage.on_failure = failed.append
+        storage.report_to(StorageEvents(on_failure=failed.append))
 
         def broken(fd: int) -> None:
             raise OSError(errno.EIO, "Input/output error")
@@ -437,7 +437,7 @@ def test_a_disk_that_hangs_is_told_and_keeps_nobody_waiting(
         storage = opened(tmp_path)
         storage.recover()
         told: list[str | None] = []
-        storage.on_writability_change = lambda: told.append(storage.stuck)
+        storage.report_to(StorageEvents(on_writability_change=lambda: told.append(storage.stuck)))
         done: list[int] = []
         monkeypatch.setattr("comitia.node.storage.wal._sync", hanging)
         storage.commit((1, Log[bytes]()), lambda: done.append(1))

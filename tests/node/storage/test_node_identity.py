@@ -220,9 +220,8 @@ def test_a_member_ends_when_more_than_may_lie_know_it_with_another_disk(tmp_path
         gate = AdmissionGate(
             tmp_path, Identity("one", 4, "pbft", 1), (1, 2, 3, 4), signed=True, max_faulty=1
         )
-        gate.start(5)
         told: list[str] = []
-        gate.on_outdated = told.append
+        gate.start(5, on_outdated=told.append)
         own = gate.admission.introduction().disk
         for peer, disk, ends in (
             (1, Disk(b"other"), False),

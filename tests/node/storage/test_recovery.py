@@ -14,7 +14,7 @@ from power_loss import BROKEN, NO_SPACE, Disk, Image, lay_out
 
 from comitia.kernel import Log, Node, Table
 from comitia.kernel.stable_state import StableCodec, Values
-from comitia.node.storage.durable_state import Storage
+from comitia.node.storage.durable_state import Storage, StorageEvents
 from comitia.node.storage.wal import Wal
 from comitia.node.storage.wal_rewrite import parts, read_state
 from comitia.node.storage.wal_segment import CHANGE, FIRST_FRAME_OFFSET, STOP, Identity
@@ -94,7 +94,7 @@ class Machine:
         self.disk.on_call = self.look
         storage = Inline(self.data, WHO, CODEC, SEGMENT)
         failed: list[BaseException] = []
-        storage.on_failure = failed.append
+        storage.report_to(StorageEvents(on_failure=failed.append))
         try:
             self.work(storage, failed)
             if not failed and self.rng.random() < 0.5:

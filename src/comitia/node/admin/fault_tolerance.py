@@ -95,7 +95,10 @@ def local_troubles(host: Host) -> Iterator[str]:
         yield "the node has stopped"
     if (reason := why_not_participating(host)) is not None:
         yield reason
-    if host.certificates is not None and (reason := host.certificates.expiry_error) is not None:
+    if (
+        host.options.certificates is not None
+        and (reason := host.options.certificates.expiry_error) is not None
+    ):
         yield reason
     if (reason := host.storage.stuck or host.storage.space_warning) is not None:
         yield f"the disk takes no writes: {reason}"

@@ -305,8 +305,8 @@ class Metrics:
             labels=["member"],
         )
         expiry_times = {id: report.certificate_expiry_s for id, report in links.reports.items()}
-        if self._host.certificates is not None:
-            expiry_times[self._host.id] = self._host.certificates.expiry_s
+        if self._host.options.certificates is not None:
+            expiry_times[self._host.id] = self._host.options.certificates.expiry_s
         for member, end_s in expiry_times.items():
             if end_s:
                 certificates.add_metric([f"n{member}"], end_s)

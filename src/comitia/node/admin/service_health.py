@@ -28,10 +28,12 @@ def serves_nothing(host: Host) -> list[str]:
     A load balancer has one probe for all ports, so a single service must not fail it.
     """
     reporters = host.application.reporters
-    if host.client_addresses and not reporters:
+    if host.options.client_addresses and not reporters:
         return [f"n{host.id} has not opened its ports yet"]
     reasons = {
-        name: reporters[name].unavailable for name in host.client_addresses if name in reporters
+        name: reporters[name].unavailable
+        for name in host.options.client_addresses
+        if name in reporters
     }
     return [f"{name}: {why}" for name, why in reasons.items()] if all(reasons.values()) else []
 
@@ -41,5 +43,5 @@ def unready_services(host: Host) -> dict[str, str | None]:
     reporters = host.application.reporters
     return {
         name: reporters[name].unready() if name in reporters else None
-        for name in host.client_addresses
+        for name in host.options.client_addresses
     }

@@ -233,7 +233,9 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         instead_of=0 if links.gate is None else links.gate.admission.identity.instead_of,
         clocks={f"n{id}": error_ms for id, error_ms in host.clocks.errors().items()},
         files=resource.getrlimit(resource.RLIMIT_NOFILE)[0],
-        certificate=None if host.certificates is None else host.certificates.warning,
+        certificate=None
+        if host.options.certificates is None
+        else host.options.certificates.warning,
         address=str(own.peer) if (own := links.book.entry(host.id)) else "",
         free=1 + max(host.id, *_known_node_ids(host)),
         troubles={f"n{id}": reason for id, reason in members.troubles},
@@ -277,7 +279,7 @@ def _password_warning(host: Host, peer: int) -> str | None:
     report = host.links.reports.get(peer)
     if report is None or report.passwords is None:
         return None
-    return mismatch_warning(peer, report.passwords, host.id, host.passwords())
+    return mismatch_warning(peer, report.passwords, host.id, host.options.passwords())
 
 
 def _known_node_ids(host: Host) -> set[int]:

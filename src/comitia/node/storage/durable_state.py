@@ -23,7 +23,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from comitia.errors import Error
 from comitia.kernel.coverage_marks import mark
@@ -98,6 +98,21 @@ class DirectoryLocked(Error):
     """Another process uses the data directory."""
 
 
+def _raise(error: BaseException) -> None:
+    raise error
+
+
+class StorageEvents(NamedTuple):
+    """What a `Storage` tells its owner."""
+
+    on_writability_change: Callable[[], None] = lambda: None
+    """Called when the disk becomes full or stuck, and when it recovers."""
+    on_long_write: Callable[[], None] = lambda: None
+    """Called periodically during a slow write, so that the host can notify its peers."""
+    on_failure: Callable[[BaseException], None] = _raise
+    """Called when the disk failed for another reason than space: the node must stop."""
+
+
 class Storage:
     """Stores the stable attributes of one node in a write-ahead log, and locks its
     data directory.
@@ -156,14 +171,13 @@ class Storage:
         """The growth of the log, including the data found on disk at the start."""
         self.mark = 0
         """The position up to which the log is durable; it only grows, also across compactions."""
-        self.on_writability_change: Callable[[], None] = lambda: None
-        """Called when the disk becomes full or stuck, and when it recovers."""
         self.in_long_write = False
         """Whether the current write is taking long, but is making progress."""
-        self.on_long_write: Callable[[], None] = lambda: None
-        """Called periodically during a slow write, so that the host can notify its peers."""
-        self.on_failure: Callable[[BaseException], None] = _raise
-        """Called when the disk failed for another reason than space: the node must stop."""
+        self._events = StorageEvents()
+
+    def report_to(self, events: StorageEvents) -> None:
+        """Call `events` from now on.  They expect the event loop, so this follows `recover`."""
+        self._events = events
 
     def recover(self) -> Values | None:
         """Return the state that the last process left, None on a new disk.
@@ -299,7 +313,7 @@ class Storage:
         """
         if self.stuck is None:
             self.in_long_write = True
-            self.on_long_write()
+            self._events.on_long_write()
             self._busy_timer = asyncio.get_running_loop().call_later(
                 BUSY_REPORT_INTERVAL_S, self._report_busy
             )
@@ -326,7 +340,7 @@ class Storage:
             mark("wal.disk-hangs")
             self._write_errno = None
             self.stuck = f"{self.wal.directory}: a write has not ended for {HANG_TIMEOUT_S:.0f} s"
-            self.on_writability_change()
+            self._events.on_writability_change()
 
     def _on_write_done(self, job: IOJob[float]) -> None:
         if self._closed or job is not self._write_job:
@@ -376,7 +390,7 @@ class Storage:
                 sys.setswitchinterval(SHORT_SWITCH_S if self.slow else DEFAULT_SWITCH_S)
         if self.stuck is not None:
             self.stuck = None
-            self.on_writability_change()
+            self._events.on_writability_change()
         if self._spare_for_segment != self.wal.segment:
             self._prepare_spare()
         for _ in range(count):
@@ -386,13 +400,13 @@ class Storage:
 
     def _on_write_error(self, error: BaseException) -> None:
         if not isinstance(error, OSError) or error.errno not in RESOURCE_ERRNOS:
-            self.on_failure(error)
+            self._events.on_failure(error)
             return
         mark("wal.disk-full")
         reason = f"{self.wal.directory}: {error.strerror}"
         if self.stuck != reason:
             self.stuck, self._write_errno = reason, error.errno
-            self.on_writability_change()
+            self._events.on_writability_change()
         self._retry_later()
 
     def _retry_later(self) -> None:
@@ -441,14 +455,14 @@ class Storage:
             self._spare_errno = error.errno
             self._retry_later()
         elif error is not None:
-            self.on_failure(error)
+            self._events.on_failure(error)
             return
         self._update_space_warning()
 
     def _update_space_warning(self) -> None:
         if (warning := self._missing_file_error or self._spare_error) != self.space_warning:
             self.space_warning = warning
-            self.on_writability_change()
+            self._events.on_writability_change()
 
     def watch(self, other_files: Callable[[], list[Path]]) -> None:
         """Start to check periodically that no file which the node needs has been deleted.
@@ -529,7 +543,3 @@ def _lock(directory: Path) -> int:
         os.ftruncate(fd, len(pid_line))
         cleanup.pop_all()
     return fd
-
-
-def _raise(error: BaseException) -> None:
-    raise error

@@ -171,15 +171,13 @@ class AdmissionGate:
         """Set once this node has another number, under which it must start again."""
         self.on_change: Callable[[], None] = lambda: None
         """Called when this node's introduction changes."""
-        self.on_outdated: Callable[[str], None] = lambda reason: None
-        """Called when this node must stop: it runs on an older copy of its disk."""
+        self._on_outdated: Callable[[str], None] = lambda reason: None
         # Addresses, by member, that named a successor.
         self._successor_witnesses: set[NodeId] = set()
         path = directory / datadir.SUCCESSOR
         self.successor = path.read_text(encoding="utf-8").strip() if path.exists() else ""
         """The name of the cluster that has taken over this one's data; empty if there is none."""
-        self.on_superseded: Callable[[], None] = lambda: None
-        """Called when there is a successor: this node must not serve any more."""
+        self._on_superseded: Callable[[], None] = lambda: None
         self.admission.asks = signed
         if (failure := self.save()) is not None:  # a cluster of one is bootstrapped at once
             raise SnapshotError(failure)
@@ -192,11 +190,20 @@ class AdmissionGate:
         """
         return bool(self.admission.identity.after)
 
-    def start(self, mark: int, new_log: bool = False) -> None:
+    def start(
+        self,
+        mark: int,
+        new_log: bool = False,
+        on_outdated: Callable[[str], None] = lambda reason: None,
+        on_superseded: Callable[[], None] = lambda: None,
+    ) -> None:
         """Record in the disk's identity file that the node has started once more.
 
         `mark` is the end position of the write-ahead log, and `new_log` says that the log was just
         created.  Raises OutdatedDisk if the data directory is known to be a stale copy.
+
+        If peers reveal that later, `on_outdated` gets the reason.  `on_superseded` is called when
+        another cluster has taken over the data.  In both cases this node must not serve any more.
         """
         # An empty log means a new member or a lost disk, and only the peers know which.
         must_ask_peers = new_log and not self.rejoins and self._witnesses_needed != 0
@@ -208,6 +215,7 @@ class AdmissionGate:
             raise OutdatedDisk(refusal.reason)
         # With a full disk, this process continues under the id of the last one.
         self.save()
+        self._on_outdated, self._on_superseded = on_outdated, on_superseded
 
     @property
     def waiting(self) -> str | None:
@@ -260,7 +268,7 @@ class AdmissionGate:
             if refusal.outdated == admission.id:
                 admission.outdated(introduction)
                 self.save()
-                self.on_outdated(refusal.reason)
+                self._on_outdated(refusal.reason)
             if self._signed and any(id == peer for id, _ in admission.identity.known):
                 return _changed_disk_advice(peer)
             return refusal.reason
@@ -346,7 +354,7 @@ class AdmissionGate:
             self.io_thread.run_blocking(write_successor)
         except OSError as error:  # the next process will learn of it in the same way
             log.warning("the successor is not written down", error=str(error))
-        self.on_superseded()
+        self._on_superseded()
 
     def _learn_cluster_id(self, peer: NodeId, introduction: Introduction) -> None:
         """Adopt the cluster id that f + 1 members report, unless this disk has taken part before.
@@ -382,7 +390,7 @@ class AdmissionGate:
                 return
             self._witnesses[peer] = remembered.id
             if len(self._witnesses) > self._max_faulty:
-                self.on_outdated(_changed_disk_advice(admission.id))
+                self._on_outdated(_changed_disk_advice(admission.id))
             return
         self._witnesses[peer] = remembered.id if remembered is not None else b""
         lost_disks = {

@@ -58,8 +58,6 @@ class AddressBook:
         """This node's own entry, the only configured one that has an HTTP address."""
         self._entries: dict[NodeId, AddressEntry] = {}
         self.on_change: Callable[[], None] = lambda: None
-        self.is_member: Callable[[NodeId], bool] = lambda id: False
-        """Asks the protocol.  A member is dialled despite a tombstone: a quorum may need it."""
         self.io_thread = IOThread("address book")
         self._stored = path.read_bytes() if path.exists() else None
         if self._stored is not None:
@@ -79,23 +77,24 @@ class AddressBook:
         entry = self._entries.get(id)
         return None if entry is None or entry.gone else entry
 
-    def tombstones_of_members(self) -> list[AddressEntry]:
-        """Return the entries that contradict the protocol: see `comitia.node.tombstones`."""
-        return [entry for entry in self.entries if entry.gone and self.is_member(entry.id)]
-
     def configures(self, id: NodeId) -> bool:
         """Return whether this node's configuration lists an address for the node `id`."""
         return id in self._configured
 
-    def addresses(self, id: NodeId) -> tuple[Address, ...]:
+    def addresses(
+        self, id: NodeId, is_member: Callable[[NodeId], bool] = lambda id: False
+    ) -> tuple[Address, ...]:
         """Return the addresses to try for node `id`: the configured one, then the last one learned.
 
         The result is empty if the node is no longer a member.  Either address may be the right one.
         The configured address is right if the whole cluster has moved and was reconfigured.  The
         learned address is right if only node `id` has moved.
+
+        `is_member` asks the protocol, whose members are dialled despite a tombstone: a quorum may
+        need them.
         """
         entry = self._entries.get(id)
-        if entry is None or (entry.gone and not self.is_member(id)):
+        if entry is None or (entry.gone and not is_member(id)):
             return ()
         configured = self._configured.get(entry.listed or id, entry.peer)
         return (configured,) if configured == entry.peer else (configured, entry.peer)

@@ -12,7 +12,7 @@ import contextlib
 import socket
 import ssl
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Protocol
 
 from comitia.kernel import NodeId
@@ -76,6 +76,32 @@ class Receiver(Protocol):
         """Called when the connection for sending to `peer` is established."""
 
 
+class LinkOwner:
+    """What the links ask of their own node.  A client, which stores nothing, keeps the defaults."""
+
+    def report(self) -> PeerReport:
+        """Return this node's status report."""
+        return PeerReport()
+
+    def on_report(self, peer: NodeId, report: PeerReport) -> None:
+        """Handle the report of a peer that is not refused."""
+
+    def required_level(self) -> int:
+        """Return the feature level that peers need: an older version would misread messages."""
+        return 0
+
+    def has_quorum_rule(self) -> bool:
+        """Return whether peers must support quorum systems other than majorities."""
+        return False
+
+    def is_member(self, id: NodeId) -> bool:
+        """Return whether the protocol counts `id` as a voter or a learner."""
+        return False
+
+    def on_keys_changed(self) -> None:
+        """Called when there are new or changed keys."""
+
+
 class PeerLinks:
     """Manages one node's connections with its peers: dials, accepts, pings and sends frames."""
 
@@ -85,6 +111,8 @@ class PeerLinks:
         book: AddressBook,
         gate: AdmissionGate | None = None,
         keyring: PeerCredentials | None = None,
+        settings: MemberSettings | None = None,
+        owner: LinkOwner | None = None,
     ) -> None:
         """Set up the links of this node to the peers in the address book `book`.
 
@@ -111,18 +139,9 @@ class PeerLinks:
         """The reason for each peer that this node refuses, or that refuses this node."""
         self.reports: dict[NodeId, PeerReport] = {}
         """The latest reports of peers; versions without reports are missing."""
-        self.reporter: Callable[[], PeerReport] = PeerReport
-        """Makes this node's own report."""
-        self.on_report: Callable[[NodeId, PeerReport], None] = lambda peer, report: None
-        """Called with the reports of peers that are not refused."""
-        self.level: Callable[[], int] = lambda: 0
-        """Returns the feature level that peers need: an older version would misread messages."""
-        self.has_quorum_rule: Callable[[], bool] = lambda: False
-        """Returns whether peers must support quorum systems other than majorities."""
-        self.settings: MemberSettings | None = None
+        self.settings = settings
         """Compares this member's settings with each peer's; clients have none."""
-        self.on_keys_changed: Callable[[], None] = lambda: None
-        """Called when there are new or changed keys."""
+        self._owner = owner or LinkOwner()
         self._busy_report_s: dict[NodeId, float] = {}
         """When each peer last said that its disk or its application was busy."""
         self.predecessors: dict[str, float] = {}
@@ -260,15 +279,18 @@ class PeerLinks:
         if self.gate is not None:
             self.gate.close()
 
+    def _addresses(self, peer: NodeId) -> tuple[Address, ...]:
+        return self.book.addresses(peer, self._owner.is_member)
+
     def _dial_everyone(self) -> None:
         for entry in self.book.entries:
             skip = entry.id in self._dial_tasks or entry.id == self.identity.node
-            if not skip and not self.closed and self.book.addresses(entry.id):
+            if not skip and not self.closed and self._addresses(entry.id):
                 self._dial_tasks[entry.id] = asyncio.create_task(self._dial(entry.id))
 
     async def _dial(self, peer: NodeId) -> None:
         pause_s, failures = BACKOFF_S[0], 0
-        while addresses := self.book.addresses(peer):
+        while addresses := self._addresses(peer):
             try:
                 welcomed = await self._run_connection(peer, addresses[failures % len(addresses)])
             except Exception as error:  # noqa: BLE001 - otherwise nobody would dial this peer again
@@ -373,7 +395,7 @@ class PeerLinks:
     # Events of connections.
 
     def encode_handshake(self, to: NodeId, nonce: bytes) -> bytes:
-        entries, report = self.book.entries, self.reporter()
+        entries, report = self.book.entries, self._owner.report()
         settings = {} if self.settings is None or to < 0 else self.settings.values()
         return handshake.encode(
             Handshake(
@@ -389,7 +411,7 @@ class PeerLinks:
         )
 
     def report(self) -> bytes:
-        return reports.encode(self.reporter())
+        return reports.encode(self._owner.report())
 
     def send_report(self) -> None:
         """Send this node's status report to every peer now, without waiting for the next ping."""
@@ -446,9 +468,9 @@ class PeerLinks:
         return reason
 
     def _is_too_old(self, report: PeerReport) -> bool:
-        if report.supported_level < self.level():
+        if report.supported_level < self._owner.required_level():
             return True
-        return not report.knows_quorum_rules and self.has_quorum_rule()
+        return not report.knows_quorum_rules and self._owner.has_quorum_rule()
 
     def _check_report(
         self, src: NodeId, report: PeerReport | None, dialled: bool = False
@@ -478,7 +500,7 @@ class PeerLinks:
                 self._busy_report_s[src] = asyncio.get_running_loop().time()
             if report.loop_blocked and src in self._outbound:  # it lives, but reads no pings
                 self._outbound[src].last_received_s = asyncio.get_running_loop().time()
-            self.on_report(src, report)
+            self._owner.on_report(src, report)
         return reason
 
     def check_predecessor(self, hello: Handshake, address: object) -> tuple[str, str] | None:
@@ -551,7 +573,7 @@ class PeerLinks:
             self._server.tls = self.keyring.context(server_side=True)
         for id in ids:
             self._disconnect(id)
-        self.on_keys_changed()
+        self._owner.on_keys_changed()
 
     def _disconnect(self, peer: NodeId) -> None:
         """Close the inbound and the outbound connection with `peer`.

@@ -1,0 +1,28 @@
+"""What differs between the hosts of different kinds of member."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+from comitia.node.step_trace import StepRecorder
+from comitia.node.tls.certificates import Certificates
+from comitia.system.addresses import Address
+
+
+@dataclass(frozen=True)
+class HostOptions:
+    """The defaults suit a host that serves no clients, and that nobody restarts."""
+
+    can_restart: bool = False
+    """Whether the owner of the host starts the node again when `restart_needed` is set."""
+    client_addresses: Mapping[str, Address | None] = field(default_factory=dict)
+    """The addresses for clients on other machines, by the name of the front end."""
+    passwords: Callable[[], tuple[bytes, ...]] = tuple
+    """Returns the fingerprints of the clients' passwords; see `password_consistency.py`."""
+    on_settled: Callable[[], None] = lambda: None
+    """Called after the state was loaded or a snapshot taken, when live objects are long-lived."""
+    certificates: Certificates | None = None
+    """The certificates that prove this node's identity, if its connections are encrypted."""
+    recorder: StepRecorder | None = None
+    """Writes the node's steps to a trace."""
