@@ -47,6 +47,7 @@ from comitia.node.snapshots import Snapshots
 from comitia.node.state_repair import StateRepair
 from comitia.node.storage.durable_state import FILE_REMOVED, Storage, StorageEvents
 from comitia.node.storage.file_checks import FileChecks
+from comitia.node.storage.own_files import OwnFiles
 from comitia.node.timers import Timers
 from comitia.node.tls.keyring import Keyring
 from comitia.node.transport import frames
@@ -120,8 +121,11 @@ class Host(Delivery):
             directory,
             options.on_settled,
         )
-        self.file_checks = FileChecks(self, directory)
-        self._damage_review = DamageReview(self)
+        own_files = OwnFiles(
+            self, storage, links, application, self.repair, self.snapshots.compaction, directory
+        )
+        self.file_checks = FileChecks(own_files, application, self.repair, self.now_ms, self.fail)
+        self._damage_review = DamageReview(self.peers, application, self.repair, self.fail)
         self._paused_at_bytes = 0  # the size of the log when the application last paused delivery
         self.clocks = Clocks(self, directory)
         self._restore_thread = IOThread("restoring")

@@ -1,4 +1,4 @@
-"""The state of a running node, as its peers, its operators and its application can query it."""
+"""The state of a running node itself, and the status report in which it tells its peers."""
 
 from __future__ import annotations
 

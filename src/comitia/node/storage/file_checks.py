@@ -9,20 +9,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import suppress
-from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from comitia.node.application_files import CheckInterrupted
+from comitia.node.application_interface import Application
 from comitia.node.file_report import FileFinding, FileReport
+from comitia.node.state_repair import StateRepair
 from comitia.node.storage.durable_state import RESOURCE_ERRNOS
 from comitia.node.storage.own_files import FILE_ERRORS, OwnFiles
 from comitia.system import random, time
 from comitia.system.logging import Logger
-
-if TYPE_CHECKING:
-    from comitia.node.delivery import Delivery
 
 BYTES_PER_S = 8 << 20
 REQUESTED_BYTES_PER_S = 256 << 20
@@ -44,8 +41,17 @@ class _Superseded(Exception):
 class FileChecks:
     """Runs one pass over the files at a time."""
 
-    def __init__(self, host: Delivery, directory: Path) -> None:
-        self._host, self._own_files = host, OwnFiles(host, directory)
+    def __init__(
+        self,
+        own_files: OwnFiles,
+        application: Application,
+        repair: StateRepair,
+        now_ms: Callable[[], int],
+        fail: Callable[[BaseException], None],
+    ) -> None:
+        """`now_ms` returns cluster time, and `fail` stops the member."""
+        self._own_files, self._application, self._state_repair = own_files, application, repair
+        self._now_ms, self._fail = now_ms, fail
         self.report = FileReport(random.token_hex(8))
         self.unrepaired: dict[str, FileFinding] = {}
         """The damage of the node's own files, with which it could not start again."""
@@ -62,7 +68,7 @@ class FileChecks:
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._host.fail(error)
+            self._fail(error)
 
     async def close(self) -> None:
         """End the current pass."""
@@ -98,7 +104,7 @@ class FileChecks:
             pause_s = RETRY_S if self.unrepaired else interval_s
 
     async def _check_all(self) -> None:
-        own, files, report = self._own_files, self._host.application.files, self.report
+        own, files, report = self._own_files, self._application.files, self.report
         report.read_bytes, report.total_bytes = 0, sum(files.sizes.values()) + await own.size()
         findings: list[FileFinding | None] = []
         skipped: list[str] = []
@@ -117,10 +123,10 @@ class FileChecks:
             earlier = len(skipped)
             findings.append(finding := await self._check(service, _in_loop(steps), skipped))
             if finding is None and len(skipped) == earlier:
-                self._host.repair.note_intact_files(service)
+                self._state_repair.note_intact_files(service)
         report.findings, report.skipped = tuple(filter(None, findings)), tuple(skipped)
         if not skipped:
-            report.checked_ms = self._host.now_ms()
+            report.checked_ms = self._now_ms()
 
     async def _check(
         self, owner: str, steps: AsyncIterator[int], skipped: list[str]
@@ -134,13 +140,13 @@ class FileChecks:
                 if self._requested.is_set() and not self._in_requested_pass:
                     raise _Superseded
         except FileNotFoundError as error:
-            return FileFinding(owner, f"{error.filename} is missing", self._host.now_ms())
+            return FileFinding(owner, f"{error.filename} is missing", self._now_ms())
         except (*FILE_ERRORS, CheckInterrupted) as error:
             if (
                 not isinstance(error, CheckInterrupted)
                 and getattr(error, "errno", 0) not in RESOURCE_ERRNOS
             ):
-                return FileFinding(owner, str(error), self._host.now_ms())
+                return FileFinding(owner, str(error), self._now_ms())
             log.warning("files not checked", of=owner, error=str(error))
             skipped.append(f"{owner}: {error}")
         return None

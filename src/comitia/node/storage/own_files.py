@@ -12,18 +12,20 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from comitia.kernel import Replica
+from comitia.node.application_interface import Application
+from comitia.node.local_node import LocalNode
+from comitia.node.state_repair import StateRepair
 from comitia.node.storage import damage_record, datadir, snapshots
+from comitia.node.storage.compaction import Compaction
+from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.node.storage.wal_segment import CorruptLog
 from comitia.node.transport.address_book import AddressBookError
+from comitia.node.transport.links import PeerLinks
 from comitia.system import disk
 from comitia.system.io_thread import IOThread
-
-if TYPE_CHECKING:
-    from comitia.node.delivery import Delivery
 
 STEP_BYTES = 256 << 10
 STEP_ITEMS = 500
@@ -38,15 +40,26 @@ class OwnFiles:
     Each `repair_` method returns when the new file is durable, which may be never.
     """
 
-    def __init__(self, host: Delivery, directory: Path) -> None:
-        self._host, self._directory = host, directory
+    def __init__(
+        self,
+        local: LocalNode,
+        storage: Storage,
+        links: PeerLinks,
+        application: Application,
+        repair: StateRepair,
+        compaction: Compaction,
+        directory: Path,
+    ) -> None:
+        self._local, self._storage, self._links = local, storage, links
+        self._application, self._repair, self._compaction = application, repair, compaction
+        self._directory = directory
         self._snapshot_dir = directory / datadir.SNAPSHOTS
         self.io_thread = IOThread("file checks")
 
     async def size(self) -> int:
         """Return the approximate bytes of the log and the snapshot."""
-        size = self._host.storage.wal.used_bytes
-        path = snapshots.snapshot_path(self._snapshot_dir, self._host.snapshots.durable_slot)
+        size = self._storage.wal.used_bytes
+        path = snapshots.snapshot_path(self._snapshot_dir, self._compaction.durable_slot)
         with suppress(OSError):  # there may be none, and `check_snapshot` knows
             size += (await self.io_thread.run_async(path.stat)).st_size
         return size
@@ -57,7 +70,7 @@ class OwnFiles:
         def compare() -> None:
             (self._directory / datadir.WAL).stat()
             lock_stat = (self._directory / datadir.LOCK).stat()
-            if not os.path.samestat(lock_stat, os.fstat(self._host.storage.lock)):
+            if not os.path.samestat(lock_stat, os.fstat(self._storage.lock)):
                 raise OSError(f"{self._directory} was replaced")
 
         await self.io_thread.run_async(compare)
@@ -75,37 +88,37 @@ class OwnFiles:
 
     async def check_identity(self) -> AsyncIterator[int]:
         """Verify the identity's checksum."""
-        if (gate := self._host.links.gate) is not None:
+        if (gate := self._links.gate) is not None:
             yield await gate.check_file()
 
     async def repair_identity(self) -> None:
         """Write the identity again."""
-        assert self._host.links.gate is not None
-        await self._host.links.gate.rewrite_file()
+        assert self._links.gate is not None
+        await self._links.gate.rewrite_file()
 
     async def check_address_book(self) -> AsyncIterator[int]:
         """Compare the address book, which has no checksum, with what was written."""
-        yield await self._host.links.book.check_file()
+        yield await self._links.book.check_file()
 
     async def repair_address_book(self) -> None:
         """Write the address book again."""
-        await self._host.links.book.rewrite_file()
+        await self._links.book.rewrite_file()
 
     async def check_damage_record(self) -> AsyncIterator[int]:
         """Compare the record of damage with what was written."""
-        await self._host.repair.check_file()
+        await self._repair.check_file()
         yield 0
 
     async def repair_damage_record(self) -> None:
         """Write the record of damage again."""
-        repair = self._host.repair
+        repair = self._repair
         await repair.io_thread.run_async(
             partial(damage_record.write, self._directory, repair.record)
         )
 
     async def check_log(self) -> AsyncIterator[int]:
         """Verify each record of the write-ahead log that is durable now."""
-        storage = self._host.storage
+        storage = self._storage
         for segment, sizes in storage.wal.checks(storage.mark).items():
             try:
                 async for size in self._in_thread(sizes):
@@ -116,15 +129,15 @@ class OwnFiles:
 
     async def repair_log(self) -> None:
         """Write the node's state to a new segment, which replaces all present ones."""
-        storage = self._host.storage
+        storage = self._storage
         await _until(lambda: storage.values is not None and not storage.rewriting)
         last_segment = storage.wal.end_segment()
-        self._host.snapshots.compaction.rewrite_log()
+        self._compaction.rewrite_log()
         await _until(lambda: storage.wal.oldest > last_segment)
 
     async def check_snapshot(self) -> AsyncIterator[int]:
         """Verify the snapshot with which the log starts, and the files that belong to it."""
-        compaction = self._host.snapshots.compaction
+        compaction = self._compaction
         if not compaction.durable_slot:
             return
         await _until(lambda: not compaction.running)  # it may replace the snapshot of its slot
@@ -136,7 +149,7 @@ class OwnFiles:
                 yield size
             if slot in compaction.with_directory:
                 directory = snapshots.files_path(self._snapshot_dir, slot)
-                for size in self._host.application.files.check_checkpoint(directory):
+                for size in self._application.files.check_checkpoint(directory):
                     yield size
         except FILE_ERRORS:
             await _until(lambda: not compaction.running)
@@ -147,10 +160,10 @@ class OwnFiles:
 
     async def repair_snapshot(self) -> None:
         """Take a new snapshot, or wait for the next if the protocol chooses their slots."""
-        host, compaction = self._host, self._host.snapshots.compaction
+        node, compaction = self._local.node, self._compaction
         slot = compaction.damaged_slot = compaction.durable_slot
-        assert isinstance(host.node, Replica)
-        if not host.node.keeps:
+        assert isinstance(node, Replica)
+        if not node.keeps:
             await _until(lambda: compaction.may_begin)
             compaction.begin()
         await _until(lambda: compaction.durable_slot != slot or not compaction.damaged_slot)
