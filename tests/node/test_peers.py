@@ -1,0 +1,57 @@
+"""`Peers` answers from reports and connections alone, without a host."""
+
+from types import SimpleNamespace
+
+from comitia.kernel import View
+from comitia.node.peers import Peers
+from comitia.node.transport.peer_status import PeerReport
+from comitia.protocols import load
+from comitia.system.addresses import Address
+
+OWN, OTHER = Address("127.0.0.1", 1), Address("127.0.0.1", 2)
+
+
+def member_one(reports, connected=(2, 3), protocol="raft", voters=(1, 2, 3)):
+    """Return the peers of n1, which follows n2 and supports level 5; its node; and its links."""
+    loaded = load(protocol)
+    view = View("follower", 1, 2, 0, 0, voters)
+    local = SimpleNamespace(
+        id=1, protocol=loaded, node=loaded.make(1, voters), view=view, applied=0
+    )
+    links = SimpleNamespace(reports=reports, connected=list(connected))
+    return Peers(local, links, lambda: 5, {"etcd": OWN}), local, links
+
+
+def test_a_silent_member_holds_the_level_back_but_is_not_known_to_be_old():
+    peers, _, links = member_one({2: PeerReport(supported_level=6), 9: PeerReport()})
+    assert (peers.common_level, peers.reports_below(5)) == (0, False)
+    links.reports[3] = PeerReport(supported_level=4)
+    assert (peers.common_level, peers.reports_below(5)) == (4, True)
+
+
+def test_a_member_that_has_caught_up_stays_so():
+    peers, local, links = member_one({2: PeerReport(committed=7), 3: PeerReport(committed=3)})
+    local.applied = 6
+    assert not peers.caught_up
+    local.applied = 7
+    assert peers.caught_up
+    links.reports[2] = PeerReport(committed=70)
+    assert peers.caught_up
+
+
+def test_no_member_has_caught_up_while_it_cannot_reach_the_leader():
+    peers, _, _ = member_one({2: PeerReport(), 3: PeerReport()}, connected=[3])
+    assert not peers.caught_up
+
+
+def test_one_byzantine_peer_cannot_keep_a_member_catching_up():
+    reports = {2: PeerReport(committed=7), 3: PeerReport(committed=7), 4: PeerReport(committed=999)}
+    peers, local, _ = member_one(reports, (2, 3, 4), "pbft", (1, 2, 3, 4))
+    local.applied = 7
+    assert peers.caught_up
+
+
+def test_only_reachable_peers_are_named_to_clients():
+    report = PeerReport(service_addresses=(("etcd", OTHER),))
+    peers, _, _ = member_one({2: report, 3: report}, connected=[2])
+    assert peers.served_by("etcd") == {1: OWN, 2: OTHER}
