@@ -77,7 +77,7 @@ class TroubleInjection(ForcedInjection):
         if (host := self._cluster.hosts().get(id)) is None:
             return False
         slot, directory = host.snapshot_slot, host.repair.directory / datadir.SNAPSHOTS
-        is_durable = least <= slot == host.compaction.durable_slot
+        is_durable = least <= slot == host.snapshots.durable_slot
         return is_durable and snapshots.is_checkpoint(snapshots.snapshot_path(directory, slot))
 
     @contextlib.contextmanager
