@@ -13,6 +13,7 @@ from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.exactly_once import NOT_BUILT, Batch, SessionTable
 from comitia.machines.redis.machine import Redis
 from comitia.machines.redis.scripts import engine
+from comitia.machines.redis.transactions import encode_exec
 from comitia.machines.sliced_work import run_to_completion
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.wire_records import KeeperError
@@ -92,6 +93,37 @@ def test_the_results_of_the_scripts_in_one_batch_count_together(result):
         assert replies == [*expected[:2], *[NOT_BUILT] * 38, b"40"]
         assert poor.digest() == rich.digest()
         assert machine.apply([script]) == expected[:1]
+
+
+@pytest.mark.parametrize("size", [20_000, 100_000])
+@pytest.mark.parametrize("copy", [b"GETRANGE s 1 -1", b"SUBSTR s 0 -2", b"DUMP s", b"DUMP list"])
+@pytest.mark.parametrize("is_transaction", [False, True])
+def test_a_batch_of_many_copies_loses_only_replies(size, copy, is_transaction):
+    commands = [*[copy.split()] * 200, [b"INCR", b"n"], [b"GETRANGE", b"s", b"-2", b"999999"]]
+
+    def execute():
+        machine = Redis(4)
+        machine.apply([[b"SET", b"s", b"x" * size], [b"RPUSH", b"list", b"x" * size]])
+        batch = [encode_exec(b"1", commands)] if is_transaction else commands
+        replies, sessions = executed(machine, *batch)
+        assert machine.read(commands[:1]) != [NOT_BUILT]
+        return replies[0] if is_transaction else replies, sessions
+
+    expected, rich = execute()
+    with lacking_memory():
+        replies, poor = execute()
+    built = replies.index(NOT_BUILT)
+    assert built and replies == [*expected[:built], *[NOT_BUILT] * (200 - built), 1, b"xx"]
+    assert poor.digest() == rich.digest()
+
+
+@pytest.mark.parametrize("call", [b"'GETRANGE', 's', 1, -1", b"'Dump', 's'"])
+def test_a_script_gets_every_copy_because_it_may_store_it(call):
+    script = b"for i = 1, 9 do redis.call('INCRBY', 'n', #redis.pcall(%b)) end" % call
+    commands = [b"SET", b"s", b"x" * 100_000], [b"EVAL", script, b"0"], [b"GET", b"n"]
+    expected, _ = executed(Redis(4), *commands)
+    with lacking_memory():
+        assert executed(Redis(4), *commands)[0] == expected
 
 
 ALL = {"key": b"\0", "range_end": b"\0"}

@@ -170,7 +170,7 @@ NOT_KEPT = Failure("UNKNOWN reply: the command was executed, but what it returne
 NOT_BUILT = Failure(
     "UNKNOWN reply: the command was executed, but this member lacks the memory for its result"
 )
-"""Stands for a reply of more than `MAX_KEPT` bytes, which other members may have built."""
+"""Stands for a reply that other members may have built, if its batch has over `MAX_KEPT` bytes."""
 DEFERRED = Failure("STALLED")
 """Stands for each reply of a stalled state machine, until it has caught up."""
 

@@ -13,6 +13,8 @@ from comitia.machines.memory_check import has_memory
 
 REPLY_COPIES = 4
 """While a reply is built, it may need this multiple of its size."""
+SHORT_COPY = 1 << 10
+"""A copy of up to this many bytes takes about as much memory as its command, and is not counted."""
 
 
 class ReplyBudget:
@@ -35,6 +37,17 @@ class ReplyBudget:
             needed_bytes = REPLY_COPIES * (self._earlier_bytes + self.reply_bytes)
             self._is_exceeded = not has_memory(needed_bytes)
         return not self._is_exceeded
+
+    def admits_copy(self, size: int) -> bool:
+        """Return whether a whole reply of at least `size` bytes can be built.
+
+        A short one may be lost, too, but only in a batch whose replies no snapshot keeps.
+        """
+        total_bytes = self._earlier_bytes + size
+        if total_bytes > MAX_KEPT and not has_memory(REPLY_COPIES * total_bytes):
+            return False
+        self._earlier_bytes = total_bytes
+        return True
 
     def end_reply(self) -> bool:
         """Return whether the current reply is complete, and begin the next."""

@@ -31,6 +31,7 @@ from comitia.machines.redis.rng import DeterministicRng
 from comitia.machines.redis.scripts.script_cache import ScriptCache
 from comitia.machines.redis.value_cache import ValueCache
 from comitia.machines.redis.watched_keys import WatchedKeys, WatchRecord
+from comitia.machines.reply_budget import ReplyBudget
 from comitia.machines.snapshot_chunks import as_chunk
 
 COUNT = 16
@@ -140,6 +141,8 @@ class Databases:
         """Records the commands of scripts, while a batch of this member's clients runs."""
         self.engine: LuaEngine | None = None
         """The Lua engine, created for the first script; it holds no replicated state."""
+        self.reply_budget = ReplyBudget()
+        """Counts the results of scripts and the copies of values in the current batch."""
         self._used: dict[int, Keyspace] = {}  # ordered by number, on all members
 
     def __getitem__(self, number: int) -> Keyspace:
@@ -166,8 +169,7 @@ class Databases:
         self.cluster.advance(time_ms)
         self.rng, self.loaded_spot = self._replicated_rng, 0
         self.rng.time_ms = self.cluster.time_ms
-        if self.engine is not None:
-            self.engine.begin_batch()
+        self.reply_budget = ReplyBudget()
         most = REMOVALS
         for db in self._used.values():
             most -= db.advance(self.cluster.time_ms, most)
@@ -185,10 +187,17 @@ class Databases:
         this member.
         """
         self.rng = self._read_rng
-        if self.engine is not None:
-            self.engine.begin_batch()
+        self.reply_budget = ReplyBudget()
         for db in self._used.values():
             db.now_ms = max(now_ms, self.cluster.time_ms)
+
+    def may_copy(self, size: int) -> bool:
+        """Return whether a command may copy `size` bytes into its reply; if not, it has none.
+
+        A script gets every reply, because its writes may depend on it.
+        """
+        in_script = self.engine is not None and self.engine.is_running
+        return in_script or self.reply_budget.admits_copy(size)
 
     def next_deadline(self) -> float:
         """Return the earliest deadline of any key or field, in ms; infinity if there is none."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import cast
 
+from comitia.machines.exactly_once import NOT_BUILT
 from comitia.machines.redis.arguments import (
     FIRST_MAX_STRING,
     MAX_STRING,
@@ -24,6 +25,7 @@ from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types import lcs as subsequences
 from comitia.machines.redis.types.value_base import Container
 from comitia.machines.reply import OK, Failure, Reply
+from comitia.machines.reply_budget import SHORT_COPY
 
 commands = CommandTable()
 Args = Sequence[bytes]
@@ -336,7 +338,11 @@ def append(db: Keyspace, args: Args) -> Reply:
 def _range(db: Keyspace, args: Args) -> Reply:
     start, end = integer(args[2]), integer(args[3])
     value = db.get(args[1]) or b""
-    return value[span(start, end, len(value))]
+    part = span(start, end, len(value))
+    size = min(part.stop, len(value)) - part.start
+    if SHORT_COPY < size < len(value) and not db.databases.may_copy(size):
+        return NOT_BUILT
+    return value[part]
 
 
 @commands.command(

@@ -267,13 +267,16 @@ class LuaEngine:
             returned = self._run(script.function, script.name, keys, given)
         return self._finish(returned)
 
-    def begin_batch(self) -> None:
-        """Stop counting the results so far, which their clients have by now."""
-        self._results = ReplyBudget()
+    @property
+    def is_running(self) -> bool:
+        """Whether the current command was called by a script."""
+        return self._db is not None
 
     def _begin(self, db: Keyspace | None, reads: bool, allow_oom: bool = False) -> None:
         self._db, self._only_reads, self._budget, self._version = db, reads, CALLS, 2
         self._level = 0 if db is None else db.databases.cluster.level
+        if db is not None:
+            self._results = db.databases.reply_budget
         if self._level > 1 and not self._at_level_2:
             self._enable_level_2()
             self._at_level_2 = True
