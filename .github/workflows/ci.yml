@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: ${{ fromJSON(github.event_name == 'schedule' && '["searches","campaigns","pythons","dependencies","seeds","queues","engines","kubernetes","hdfs","orms","couchdb","explorer","databases","torture","store"]' || '[""]') }}
+        part: ${{ fromJSON(github.event_name == 'schedule' && '["searches","campaigns","pythons","dependencies","seeds","queues","engines","kubernetes","hdfs","orms","couchdb","explorer","databases","torture","redis","store"]' || '[""]') }}
     steps:
       - uses: actions/checkout@v4
         with:
