@@ -63,6 +63,23 @@ def test_an_older_replica_holds_the_level_back_whatever_the_primary_proposes(for
     play(scenario)
 
 
+def test_the_signature_of_a_replica_that_was_downgraded_again_does_not_count():
+    async def scenario(cluster):
+        first, last = (cluster.replicas[id].service.machine.primary for id in (3, 4))
+        last.supported_level = LEVEL - 1
+        await asyncio.sleep(0.5)
+        first.supported_level = LEVEL - 1
+        await asyncio.sleep(3)
+        last.supported_level = LEVEL
+        await asyncio.sleep(5)
+        assert levels(cluster) == {1}
+        first.supported_level = LEVEL
+        await asyncio.sleep(3)
+        assert levels(cluster) == {LEVEL}
+
+    play(scenario)
+
+
 def test_a_backup_requests_the_level_if_the_primary_does_not():
     async def scenario(cluster):
         cluster.primary.service._certifier.on_announcement = lambda *_: None

@@ -25,6 +25,8 @@ from comitia.protocols.pbft.state import VOTE_PREFIX
 LEVEL_PREFIX = VOTE_PREFIX + b"\xc1level"
 ANNOUNCE_MS = 200
 """The time between two announcements of a signature, while the level is not recorded."""
+SIGNATURE_LIFE_MS = 2000
+"""A signature that is not announced again is dropped: its replica may have been downgraded."""
 BACKUP_DELAY_MS = 2000
 """A backup leaves the request to the primary for this long, and waits as long between its own."""
 
@@ -51,7 +53,8 @@ class LevelCertifier:
 
     def __init__(self, host: HostAPI, node: PbftReplica, machine: StateMachine) -> None:
         self._host, self._node, self._machine = host, node, machine
-        self._received: dict[NodeId, bytes] = {}  # the latest of each member, not yet verified
+        # The latest signature of each member, not yet verified, and when it came.
+        self._received: dict[NodeId, tuple[bytes, int]] = {}
         self._announce_ms = 0
         self._request_ms: int | None = None
 
@@ -71,7 +74,7 @@ class LevelCertifier:
         match decode_certificate(payload):
             case LevelCertificate(level=self._machine.supported_level, signatures=[(_, signature)]):
                 if src in self._node.members:
-                    self._received[src] = signature
+                    self._received[src] = signature, elapsed_ms()
                     self._host.wake()
 
     def proposals(self) -> list[Propose]:
@@ -81,18 +84,23 @@ class LevelCertifier:
             return []
         if now_ms >= self._announce_ms:
             self._announce_ms = now_ms + ANNOUNCE_MS
-            own = self._received[node.id] = node.keys.sign(self._statement(level))
+            own = node.keys.sign(self._statement(level))
+            self._received[node.id] = own, now_ms
             for id in node.members:
                 if id != node.id:
                     self._host.send_application(id, _encode(level, {node.id: own}))
-        if node.leader is None or not all(id in self._received for id in node.members):
+        signatures = {
+            id: signature
+            for id, (signature, received_ms) in self._received.items()
+            if id in node.members and now_ms - received_ms < SIGNATURE_LIFE_MS
+        }
+        if node.leader is None or len(signatures) < len(node.members):
             return []
         if self._request_ms is None:
             self._request_ms = now_ms + (0 if node.is_primary else BACKUP_DELAY_MS)
         if now_ms < self._request_ms or self._has_request_in_flight():
             return []
         self._request_ms = now_ms + BACKUP_DELAY_MS
-        signatures = {id: self._received[id] for id in node.members}
         is_valid = self.is_valid(LevelCertificate(level, tuple(sorted(signatures.items()))))
         return [Propose(_encode(level, signatures))] if is_valid else []
 
