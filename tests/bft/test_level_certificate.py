@@ -2,13 +2,14 @@
 
 import asyncio
 
-import msgspec
 import pytest
 from test_leases_and_time import MEMBERS, play
 
-from comitia.bft.level_certificate import LEVEL_PREFIX, LevelCertificate
+from comitia.bft.level_certificate import decode_certificate, encode_certificate
 from comitia.bft.replica_redis import NOT_SIMPLE, SimpleRedis
-from comitia.machines.cluster_state import LEVEL
+from comitia.machines.cluster_state import LEVEL, UnsupportedLevel
+from comitia.machines.exactly_once import SessionTable
+from comitia.machines.redis import Redis
 from comitia.machines.reply import OK, Failure
 
 
@@ -48,7 +49,7 @@ def test_an_older_replica_holds_the_level_back_whatever_the_primary_proposes(for
         await asyncio.sleep(0.05)
         if forgery in last:
             signatures = (*((id, signature(id, LEVEL)) for id in MEMBERS[:3]), *last[forgery])
-            forged = LEVEL_PREFIX + msgspec.msgpack.encode(LevelCertificate(LEVEL, signatures))
+            forged = encode_certificate(LEVEL, dict(signatures))
             cluster.primary.node.submit_operation(forged)
             cluster.primary.turn()
         await asyncio.sleep(5)
@@ -78,6 +79,21 @@ def test_the_signature_of_a_replica_that_was_downgraded_again_does_not_count():
         assert levels(cluster) == {LEVEL}
 
     play(scenario)
+
+
+def test_a_replay_that_knows_no_certificates_takes_the_level_or_stops():
+    sessions = SessionTable(Redis(1))
+    sessions.apply(encode_certificate(LEVEL, {1: b"signature"}))
+    assert sessions.machine.level == LEVEL
+    with pytest.raises(UnsupportedLevel):
+        sessions.apply(encode_certificate(LEVEL + 1, {1: b"signature"}))
+
+
+def test_a_certificate_carries_no_other_command_than_its_own():
+    genuine = encode_certificate(5, {1: b"signature"})
+    assert decode_certificate(genuine).level == 5
+    for old, new in ((b"\x015", b"\x016"), (b"LEVEL", b"FLUSH"), (b"signature", b"signature!")):
+        assert old in genuine and decode_certificate(genuine.replace(old, new)) is None
 
 
 def test_a_backup_requests_the_level_if_the_primary_does_not():

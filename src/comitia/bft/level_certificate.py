@@ -5,6 +5,9 @@ could use that to leave an older, correct replica behind.  So each replica signs
 the level and sends the signature to the others, and a request for the level must contain the
 signatures of all replicas.
 
+The request is an ordinary batch with the command LEVEL.  So a version that knows no certificates
+stops at it when it replays the log, and does not go on to execute later commands differently.
+
 Whether a certificate is valid depends only on the configuration, so no replica can make backups
 wait for a request that a correct primary refuses.  A faulty replica can withhold its signature, and
 so delay the new commands until it is repaired or replaced.
@@ -12,17 +15,20 @@ so delay the new commands until it is repaired or replaced.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 import msgspec
 
-from comitia.bft.replica_votes import decode_canonical
 from comitia.kernel import NodeId, Propose, Record
 from comitia.machines.state_machine import StateMachine
 from comitia.node.application_interface import HostAPI
 from comitia.node.clocks import elapsed_ms
 from comitia.protocols.pbft import PbftReplica
-from comitia.protocols.pbft.state import VOTE_PREFIX
+from comitia.protocols.pbft.state import CERTIFIED_PREFIX, VOTE_PREFIX
 
-LEVEL_PREFIX = VOTE_PREFIX + b"\xc1level"
+_ORIGIN = int.from_bytes(CERTIFIED_PREFIX[2:])
+"""The sender of the batch that raises the level, which is no member and no client."""
+_STATEMENT_PREFIX = VOTE_PREFIX + b"\xc1level"
 ANNOUNCE_MS = 200
 """The time between two announcements of a signature, while the level is not recorded."""
 SIGNATURE_LIFE_MS = 2000
@@ -38,14 +44,25 @@ class LevelCertificate(Record):
     signatures: tuple[tuple[NodeId, bytes], ...]
 
 
-def decode_certificate(operation: bytes) -> LevelCertificate | None:
-    """Return the certificate in `operation`, or None if it holds none."""
-    return decode_canonical(operation, LEVEL_PREFIX, LevelCertificate)
+_Entry = tuple[int, int, int, int, int, list[list[bytes]], LevelCertificate]
 
 
-def _encode(level: int, signatures: dict[NodeId, bytes]) -> bytes:
+def encode_certificate(level: int, signatures: Mapping[NodeId, bytes]) -> bytes:
+    """Return a `Batch` that raises the `level`, with the certificate as an extra field."""
     certificate = LevelCertificate(level, tuple(sorted(signatures.items())))
-    return LEVEL_PREFIX + msgspec.msgpack.encode(certificate)
+    entry: _Entry = _ORIGIN, level, 1, 1, 0, [[b"LEVEL", b"%d" % level]], certificate
+    return msgspec.msgpack.encode(entry)
+
+
+def decode_certificate(operation: bytes) -> LevelCertificate | None:
+    """Return the certificate in `operation`, or None unless `encode_certificate` has made it."""
+    if not operation.startswith(CERTIFIED_PREFIX):
+        return None
+    try:
+        found: LevelCertificate = msgspec.msgpack.decode(operation, type=_Entry)[-1]
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return None
+    return found if encode_certificate(found.level, dict(found.signatures)) == operation else None
 
 
 class LevelCertifier:
@@ -60,7 +77,7 @@ class LevelCertifier:
 
     def _statement(self, level: int) -> bytes:
         options = self._node.options
-        return LEVEL_PREFIX + msgspec.msgpack.encode((options.cluster, options.epoch, level))
+        return _STATEMENT_PREFIX + msgspec.msgpack.encode((options.cluster, options.epoch, level))
 
     def is_valid(self, certificate: LevelCertificate) -> bool:
         """Return whether all current replicas have signed the level of `certificate`."""
@@ -88,7 +105,7 @@ class LevelCertifier:
             self._received[node.id] = own, now_ms
             for id in node.members:
                 if id != node.id:
-                    self._host.send_application(id, _encode(level, {node.id: own}))
+                    self._host.send_application(id, encode_certificate(level, {node.id: own}))
         signatures = {
             id: signature
             for id, (signature, received_ms) in self._received.items()
@@ -102,9 +119,10 @@ class LevelCertifier:
             return []
         self._request_ms = now_ms + BACKUP_DELAY_MS
         is_valid = self.is_valid(LevelCertificate(level, tuple(sorted(signatures.items()))))
-        return [Propose(_encode(level, signatures))] if is_valid else []
+        return [Propose(encode_certificate(level, signatures))] if is_valid else []
 
     def _has_request_in_flight(self) -> bool:
         return any(
-            request.operation.startswith(LEVEL_PREFIX) for _, request in self._node.waiting.values()
+            request.operation.startswith(CERTIFIED_PREFIX)
+            for _, request in self._node.waiting.values()
         )

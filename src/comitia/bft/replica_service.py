@@ -27,7 +27,7 @@ from comitia.bft.messages import (
 )
 from comitia.bft.replica_tracking import designated_replier
 from comitia.bft.replica_votes import ReplicaVoter, apply_vote, decode_vote
-from comitia.kernel import NodeId, Request, Slot
+from comitia.kernel import NodeId, Propose, Request, Slot
 from comitia.machines.exactly_once import (
     NOT_KEPT,
     RawBatch,
@@ -180,8 +180,6 @@ class ReplicaService(ReplicatedService):
         super().apply(slot, value)
         if (vote := decode_vote(value)) is not None:
             apply_vote(self.machine, vote)
-        elif (certificate := decode_certificate(value)) is not None:
-            self.machine.apply([self.level_command(certificate.level)])
         self._reply_to_client(decode_raw_batch(value))
 
     def _reply_to_client(self, batch: RawBatch | None) -> None:
@@ -300,6 +298,8 @@ class ReplicaService(ReplicatedService):
         if isinstance(request, ReadOnly):
             # Other replicas answer, or the client has the read ordered.
             del self._pending_reads[request.token]
+        elif isinstance(request, Propose) and decode_certificate(request.value) is not None:
+            pass  # no member has sent this batch; the certifier repeats it
         elif not isinstance(request, Dispute):
             super().refused(request, reason)
 

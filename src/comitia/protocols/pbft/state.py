@@ -63,6 +63,10 @@ MEMBERSHIP_PREFIX = b"\0members\0"
 """The prefix of operations by which members request a change of membership."""
 VOTE_PREFIX = b"\0vote\0"
 """The prefix of operations by which members report their clocks to the state machine."""
+CERTIFIED_PREFIX = b"\x97\xcf" + b"\x7f" * 8
+"""The prefix of operations that members request with the signatures of all of them.  It is also
+how a batch of commands begins, so that older versions execute them.
+"""
 AUDIT_MARKER = MEMBERSHIP_PREFIX + b"\xc1audit"
 """The operation after which replicas take a snapshot.  To older versions it is a malformed change
 of membership, which they order and ignore.
@@ -537,7 +541,7 @@ class State(Replica):
         client, operation = request.client, request.operation
         if not operation or operation.startswith(MEMBERSHIP_PREFIX):
             return client in self.members or (client < 0 and not operation)
-        if operation.startswith(VOTE_PREFIX):
+        if operation.startswith((VOTE_PREFIX, CERTIFIED_PREFIX)):
             return client in self.members and self.permits(client, operation)
         member_may_request = client in self.members and self.options.members_ask
         return (member_may_request or client < 0) and self.permits(client, operation)

@@ -1,0 +1,63 @@
+"""PBFT replicas raise their feature level once the last of them is upgraded."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import redis
+from test_rolling_upgrade import program_of
+from timeouts import wait
+
+from comitia.clients.admin import call
+from comitia.ops.local_cluster import LocalCluster, LocalGateway, Ports
+from comitia.system.ports import free_ports
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("patience")
+def test_conditional_writes_wait_for_the_last_replica_and_no_older_one_replays_them(
+    tmp_path: Path,
+) -> None:
+    settings = {"protocol": "pbft", "options": "members_ask=false", "timeout_ms": "50000"}
+    cluster = LocalCluster(tmp_path, Ports.free(4), settings)
+    older = cluster.programs[4] = program_of("16cc166", tmp_path)
+    gateway = LocalGateway(cluster, free_ports(1)[0])
+    client = redis.Redis(port=gateway.port, socket_timeout=60)
+
+    def releases() -> bool:
+        try:
+            return client.execute_command("DELEX", "lock", "IFEQ", "mine") == 1
+        except redis.ResponseError as error:
+            assert "unknown command" in str(error)
+            return False
+
+    def equal() -> bool:
+        return (
+            len({call("GET", cluster.http(id), "/digest")[1]["digest"] for id in cluster.ids}) == 1
+        )
+
+    cluster.start_all()
+    try:
+        gateway.start()
+        gateway.wait_until_served()
+        wait(lambda: cluster.serving(4) is not None, "the older replica")
+        client.set("lock", "mine")
+        assert not releases()
+        wait(equal, "equal digests of replicas of two versions")
+
+        cluster.kill(4)
+        del cluster.programs[4]
+        cluster.start(4)
+        wait(releases, "the higher level")
+        wait(equal, "equal digests")
+        client.set("later", "so that n4 has stored that the release is committed")
+        wait(equal, "equal digests")
+
+        cluster.kill(4)
+        cluster.programs[4] = older
+        cluster.start(4)
+        assert cluster.processes[4].wait(60)
+        assert "level 5" in cluster.tail(4, 20)
+    finally:
+        cluster.stop()
