@@ -178,8 +178,12 @@ def test_a_backup_moves_between_the_stores_and_a_rescue_keeps_the_keys(tmp_path:
         comitia("backup", str(tmp_path / name), f"--node={cluster.http[1]}")
         return str(tmp_path / name)
 
+    def field_deadline(cluster: Cluster) -> int:
+        return cluster.client(1).execute_command("HPEXPIRETIME", "hash", "FIELDS", 1, "f")[0]
+
     with serving(cluster := cluster_at(tmp_path / "first", 1)):
         fill(cluster.client(1))
+        cluster.client(1).execute_command("HPEXPIREAT", "hash", 1 << 45, "FIELDS", 1, "f")
         assert_filled(cluster.client(1), "memory")
         file = backup(cluster, "of memory")
     (cluster := cluster_at(tmp_path / "first", 1, store="disk")).start(1)
@@ -198,12 +202,14 @@ def test_a_backup_moves_between_the_stores_and_a_rescue_keeps_the_keys(tmp_path:
     with serving(cluster := cluster_at(tmp_path / "third", 1)):
         assert_filled(cluster.client(1))
         assert cluster.client(1).get("after") == b"the backup"
+        assert field_deadline(cluster) == 1 << 45
 
     words = "restore", file, f"--data={tmp_path}/fourth", "--yes"
     assert "add --store memory" in comitia(*words, "--protocol=pbft", code=1)
     comitia(*words, "--store=memory")
     with serving(cluster := cluster_at(tmp_path / "fourth", 1)):
         assert_filled(cluster.client(1), "memory")
+        assert field_deadline(cluster) == 1 << 45
 
 
 def test_import_metrics_eviction_and_a_nearly_full_disk(tmp_path: Path) -> None:
