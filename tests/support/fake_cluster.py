@@ -11,6 +11,7 @@ from comitia.machines.exactly_once import decode_batch
 from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import StateMachine
+from comitia.service.cluster_info import ClusterInfo
 from comitia.service.replicated import ReplicatedService
 from comitia.system.addresses import Address
 
@@ -87,6 +88,9 @@ class FakeHost:
     def view(self) -> View:
         members = tuple(self.cluster.members)
         return View("member", 1, self.cluster.leader, 0, 0, voters=members)
+
+    def cluster_info(self) -> ClusterInfo:
+        return ClusterInfo(self)
 
     def wake(self) -> None:
         self.woken = True

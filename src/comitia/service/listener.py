@@ -8,19 +8,16 @@ import socket
 import ssl
 from collections.abc import Callable, Mapping
 from itertools import chain
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from comitia.node.flow_control import FlowControl
 from comitia.node.tls.listener import TlsListener
 from comitia.service.client_budget import ClientBudget
-from comitia.service.cluster_info import ClusterInfo
+from comitia.service.cluster_info import ClusterInfo, ServingHost
 from comitia.service.connection import LINGER_S, ClientConnection
 from comitia.system import time
 from comitia.system.logging import Logger
 from comitia.system.operator_statistics import Reporter, Summary
-
-if TYPE_CHECKING:
-    from comitia.node.host import Host
 
 C = TypeVar("C", bound=ClientConnection)
 
@@ -133,10 +130,10 @@ class Listener(Reporter, Generic[C]):
         Every member does this, even if the port is off, because it may become the leader.
         """
 
-    async def open(self, host: Host, listen: socket.socket) -> None:
-        """Start serving clients on the socket `listen`; `host` is the member's running `Host`."""
+    async def open(self, host: ServingHost, listen: socket.socket) -> None:
+        """Start serving clients on the socket `listen`; `host` must be running."""
         if self._cluster is None:
-            self.join(ClusterInfo(host))
+            self.join(host.cluster_info())
         await self.serve(listen)
 
     async def serve(self, listen: socket.socket) -> None:

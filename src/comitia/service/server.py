@@ -13,13 +13,13 @@ import os
 import socket
 import ssl
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
 from comitia.machines.state_machine import LeaseOwner
 from comitia.service.auth import Authenticator
 from comitia.service.backend import BaseService
 from comitia.service.client_budget import ClientBudget
-from comitia.service.cluster_info import ClusterInfo
+from comitia.service.cluster_info import ServingHost
 from comitia.service.lease_expiry import LeaseExpiry
 from comitia.service.lease_recovery import LeaseRecovery
 from comitia.service.listener import Listener
@@ -30,9 +30,6 @@ from comitia.system import time
 from comitia.system.memory_limit import shared_limit
 from comitia.system.operator_statistics import Reporter, Usage
 from comitia.system.process_usage import resident_bytes
-
-if TYPE_CHECKING:
-    from comitia.node.host import Host
 
 CATCH_UP_S = 5.0
 """How long clients wait for a starting member to catch up with the log, which needs a majority."""
@@ -128,7 +125,7 @@ class Server:
         for listener, sock in self._pair_with_sockets(listen):
             await listener.wait(sock)
 
-    async def open(self, host: Host, listen: ListenSockets) -> None:
+    async def open(self, host: ServingHost, listen: ListenSockets) -> None:
         """Start the background work, and serve clients on the sockets `listen`, including those
         that connected during startup.  `host` must already be running.
         """
@@ -142,7 +139,7 @@ class Server:
         if self.leases is not None and isinstance(self.application, ReplicatedService):
             self._lease_recovery = LeaseRecovery(self.application, self.leases.current_deadlines)
             self._lease_recovery.start()
-        cluster, sockets = ClusterInfo(host), dict(self._pair_with_sockets(listen))
+        cluster, sockets = host.cluster_info(), dict(self._pair_with_sockets(listen))
 
         async def open_listener(listener: Listener[Any]) -> None:
             await listener.prepare()
