@@ -60,12 +60,13 @@ class Server:
         """Expires the state machine's leases, if it has any."""
         self.quotas: QuotaManager | None = None
         """Limits the data of each service, if the protocol has a log."""
+        self._lease_recovery: LeaseRecovery | None = None
         if isinstance(application, ReplicatedService):
             self.quotas = QuotaManager(application)
             application.gate.on_change.append(self._update_availability)
             if isinstance(application.machine, LeaseOwner):
                 self.leases = LeaseExpiry(application, application.machine)
-        self._lease_recovery: LeaseRecovery | None = None
+                self._lease_recovery = LeaseRecovery(application, self.leases.current_deadlines)
         self._accepts_early = False
         self._preparing: dict[str, str] = {}  # what each listener that opens late waits for
 
@@ -136,8 +137,7 @@ class Server:
             self.leases.start()
         if self._accepts_early:
             await self._catch_up()
-        if self.leases is not None and isinstance(self.application, ReplicatedService):
-            self._lease_recovery = LeaseRecovery(self.application, self.leases.current_deadlines)
+        if self._lease_recovery is not None:
             self._lease_recovery.start()
         cluster, sockets = host.cluster_info(), dict(self._pair_with_sockets(listen))
 
