@@ -118,6 +118,7 @@ async def cluster(
         await asyncio.gather(*map(members.stop, list(members.running)))
 
 
+@pytest.mark.variants_in_ci("raft", "zab")
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos", "viewstamped", "zab"])
 def test_a_member_that_lags_receives_the_files_while_clients_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, protocol: str

@@ -80,7 +80,7 @@ def digests(cluster: LocalCluster) -> set[str]:
     return {digest for _, digest in digests_of(cluster).values()}
 
 
-@pytest.mark.protocols_in_ci("raft")
+@pytest.mark.variants_in_ci("raft")
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=pytest.mark.cluster(protocol=name)) for name in LOGS]

@@ -56,6 +56,7 @@ def on(*protocols: str) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("name", marked)
 
 
+@pytest.mark.variants_in_ci("raft", "caspaxos")
 @pytest.mark.slow
 @on("raft", "caspaxos", "abd")
 @pytest.mark.usefixtures("patience")

@@ -218,6 +218,7 @@ def test_an_operator_sees_moves_adds_and_removes(tmp_path: Path) -> None:
         status_shows("DEGRADED, tolerates 0 failures", *node, code=1)
 
 
+@pytest.mark.variants_in_ci("raft")
 @pytest.mark.slow
 @every_log
 @pytest.mark.usefixtures("steady")

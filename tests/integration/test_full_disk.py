@@ -17,7 +17,7 @@ from processes import Cluster, Load, comitia, running, serving, status_shows, wa
 from replicated_logs import every_log
 
 
-@pytest.mark.protocols_in_ci("zab")
+@pytest.mark.variants_in_ci("zab")
 @pytest.mark.slow
 @every_log
 def test_a_leader_whose_files_can_grow_no_more_makes_room_for_another_and_comes_back(
@@ -95,7 +95,7 @@ def mount(where: Path, options: str) -> None:
     subprocess.run(["mount", "-t", "tmpfs", "-o", options, "tmpfs", where], check=True)
 
 
-@pytest.mark.protocols_in_ci("raft")
+@pytest.mark.variants_in_ci("raft")
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs to mount small disks")
 @every_log
@@ -124,7 +124,7 @@ def test_a_leader_without_room_hands_over_and_writes_go_on_through_every_member(
         load.assert_nothing_lost()
 
 
-@pytest.mark.protocols_in_ci("raft")
+@pytest.mark.variants_in_ci("raft")
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs to mount small disks")
 @every_log

@@ -104,7 +104,7 @@ def disturb(cluster: Cluster, clients: Clients, rounds: int) -> None:
             cluster.start(id)
 
 
-@pytest.mark.protocols_in_ci("raft")
+@pytest.mark.variants_in_ci("raft")
 @pytest.mark.slow
 @pytest.mark.parametrize("reads", ["lease", "index"])
 @every_log

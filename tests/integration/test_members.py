@@ -39,6 +39,7 @@ def test_a_mistyped_address_changes_nothing_and_a_foreign_node_is_refused(tmp_pa
         assert cluster.client(1).get("a") == b"1"
 
 
+@pytest.mark.variants_in_ci("raft", "caspaxos")
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "viewstamped", "caspaxos"])
 def test_who_is_needed_for_a_majority_is_not_removed(tmp_path: Path, protocol: str) -> None:

@@ -98,6 +98,7 @@ class Gated(Cluster):
         self.gateway.wait_until_served()
 
 
+@pytest.mark.variants_in_ci("signatures", "all")
 @pytest.mark.slow
 @pytest.mark.parametrize("authenticator", ["signatures", "macs", "macs,tentative=true"])
 @pytest.mark.parametrize("attacks", ["false-replies,equivocate", "false-replies,silence", "all"])
@@ -209,6 +210,7 @@ def test_a_replica_that_was_away_for_long_is_sent_the_state(tmp_path: Path) -> N
         cluster.assert_equal_replicas()
 
 
+@pytest.mark.variants_in_ci("macs")
 @pytest.mark.slow
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_a_replica_that_lost_its_disk_takes_part_again(tmp_path: Path, authenticator: str) -> None:

@@ -43,6 +43,7 @@ def test_a_replica_takes_the_place_of_another_while_clients_are_served(tmp_path:
         assert verdict, str(verdict)
 
 
+@pytest.mark.variants_in_ci("macs")
 @pytest.mark.slow
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_a_replica_recovers_with_a_new_key_and_the_old_one_opens_nothing(
@@ -77,6 +78,7 @@ def served(client: redis.Redis) -> bool:
         return False
 
 
+@pytest.mark.variants_in_ci("macs")
 @pytest.mark.slow
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_members_change_while_one_of_them_lies_and_clients_are_served(
@@ -126,6 +128,7 @@ def test_members_change_while_one_of_them_lies_and_clients_are_served(
         assert verdict, str(verdict)
 
 
+@pytest.mark.variants_in_ci("signatures")
 @pytest.mark.slow
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_a_lost_disk_and_a_stolen_key_are_made_good_while_another_replica_lies(

@@ -15,7 +15,7 @@ from comitia.clients.admin import call
 pytestmark = pytest.mark.usefixtures("patience")
 
 
-@pytest.mark.protocols_in_ci("raft")
+@pytest.mark.variants_in_ci("raft")
 @pytest.mark.slow
 @every_log
 @pytest.mark.usefixtures("steady")
@@ -58,7 +58,7 @@ def test_one_command_replaces_a_member_that_lost_its_disk_under_load(
         cluster.assert_equal_replicas()
 
 
-@pytest.mark.protocols_in_ci("viewstamped")
+@pytest.mark.variants_in_ci("viewstamped")
 @pytest.mark.slow
 @every_log
 @pytest.mark.usefixtures("steady")

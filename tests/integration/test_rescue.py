@@ -35,7 +35,7 @@ def running(
         cluster.stop()
 
 
-@pytest.mark.protocols_in_ci("raft", "caspaxos")
+@pytest.mark.variants_in_ci("raft", "caspaxos")
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", [*LOGS, *REGISTERS])
 def test_a_new_cluster_begins_with_all_that_the_only_survivor_holds(
@@ -76,7 +76,7 @@ def answer(at: Ports) -> str:
         return str(error)
 
 
-@pytest.mark.protocols_in_ci("zab")
+@pytest.mark.variants_in_ci("zab")
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", [*LOGS, *REGISTERS])
 def test_nodes_that_come_back_beside_the_rescued_cluster_serve_nobody(
@@ -108,7 +108,7 @@ def test_nodes_that_come_back_beside_the_rescued_cluster_serve_nobody(
             old.stop()
 
 
-@pytest.mark.protocols_in_ci("raft")
+@pytest.mark.variants_in_ci("raft")
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", [*LOGS, *REGISTERS])
 def test_disks_copied_one_after_another_under_load_start_again_or_are_rescued(

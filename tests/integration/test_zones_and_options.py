@@ -17,7 +17,7 @@ def member(node, name):
     return next(row for row in rows if row["node"] == name)
 
 
-@pytest.mark.protocols_in_ci("raft")
+@pytest.mark.variants_in_ci("raft")
 @pytest.mark.usefixtures("steady")
 @on_a_cluster_of_every_log
 def test_an_operator_prefers_a_leader_and_then_demotes_it(cluster, protocol):

@@ -25,7 +25,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    mark = item.get_closest_marker("protocols_in_ci")
+    mark = item.get_closest_marker("variants_in_ci")
     if mark and not any(value in mark.args for value in item.callspec.params.values()):
         item.add_marker("campaign")
 

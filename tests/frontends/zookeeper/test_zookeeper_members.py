@@ -126,7 +126,7 @@ def test_the_node_config_lists_the_members_and_tells_when_one_leaves(tmp_path: P
         until(lambda: client(get(CONFIG)).text.splitlines()[:-1] == lines[:2])
 
 
-@pytest.mark.protocols_in_ci("zab")
+@pytest.mark.variants_in_ci("zab")
 @every_log
 def test_every_log_carries_sessions_writes_and_watches_through_the_death_of_its_leader(
     protocol: str, tmp_path: Path

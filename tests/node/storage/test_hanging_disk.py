@@ -61,6 +61,7 @@ async def told_of(cluster: Cluster, host: Host) -> None:
         assert HANGS in outlook.troubles[host.id]
 
 
+@pytest.mark.variants_in_ci("raft", "multipaxos")
 @pytest.mark.slow
 @every_log
 def test_a_leader_whose_disk_hangs_says_so_and_another_leads(tmp_path: Path, protocol: str) -> None:
