@@ -106,7 +106,8 @@ class ObjectService(ReplicatedService):
 
         That is so if a network round trip takes more than half of the time to commit a batch.
         """
-        return 2 * self.host.peers.round_trip_ms / 1000 > self._coalescing.latency_s
+        round_trip_s = self.host.peers.round_trip_ms / 1000
+        return 2 * round_trip_s > self._coalescing.latency_s
 
     def apply(self, slot: Slot, value: bytes) -> None:
         if self.member and self.applied_index is not None:

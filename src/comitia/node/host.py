@@ -32,7 +32,6 @@ from comitia.kernel.node_contract import check_attribute_types, check_node
 from comitia.kernel.stable_state import StableCodec
 from comitia.node import timeout_extension
 from comitia.node.admin.admin_requests import AdminOperations
-from comitia.node.admin.cluster_info import ClusterInfo
 from comitia.node.application_files import HostControls
 from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
@@ -300,10 +299,6 @@ class Host(Delivery):
     def _may_use_reserve(self, request: Propose) -> bool:
         has_room = self.has_reserve or self.accepts_deletions
         return has_room and self.application.may_use_reserve(request.value)
-
-    def cluster_info(self) -> ClusterInfo:
-        """Return the cluster as this member sees it, for front ends."""
-        return ClusterInfo(self)
 
     @property
     def accepts_deletions(self) -> bool:

@@ -10,10 +10,11 @@ from collections.abc import Callable, Mapping
 from itertools import chain
 from typing import Generic, TypeVar
 
+from comitia.node.application_interface import HostAPI
 from comitia.node.flow_control import FlowControl
 from comitia.node.tls.listener import TlsListener
 from comitia.service.client_budget import ClientBudget
-from comitia.service.cluster_info import ClusterInfo, ServingHost
+from comitia.service.cluster_info import ClusterInfo
 from comitia.service.connection import LINGER_S, ClientConnection
 from comitia.system import time
 from comitia.system.logging import Logger
@@ -130,10 +131,10 @@ class Listener(Reporter, Generic[C]):
         Every member does this, even if the port is off, because it may become the leader.
         """
 
-    async def open(self, host: ServingHost, listen: socket.socket) -> None:
+    async def open(self, host: HostAPI, listen: socket.socket) -> None:
         """Start serving clients on the socket `listen`; `host` must be running."""
         if self._cluster is None:
-            self.join(host.cluster_info())
+            self.join(ClusterInfo(host))
         await self.serve(listen)
 
     async def serve(self, listen: socket.socket) -> None:

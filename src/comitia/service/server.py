@@ -16,10 +16,11 @@ from collections.abc import Mapping
 from typing import Any, TypeAlias
 
 from comitia.machines.state_machine import LeaseOwner
+from comitia.node.application_interface import HostAPI
 from comitia.service.auth import Authenticator
 from comitia.service.backend import BaseService
 from comitia.service.client_budget import ClientBudget
-from comitia.service.cluster_info import ServingHost
+from comitia.service.cluster_info import ClusterInfo
 from comitia.service.lease_expiry import LeaseExpiry
 from comitia.service.lease_recovery import LeaseRecovery
 from comitia.service.listener import Listener
@@ -126,7 +127,7 @@ class Server:
         for listener, sock in self._pair_with_sockets(listen):
             await listener.wait(sock)
 
-    async def open(self, host: ServingHost, listen: ListenSockets) -> None:
+    async def open(self, host: HostAPI, listen: ListenSockets) -> None:
         """Start the background work, and serve clients on the sockets `listen`, including those
         that connected during startup.  `host` must already be running.
         """
@@ -139,7 +140,7 @@ class Server:
             await self._catch_up()
         if self._lease_recovery is not None:
             self._lease_recovery.start()
-        cluster, sockets = host.cluster_info(), dict(self._pair_with_sockets(listen))
+        cluster, sockets = ClusterInfo(host), dict(self._pair_with_sockets(listen))
 
         async def open_listener(listener: Listener[Any]) -> None:
             await listener.prepare()

@@ -10,10 +10,11 @@ import asyncio
 import contextlib
 import ssl
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from comitia.kernel import NodeId, Replica, Slot, View
 from comitia.node.admin import admin_requests, fault_tolerance
+from comitia.node.application_interface import HostAPI
 from comitia.system.addresses import Address
 
 if TYPE_CHECKING:
@@ -26,8 +27,8 @@ class ClusterInfo:
     answers come from this member's local state; no other member is asked.
     """
 
-    def __init__(self, host: Host) -> None:
-        self._host = host
+    def __init__(self, host: HostAPI) -> None:
+        self._host = host = cast("Host", host)  # like all of `admin`, it reads the whole host
         self._metrics: Metrics | None = None
         self.id: NodeId = host.id
         """The ID of this member."""
