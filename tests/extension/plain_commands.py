@@ -13,6 +13,7 @@ KNOWN = ["SET k v", "SET k n", "GET k"] * 3 + ["INCR k", "INCRBY k n", "DEL k", 
 KNOWN += ["MGET k k k", "EXISTS k", "EXISTS k k", "EXPIRE k 1", "EXPIRE k 0", "SETEX k 2 v"]
 KNOWN += ["SET k n PX 30", "SET k v NX", "SET k v KEEPTTL", "SET k v GET", "SET k v v"]
 KNOWN += ["HSET k v v", "HGET k v", "LPUSH k v", "RPUSH k v v"]
+KNOWN += ["DELEX k", "DELEX k IFEQ n", "DELEX k IFNE n", "DELEX k v", "DELIFEQ k n"]
 MISFITS = ["SET k", "GET", "GET k k", "INCR k n", "INCRBY k", "DEL", "Set k v", "NOSUCH k"]
 OTHERS = ["FLUSHALL", "SWAPDB 0 1", "APPEND k v", "PTTL k", "KEYS *", "RENAME k k", "LPOP k"]
 

@@ -320,5 +320,6 @@ static const struct {
     {"SET", set},     {"GET", get},    {"INCR", incr},     {"INCRBY", incrby},
     {"DEL", del},     {"MGET", mget},  {"EXISTS", exists}, {"EXPIRE", NULL},
     {"SETEX", NULL},  {"HSET", NULL},  {"HGET", NULL},     {"LPUSH", NULL},
-    {"RPUSH", NULL},  {"ETCD", NULL},  {"ZOOKEEPER", NULL},
+    {"RPUSH", NULL},  {"DELEX", NULL}, {"DELIFEQ", NULL},  {"ETCD", NULL},
+    {"ZOOKEEPER", NULL},
 };
