@@ -10,6 +10,7 @@ from click.testing import CliRunner
 from comitia import __version__, protocols
 from comitia.cli import main
 from comitia.frontends.registry import server_factory
+from comitia.machines import cluster_state
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.users import OPERATOR
 from comitia.machines.exactly_once import Batch, encode_batch
@@ -101,6 +102,18 @@ def test_a_protocol_without_a_service_of_the_backup_is_refused(tmp_path: Path) -
     result = restore(tmp_path, service_with(PUT), "--protocol", "pbft", "--yes")
     assert result.exit_code == 1 and "1 of etcd" in result.output
     assert not (tmp_path / "new").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("command", "source"), [("restore", "backup"), ("rescue", "new/n1")])
+def test_data_of_a_later_feature_level_are_refused(tmp_path, monkeypatch, command, source) -> None:
+    assert restore(tmp_path, service_with(PUT), "--nodes", "1", "--yes").exit_code == 0
+    monkeypatch.setattr(cluster_state, "LEVEL", 2)
+    result = CliRunner().invoke(
+        main, [command, str(tmp_path / source), "--data", str(tmp_path / "older"), "--yes"]
+    )
+    assert result.exit_code == 1 and "the data use features of level 3" in result.output
+    assert not (tmp_path / "older").exists()
 
 
 @pytest.mark.slow

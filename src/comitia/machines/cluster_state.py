@@ -62,6 +62,15 @@ class UnsupportedLevel(Exception):
             f"the cluster uses features of level {level}, and this version of Comitia knows those "
             f"up to {LEVEL}: start this member with the version that the others run"
         )
+        self.level = level
+
+    @property
+    def for_stored_data(self) -> str:
+        """The same finding for a command that reads a backup or a data directory."""
+        return (
+            f"the data use features of level {self.level}, and this version of Comitia knows those "
+            f"up to {LEVEL}: run this command with the version of their cluster, or a later one"
+        )
 
 
 class SharedState(Protocol):

@@ -25,6 +25,7 @@ from comitia.bft import ReplicaService
 from comitia.clients.admin import credentials, http_connection
 from comitia.frontends.registry import FRONTENDS, server_factory
 from comitia.kernel import DecodeError, QuorumRule
+from comitia.machines.cluster_state import UnsupportedLevel
 from comitia.machines.file_owner import FileError
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.zookeeper.tree import RESERVED
@@ -413,6 +414,8 @@ def _load(
         service.restore(backup.chunks())
     except BackupError as error:
         raise BackupFailed(f"{error}; take another, or use an older one") from error
+    except UnsupportedLevel as error:
+        raise BackupFailed(f"{backup.path}: {error.for_stored_data}") from error
     except (DecodeError, LookupError) as error:
         raise BackupFailed(
             f"{backup.path}: intact, but made by version {header.version} and not understood by "

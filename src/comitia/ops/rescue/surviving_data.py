@@ -18,6 +18,7 @@ from comitia.kernel.admission import Admission, DiskIdentity, SourceCluster
 from comitia.kernel.inspection import NullOut, started_copy
 from comitia.kernel.request import MARKER_PREFIX
 from comitia.kernel.stable_state import StableCodec
+from comitia.machines.cluster_state import UnsupportedLevel
 from comitia.machines.file_owner import FileError
 from comitia.node.application_interface import Application
 from comitia.node.clocks import wall_ms
@@ -120,6 +121,8 @@ class SurvivingData:
         """
         try:
             self._read(directories)
+        except UnsupportedLevel as error:
+            raise RescueFailed(f"{error.for_stored_data}; nothing was made") from error
         except (
             CorruptLog,
             DirectoryLocked,
