@@ -58,6 +58,7 @@ def test_a_checkout_without_room_for_the_cache_has_its_digest(package):
     assert build_id.cached_digest(str(package)) == digest(package)
 
 
+@pytest.mark.heavy
 def test_every_kind_of_file_in_the_package_counts():
     files = (each for each in Path(build_id.PACKAGE).rglob("[!.]*.*") if each.is_file())
     ignored = {each.suffix for each in files if "__pycache__" not in each.parts}

@@ -19,6 +19,8 @@ from comitia.coordination.backends.redis_client import NoAnswer, RedisConnection
 from comitia.coordination.locks import HeldLock
 from comitia.coordination.session import LockSession
 
+pytestmark = pytest.mark.heavy
+
 Connect = Callable[..., LockSession]
 
 
@@ -171,7 +173,6 @@ def test_a_standby_with_a_timeout_hears_of_an_outage(
         session.lead("x", wait=100).run(lambda held: held.token)
 
 
-@pytest.mark.heavy
 def test_a_standby_hears_that_its_password_is_wrong(
     url: str, connect: Connect, monkeypatch
 ) -> None:

@@ -12,6 +12,8 @@ import comitia
 from comitia.embedded.proxy import access_to
 from comitia.ops.local_cluster import Ports
 
+pytestmark = pytest.mark.heavy
+
 
 class First:
     def __init__(self):

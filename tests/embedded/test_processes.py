@@ -37,6 +37,8 @@ from comitia.embedded.proxy import access_to
 from comitia.ops.local_cluster import Ports
 from comitia.system.ports import free_ports
 
+pytestmark = pytest.mark.heavy
+
 HERE = Path(__file__).parent
 
 
@@ -390,7 +392,6 @@ def test_only_a_thread_that_has_called_promptly_for_a_while_waits_for_its_turn(m
     assert loops == [False] * chained_wakeup.STREAK + [True, False, False]
 
 
-@pytest.mark.heavy
 def test_threads_that_call_one_after_the_other_use_one_connection(tmp_path):
     with owner_of(tmp_path), comitia.open(Stock, tmp_path) as stock:
         behind, used = access_to(stock)._target, set()
@@ -464,7 +465,6 @@ def test_a_thread_that_does_not_call_again_keeps_no_other_waiting(tmp_path):
             assert [each.result() for each in found] == [[1] * 10] * callers
 
 
-@pytest.mark.heavy
 def test_calls_of_coroutines_that_are_too_large_for_one_write_are_executed_once(tmp_path):
     async def calls(stock):
         first = asyncio.ensure_future(stock.put.aio("chair"))
@@ -477,7 +477,6 @@ def test_calls_of_coroutines_that_are_too_large_for_one_write_are_executed_once(
         assert (stock.of("chair"), stock.of(LARGE)) == (3, 2)
 
 
-@pytest.mark.heavy
 def test_two_event_loops_that_take_turns_keep_their_connections(tmp_path):
     with owner_of(tmp_path), comitia.open(Stock, tmp_path) as stock:
         with asyncio.Runner() as one, asyncio.Runner() as other:

@@ -12,6 +12,8 @@ from stock import SoldOut, Stock
 import comitia
 from comitia.embedded.testing import DivergenceError, Replicas
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.mark.slow
 def test_members_agree_and_time_passes_when_it_is_told_to(replicas):

@@ -22,6 +22,8 @@ import comitia
 from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.proxy import access_to
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture(scope="module")
 def stock(tmp_path_factory):
@@ -68,7 +70,6 @@ def test_threads_share_it_and_no_call_is_lost(stock):
     assert stock.of("nail") == 160
 
 
-@pytest.mark.heavy
 def test_a_time_limit_that_strikes_in_a_call_leaves_the_member_at_work(stock):
     rooms = "embedded", "asyncio", "futures", "threading.py"
     for struck in struck_everywhere(lambda: stock.put("candle"), *rooms):
@@ -298,7 +299,6 @@ def test_a_method_that_takes_long_is_named(tmp_path, caplog):
     assert float(said[1]) >= 0.8
 
 
-@pytest.mark.heavy
 def test_the_program_around_it_is_left_alone(tmp_path, capfd):
     before, frozen = (gc.get_threshold(), sys.getswitchinterval()), gc.get_freeze_count()
     handlers = [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)]

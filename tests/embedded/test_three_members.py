@@ -21,6 +21,8 @@ from comitia.node.tls.certificate_authority import CertificateAuthority
 from comitia.ops.local_cluster import Ports
 from comitia.torture.partition_proxy import PartitionProxy
 
+pytestmark = pytest.mark.heavy
+
 
 def opened(data, members, node, **more):
     return comitia.open(Stock, data / f"n{node}", members=members, node=node, **more)
@@ -68,7 +70,6 @@ def test_what_a_command_raises_leaves_the_members_equal_and_at_work(stocks):
     assert [each.of("stool") for each in stocks] == [9, 9, 9]
 
 
-@pytest.mark.heavy
 def test_who_leads_knows_at_once_what_was_done_before(stocks):
     sessions = [comitia.connect(stock) for stock in stocks]
     for count in range(9):

@@ -27,6 +27,8 @@ from comitia.kernel import DecodeError
 from comitia.machines.file_owner import FileError
 from comitia.service.machine_files import offline_files
 
+pytestmark = pytest.mark.heavy
+
 Opener = Callable[..., Notes]
 ALL = "SELECT note FROM notes"
 
@@ -90,7 +92,6 @@ def test_results_and_events_arrive_and_a_read_sees_all_earlier_commands(
     assert read(machine, "SELECT nonsense") == ["no such column: nonsense"]
 
 
-@pytest.mark.heavy
 def test_only_a_stale_read_overtakes_a_slow_command(opened: Opener, tmp_path: Path) -> None:
     machine, stale, fresh = opened(kind=Notes), [], []
     replay(machine, b"a")
@@ -218,7 +219,6 @@ def test_a_rescue_adopts_a_file_that_is_ahead_of_the_whole_log(opened: Opener) -
     assert write(rescued, b"c") == [3]
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("old_reader", [False, True])
 def test_a_complete_snapshot_shows_its_moment_while_writes_go_on(
     opened: Opener, old_reader: bool
@@ -245,7 +245,6 @@ def test_a_complete_snapshot_shows_its_moment_while_writes_go_on(
     assert read(copy, of="stale") == []
 
 
-@pytest.mark.heavy
 def test_another_program_may_read_the_file_after_a_copy_and_a_sync(
     opened: Opener, tmp_path: Path
 ) -> None:
@@ -318,7 +317,6 @@ def test_a_file_that_is_removed_while_in_use_stalls_the_service(
         replay(machine, b"b")
 
 
-@pytest.mark.heavy
 def test_a_slow_engine_pauses_delivery_and_a_dead_one_stalls_the_service(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

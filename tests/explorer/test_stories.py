@@ -18,6 +18,8 @@ from comitia.explorer.stories import STORIES, quorums, raft
 from comitia.explorer.stories import conditions as claim
 from comitia.explorer.story import Scene, ScenePlayer, Screen, Story
 
+pytestmark = pytest.mark.heavy
+
 ROOT = Path(__file__).parents[2]
 MENU_ACTIONS = {"write", "read", "begin", "crash", "start", "cut", "heal", "drop"}
 COMMAND_PRINTS = {

@@ -156,6 +156,7 @@ def numbers(tmp_path_factory):
         thread.join()
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("text", "statuses", "exceptions"), REQUESTS)
 def test_all_ports_answer_alike(numbers, text, statuses, exceptions):
     found = {port: exchange(numbers[port], render(text, port)) for port in PORTS}

@@ -110,6 +110,7 @@ def saved(form: str) -> dict[str, bytes]:
     }
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("form", FORMS)
 def test_a_stale_read_is_found_in_every_form_however_it_is_saved(tmp_path: Path, form: str) -> None:
     said = set()
@@ -356,6 +357,7 @@ def test_a_nemesis_that_calls_is_no_client() -> None:
     assert len(read(text + LINES)) == 3
 
 
+@pytest.mark.heavy
 def test_standard_input_is_a_file_too(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "comitia", "history", "verify", "-"]
     done = subprocess.run(command, input=FORMS["json-lines"], capture_output=True, check=False)

@@ -88,6 +88,7 @@ def test_a_log_with_equal_items_agrees_with_the_definition(**shape: Any) -> None
             assert not linearizable(rest, AppendLog())
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("spoiled", [False, True])
 def test_a_long_log_with_few_items_is_decided_at_a_few_looks(spoiled: bool) -> None:
     operations = history(0, "log", clients=10, length=2000, lost=0.01, spoiled=spoiled)

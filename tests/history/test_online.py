@@ -59,6 +59,7 @@ def test_a_violation_is_told_as_soon_as_the_object_is_quiescent() -> None:
     assert online.finish().ok is False
 
 
+@pytest.mark.heavy
 def test_memory_does_not_grow_with_the_history() -> None:
     objects = Objects(4)
     rng = random.Random(3)

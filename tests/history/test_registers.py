@@ -20,6 +20,8 @@ from comitia.history.verdict import SearchTimeout
 from .generate import history
 from .oracle import explains, linearizable
 
+pytestmark = pytest.mark.heavy
+
 SHAPES: dict[str, Any] = {
     "seed": st.integers(0, 2**32),
     "clients": st.integers(1, 5),
@@ -129,7 +131,6 @@ def test_a_long_history_of_many_clients_is_judged_with_few_configurations(values
     explains(answer, operations, Register())
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("values", [20, 100])
 def test_a_stale_read_far_into_a_long_history_is_found_and_explained(values: int) -> None:
     operations = history(4, "register", clients=20, length=1500, values=values)

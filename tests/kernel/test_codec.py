@@ -28,6 +28,7 @@ MESSAGES = st.one_of(
 )
 
 
+@pytest.mark.heavy
 @given(MESSAGES)
 def test_a_message_survives_its_bytes(message: Message) -> None:
     assert CODEC.decode(CODEC.encode(message)) == message

@@ -118,6 +118,7 @@ def test_what_is_kept_behind_a_snapshot_has_a_number_and_a_size(
     assert not may_grow or sum(kept) + log[first - 1] > limit
 
 
+@pytest.mark.heavy
 @given(SIZES, st.integers(0, 3), st.integers(-1, 6))
 def test_the_last_item_that_is_not_above_a_value_is_found(
     items: list[int], cut: int, value: int

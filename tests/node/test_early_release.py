@@ -13,7 +13,7 @@ from comitia.kernel import Propose, Read
 from comitia.node.storage import durable_state
 from comitia.protocols import multipaxos, raft, viewstamped, zab
 
-pytestmark = pytest.mark.usefixtures("quick_disk")
+pytestmark = [pytest.mark.usefixtures("quick_disk"), pytest.mark.heavy]
 PROTOCOLS = [raft.PROTOCOL, multipaxos.PROTOCOL, viewstamped.PROTOCOL, zab.PROTOCOL]
 
 

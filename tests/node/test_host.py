@@ -24,7 +24,7 @@ from comitia.node.turn import Turn
 from comitia.protocols import load
 from comitia.protocols.raft import Raft
 
-pytestmark = pytest.mark.usefixtures("quick_disk")
+pytestmark = [pytest.mark.usefixtures("quick_disk"), pytest.mark.heavy]
 
 
 class CheckedHost(Host):

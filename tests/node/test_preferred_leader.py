@@ -84,6 +84,7 @@ def test_a_member_in_trouble_is_passed_over_and_must_then_wait_anew(trouble):
     assert leader.run() == (3, STABLE_CHECKS)
 
 
+@pytest.mark.heavy
 def test_transfers_to_a_member_that_never_keeps_the_leadership_get_rarer():
     leader = Leader(1, 1, 5)
     assert [leader.run(1000)[1] for _ in range(7)] == [11, 20, 40, 80, 160, 320, 320]

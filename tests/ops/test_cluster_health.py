@@ -27,6 +27,8 @@ from comitia.ops.cluster_health import ClusterHealth, assess_health, slow_disks
 from comitia.ops.doctor import check_machine, describe_voters
 from comitia.protocols import load
 
+pytestmark = pytest.mark.heavy
+
 
 def seen(cluster: Cluster) -> dict[int, NodeStatus]:
     return {id: status(host, {}) for id, host in cluster.hosts.items()}

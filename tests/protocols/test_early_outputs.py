@@ -33,6 +33,8 @@ from comitia.sim.cluster import Cluster
 from comitia.sim.mutants import Mutant, edited, kill, replaced
 from comitia.sim.run import Settings, simulate
 
+pytestmark = pytest.mark.heavy
+
 PROTOCOLS = {
     "raft": raft.PROTOCOL,
     "multipaxos": multipaxos.PROTOCOL,
@@ -102,7 +104,6 @@ def test_a_member_recovers_although_its_log_lacks_values_that_it_had_applied(nam
     pytest.fail("no member has lost a value that it had applied")
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("name", PROTOCOLS)
 def test_the_simulator_catches_a_single_member_that_delivers_ahead_of_its_disk(name):
     kill(PROTOCOLS[name], counts_its_own_copy_early(name), 200, replace(CRASHES, nodes=1))

@@ -6,9 +6,13 @@ to n3.  Now a majority has the entry, but n1 must not commit it: n5 could still 
 
 from itertools import combinations
 
+import pytest
+
 from comitia.protocols import load as protocol
 from comitia.tla import load
 from comitia.tla.checking.refinement import path_of
+
+pytestmark = pytest.mark.heavy
 
 FIVE = {1, 2, 3, 4, 5}
 QUORUMS = {frozenset(three) for three in combinations(FIVE, 3)}

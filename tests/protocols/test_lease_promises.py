@@ -15,6 +15,8 @@ from comitia.kernel.uniformity import HEARTBEAT, TIMEOUT
 from comitia.sim.mutants import edited, kill, replaced
 from comitia.sim.run import Settings, simulate
 
+pytestmark = pytest.mark.heavy
+
 SHORT, LONG = 300, 3000
 
 OWN_TIMEOUT = edited(
@@ -96,7 +98,6 @@ class World(HandWorld):
         return self.time_ms - start_ms
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("own", "lease_ms"),
     [
@@ -142,7 +143,6 @@ def test_a_promise_outlasts_restarts_with_a_shorter_timeout(log):
     assert world.failover_ms() >= LONG - 400
 
 
-@pytest.mark.heavy
 def test_a_shorter_timeout_applies_once_the_longer_one_has_passed(log):
     world = World(log, {})
     world.own |= {2: {}, 3: {}}

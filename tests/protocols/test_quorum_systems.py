@@ -31,6 +31,8 @@ from comitia.sim.mutants import edited, kill, replaced
 from comitia.sim.replay.failure_report import explain
 from comitia.sim.run import Settings, simulate
 
+pytestmark = pytest.mark.heavy
+
 CLASSES = {"raft": Raft, "zab": ZabServer, "multipaxos": MultiPaxos}
 each_log = pytest.mark.parametrize("name", CLASSES)
 
@@ -82,7 +84,6 @@ def test_a_leader_serves_with_a_commit_quorum_alone(name):
     assert (world.values(2), world.has_answered(2)) == (["x"], True)
 
 
-@pytest.mark.heavy
 @each_log
 def test_a_new_leader_needs_an_election_quorum(name):
     world = World(name, 5, FLEXIBLE)
@@ -96,7 +97,6 @@ def test_a_new_leader_needs_an_election_quorum(name):
     world.elapse(lambda: world.values(5) == ["x"], within_ms=5000)
 
 
-@pytest.mark.heavy
 @each_log
 def test_a_leader_stays_while_no_successor_could_be_elected(name):
     world = World(name, 5, FLEXIBLE)
@@ -111,7 +111,6 @@ def test_a_leader_stays_while_no_successor_could_be_elected(name):
     assert world.elect(2) == 2
 
 
-@pytest.mark.heavy
 def test_a_preempted_leader_keeps_its_ballot_until_a_new_one_can_win():
     world = World("multipaxos", 5, FLEXIBLE)
     ballot = world.nodes[1].ballot_num
@@ -162,7 +161,6 @@ def test_the_rule_survives_snapshots_and_restarts(name, compacts):
     assert (world.values(3)[-1], world.view(3).rule) == ("x", ONLY_N3)
 
 
-@pytest.mark.heavy
 @each_log
 def test_the_rule_follows_the_members_and_returns_to_majorities(name):
     world = World(name, 3, QuorumRule("n1*(n2 + n3)", "n1"))

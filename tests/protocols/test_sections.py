@@ -11,6 +11,8 @@ from replicated_logs import LOGS
 from comitia.kernel import Node
 from comitia.protocols import load
 
+pytestmark = pytest.mark.heavy
+
 SERVERS = {name: type(load(name).make(1, (1, 2, 3, 4))) for name in sorted({*LOGS, "pbft"})}
 
 

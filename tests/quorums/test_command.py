@@ -42,6 +42,7 @@ def test_analyze_shows_tables_by_default() -> None:
         assert part in result.output
 
 
+@pytest.mark.heavy
 def test_a_system_too_large_to_list_is_analysed_all_the_same() -> None:
     members = ", ".join(f"n{i}" for i in range(1, 32))
     told = json.loads(run("analyze", f"majority({members})", "--exact", "-o", "json").output)
@@ -182,6 +183,7 @@ def test_search_says_that_it_stopped_early() -> None:
     assert "looked at 1 systems (stopped after 0 s)" in result.output
 
 
+@pytest.mark.heavy
 def test_list_shows_the_known_systems_with_their_optimal_loads() -> None:
     told = {row["name"]: row for row in json.loads(run("list", "-o", "json").output)}
     assert told["majority"]["load"] == "3/5"

@@ -139,6 +139,7 @@ def test_quorums_found_as_they_are_needed_give_the_same_optimum_as_all_of_them(
     assert all(system.is_write_quorum(quorum) for quorum, _ in grown.writes)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("system", "optimum"),
     [

@@ -28,6 +28,7 @@ def nested(pattern, depth):
     return pattern % nested(pattern, depth - 1) if depth else "n1"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("needs", [RAFT, PAXOS])
 def test_a_rule_is_refused_exactly_if_it_has_a_disjoint_pair(needs):
     rng, refusals = Rng(1, "rules"), 0

@@ -70,6 +70,7 @@ def test_each_system_found_is_better_than_the_one_before_and_the_last_is_best_of
     assert equivalent(best(everything).system.reads, parse("(n1 + n2)*(n3 + n4)"))
 
 
+@pytest.mark.heavy
 def test_only_systems_that_survive_enough_failures_are_found() -> None:
     free = best(list(search(range(1, 6), Workload(), Goal())))
     safe = best(list(search(range(1, 6), Workload(), Goal(), survive=2)))

@@ -75,6 +75,7 @@ assert len(sys.meta_path) == finders
 """)
 
 
+@pytest.mark.heavy
 def test_another_hook_may_ask_all_finders_or_lack_find_spec() -> None:
     run("""
 import sys
@@ -107,6 +108,7 @@ pytest.register_assert_rewrite("comitia.service")
     run("import comitia, pytest; raise SystemExit(pytest.main(['test_old.py']))", tmp_path)
 
 
+@pytest.mark.heavy
 def test_a_module_that_was_loaded_without_the_hook_gets_its_old_names() -> None:
     run("""
 import sys

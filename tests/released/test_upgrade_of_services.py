@@ -17,7 +17,7 @@ from comitia.clients.admin import call
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
 
-RELEASES = ["1dfa304"]
+RELEASES = ["1dfa304", pytest.param("16cc166", marks=pytest.mark.campaign)]
 """The released commits that serve both."""
 
 

@@ -56,6 +56,7 @@ def test_the_replay_line_runs_that_seed_alone(tutorial: pytest.Pytester) -> None
     assert story_of(again.outlines) == lines
 
 
+@pytest.mark.heavy
 def test_a_history_that_cannot_be_fails_the_fixture(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

@@ -41,6 +41,7 @@ def test_ctrl_c_says_how_far_it_came_and_how_to_go_on(monkeypatch: pytest.Monkey
     assert result.exit_code == 130
 
 
+@pytest.mark.heavy
 def test_a_failure_prints_its_promise_a_story_a_line_that_replays_it_and_a_trace(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -98,6 +99,7 @@ def test_what_cannot_be_is_said_before_anything_is_run(arguments: list[str], sai
     assert "seeds" not in result.output
 
 
+@pytest.mark.heavy
 def test_the_trace_of_a_seed_goes_to_a_file_or_into_a_folder(tmp_path: Path) -> None:
     arguments = ["raft", "--seed", "3", "--steps", "20", "--trace"]
     for where, path in ((tmp_path / "a" / "b", "a/b"), (tmp_path, "raft-3.jsonl")):

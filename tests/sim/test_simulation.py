@@ -20,6 +20,8 @@ from comitia.sim.mutants import Survived, kill, replaced
 from comitia.sim.replay.failure_report import explain, record
 from comitia.sim.run import Settings, build, run_to_end, simulate
 
+pytestmark = pytest.mark.heavy
+
 CALM = parse_faults("all,-minority,-rot,-misdirected,-membership")
 
 DIGESTS = {
@@ -203,7 +205,6 @@ def test_promises_are_asked_of_honest_nodes_only() -> None:
     assert sim.hosts[1].applied > 0 and sim.hosts[3].applied == 0
 
 
-@pytest.mark.heavy
 def test_a_mutant_is_killed_and_a_harmless_one_survives() -> None:
     mutant = replaced("nothing is stable", stable=())
     assert kill(DURABLE, mutant, 50, Settings(faults=CALM)).invariant in ("Agreement", "Validity")

@@ -28,6 +28,7 @@ def test_no_key_ends_early_and_none_lives_long_whatever_wall_clocks_show() -> No
         assert simulate(PROTOCOL, seed, SETTINGS).failure is None
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("mutant", MUTANTS, ids=str)
 def test_a_member_that_trusts_its_wall_clock_breaks_the_promise(mutant: Mutant) -> None:
     assert kill(PROTOCOL, mutant, 300, SETTINGS).invariant == "TimeToLiveIsElapsedTime"

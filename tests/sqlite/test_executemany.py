@@ -18,6 +18,8 @@ from comitia.clients.sql.client import SqlClient
 from comitia.sqlite import many
 from comitia.wire import hrana
 
+pytestmark = pytest.mark.heavy
+
 SCHEMA = """
     PRAGMA foreign_keys = ON;
     CREATE TABLE t (k UNIQUE, v, parent REFERENCES t (k) DEFERRABLE INITIALLY DEFERRED);

@@ -16,6 +16,8 @@ import pytest
 
 import comitia.sqlite
 
+pytestmark = pytest.mark.heavy
+
 SCHEMA = """
 CREATE TABLE parent (id INTEGER PRIMARY KEY, name TEXT UNIQUE, size INT CHECK (size >= 0));
 CREATE TABLE child (id INTEGER PRIMARY KEY, parent REFERENCES parent DEFERRABLE INITIALLY DEFERRED);

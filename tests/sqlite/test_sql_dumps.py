@@ -12,6 +12,8 @@ from click.testing import CliRunner
 from comitia.cli import main
 from comitia.ops.migrate import sqlite_dump
 
+pytestmark = pytest.mark.heavy
+
 SCHEMA = """
     CREATE TABLE "a ""t" (id INTEGER PRIMARY KEY AUTOINCREMENT, twice AS (2 * id), v);
     INSERT INTO "a ""t" (v) VALUES ('it''s;' || char(13,10) || '\\n 梨'), (x'00'), (0.1), (''), (0);

@@ -39,6 +39,8 @@ from comitia.system.rocksdb.disk import RocksDisk
 from comitia.system.rocksdb.process import DatabaseProcess
 from comitia.system.rocksdb.store import RocksStore
 
+pytestmark = pytest.mark.heavy
+
 ALL = b"", b"\xff"
 
 
@@ -165,7 +167,6 @@ def test_the_peers_are_notified_while_a_read_waits_for_the_disk(bench, monkeypat
 READS = {"get": lambda store: store.get([b"k"]), "scan": lambda store: [*store.scan(*ALL)]}
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("read", READS)
 def test_a_read_that_hangs_ends_the_store_and_the_next_gets_longer(bench, child, monkeypatch, read):
     store = bench.open()
@@ -184,7 +185,6 @@ def test_a_read_that_hangs_ends_the_store_and_the_next_gets_longer(bench, child,
     assert (store._waiter.read_s, store._waiter.background_s) == (60, 720)
 
 
-@pytest.mark.heavy
 def test_a_replay_lets_the_event_loop_run_until_its_read_ends_or_hangs(bench, child, monkeypatch):
     def get(meanwhile):
         suspend(store)
@@ -207,7 +207,6 @@ def test_other_services_do_not_wait_for_the_timeout_of_a_read(bench, child, monk
         store.get([b"k"])
 
 
-@pytest.mark.heavy
 def test_a_member_that_was_suspended_does_not_blame_its_disk(bench) -> None:
     store = bench.open()
     store._awake_s = store._checked_s = store._began_s[store._writer] = time.monotonic() - 999
@@ -217,7 +216,6 @@ def test_a_member_that_was_suspended_does_not_blame_its_disk(bench) -> None:
         store.check()
 
 
-@pytest.mark.heavy
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces the limit")
 def test_rocksdb_has_a_memory_limit_and_names_it(bench, child) -> None:
     store = bench.open()
@@ -228,7 +226,6 @@ def test_rocksdb_has_a_memory_limit_and_names_it(bench, child) -> None:
         store.drain()
 
 
-@pytest.mark.heavy
 def test_writes_views_and_checkpoints_do_not_wait_for_rocksdb(bench, child) -> None:
     store = bench.open()
     suspend(store)
@@ -243,7 +240,6 @@ def test_writes_views_and_checkpoints_do_not_wait_for_rocksdb(bench, child) -> N
     assert {path.stat().st_mode & 0o007 for path in bench.directory.rglob("*.sst")} == {0}
 
 
-@pytest.mark.heavy
 def test_a_prefetch_does_not_wait_for_rocksdb_and_its_hang_is_noticed(tmp_path, child, monkeypatch):
     machine = redis_on_disk(0, tmp_path)
     machine.apply([[b"SET", b"k", bytes(5000)]])
@@ -303,7 +299,6 @@ def test_a_write_that_hangs_ends_the_store_and_its_pause(bench, stall, monkeypat
     assert "has not answered" in str(bench.host.failures[0])
 
 
-@pytest.mark.heavy
 def test_an_idle_store_notices_that_its_process_was_killed(bench, child) -> None:
     store = bench.open()
     os.kill(store.pid, signal.SIGKILL)
@@ -507,7 +502,6 @@ def test_a_script_cannot_catch_the_failure_of_the_store(tmp_path: Path) -> None:
     restarted.close_files()
 
 
-@pytest.mark.heavy
 def test_a_flush_to_a_full_disk_is_reported(bench) -> None:
     store, limits = bench.open(), resource.getrlimit(resource.RLIMIT_FSIZE)
     store.write(rows(5000, 1000))
@@ -627,7 +621,6 @@ def test_deleted_ranges_do_not_pile_up_in_a_small_store(bench, monkeypatch) -> N
 # -- memory, forks and installation --
 
 
-@pytest.mark.heavy
 def test_indexes_and_filters_live_in_the_limited_block_cache(bench) -> None:
     store = bench.open()
     store.write(rows(30_000, 1))
@@ -654,7 +647,6 @@ def test_a_fork_needs_no_store_for_its_digest_and_a_thread_hashes_one_moment(tmp
     store.close()
 
 
-@pytest.mark.heavy
 def test_without_the_extra_opening_gives_advice_and_leaves_nothing(bench, child, monkeypatch):
     (bench.directory / "rocksdict.py").write_text("raise ImportError")
     monkeypatch.syspath_prepend(bench.directory)

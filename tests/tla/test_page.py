@@ -3,6 +3,7 @@
 import re
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from comitia.cli import main
@@ -15,6 +16,7 @@ def blocks(kind: str) -> list[str]:
     return re.findall(rf"^```{kind}\n(.*?)^```$", PAGE, re.M | re.S)
 
 
+@pytest.mark.heavy
 def test_the_algorithm_of_the_page_loses_an_update_until_a_label_goes(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("Counter.tla").write_text(blocks("tla")[0])

@@ -46,6 +46,7 @@ def test_the_specification_that_comes_with_a_protocol_needs_no_name() -> None:
     assert run("check", "paxos", "--refines", "quorums_that_miss")[0] == 0
 
 
+@pytest.mark.heavy
 def test_a_step_that_is_not_allowed_is_shown_with_what_it_would_need(changed) -> None:
     strict = changed("/\\ b >= maxBal[a]\n", "/\\ b > maxBal[a]  \\* wrong\n")
     code, said = run("check", "paxos", "--refines", strict)

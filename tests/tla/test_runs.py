@@ -272,6 +272,7 @@ def test_steps_and_states_are_values_of_Python(spec):
         found.allows({"x": 0}, {"x": 1})
 
 
+@pytest.mark.heavy
 def test_one_core_and_several_see_the_same(spec):
     body = """
 VARIABLES a, b, c

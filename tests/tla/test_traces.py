@@ -125,6 +125,7 @@ def test_values_of_JSON_are_those_of_the_specification(value, recorded, same) ->
     assert equals(value, recorded) is same
 
 
+@pytest.mark.heavy
 def test_a_long_trace_takes_time_in_proportion(spec) -> None:
     counter = spec(
         "VARIABLE x\nInit == x = 0\nNext == x' = (x + 1) % 7\nSpec == Init /\\ [][Next]_x"

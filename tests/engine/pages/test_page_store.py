@@ -47,6 +47,7 @@ def survive_power_failures(directory: Path, seeds: range) -> None:
         assert Replica(home).contents() == contents[-1]
 
 
+@pytest.mark.heavy
 def test_a_power_failure_leaves_an_earlier_version_with_all_that_was_synced(tmp_path: Path) -> None:
     survive_power_failures(tmp_path, range(6))
 

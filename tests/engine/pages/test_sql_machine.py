@@ -27,6 +27,8 @@ from comitia.engine.sql.machine import CONVERTING, EXPIRED, OK, STALE, TOO_MANY_
 from comitia.service.machine_files import offline_files
 from comitia.wire.hrana import HranaError
 
+pytestmark = pytest.mark.heavy
+
 CREATE, COUNT = "CREATE TABLE t (a, b);", "SELECT count(*) FROM t"
 LOCK, UNLOCK, REMOVE = ([verb, b"main", b"me"] for verb in (b"lock", b"unlock", b"remove"))
 
@@ -222,7 +224,6 @@ def open_files(directory: Path) -> SqlDatabase:
     return SqlDatabase(DatabaseHost("main", path, {}, Position(2), lambda job: job(), pytest.fail))
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in (1, 2, 3))])
 def test_a_conversion_survives_a_power_failure_at_any_sync_and_keeps_differing_rows(
     opened: Opener, tmp_path: Path, seed: int

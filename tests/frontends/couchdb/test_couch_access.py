@@ -13,6 +13,8 @@ from couch_cluster import ADMIN, CONFIG, PASSWORD, Client, CouchCluster, couch_c
 
 from comitia.frontends.couchdb import auth, routes
 
+pytestmark = pytest.mark.heavy
+
 KINDS = "wrong", "anonymous", "stranger", "member", "db_admin", "admin"
 EVERYBODY = 401, None, None, None, None, None
 MEMBERS = 401, 401, 403, None, None, None

@@ -17,6 +17,8 @@ from comitia.frontends.couchdb import bulk_docs, spool, writes
 from comitia.frontends.couchdb.hub import Hub
 from comitia.wire.couchdb.json_envelope import Envelope
 
+pytestmark = pytest.mark.heavy
+
 STUB = {"_attachments": {"a": {"stub": True}}}
 
 
@@ -128,7 +130,6 @@ def test_a_request_that_gets_missing_stub_has_stored_nothing(db: Client) -> None
     assert db.ok("POST", "/_bulk_docs", {"docs": [{"_id": "d"} | STUB]})[0]["error"] == "conflict"
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize(("level", "sizes"), [(4, [12]), (99, [1] * 12)])
 def test_each_conflict_is_validated_once(
     db: Client, monkeypatch: pytest.MonkeyPatch, level: int, sizes: list[int]
@@ -146,7 +147,6 @@ def test_each_conflict_is_validated_once(
     assert (validated, len(db.leaves("d"))) == (sizes, 12)
 
 
-@pytest.mark.heavy
 def test_all_conflicts_are_validated_again_after_a_concurrent_write(
     db: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -18,6 +18,8 @@ from timeouts import wait
 
 from comitia.engine.couchdb import executor, tables
 
+pytestmark = pytest.mark.heavy
+
 
 def inline(data: bytes, **more: object) -> dict[str, object]:
     return {"content_type": "image/png", "data": b64encode(data).decode(), **more}
@@ -32,7 +34,6 @@ def test_revisions_have_the_names_that_couchdb_gives_them(db: Client) -> None:
     assert db.put("a", _rev="1-967a00dff5e02add41819138abb3284d").startswith("2-7051cbe5c8faecd0")
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("seed", range(6))
 def test_cut_and_repeated_histories_give_the_same_tree_in_any_order(db: Client, seed: int) -> None:
     rng, paths = Random(seed), [["r"]]
@@ -91,7 +92,6 @@ def test_one_of_several_edits_continues_a_deleted_document(db: Client) -> None:
     assert db.get("/d")["_rev"].startswith("3-")
 
 
-@pytest.mark.heavy
 def test_parts_belong_to_attachments_by_position_and_may_be_packed(db: Client) -> None:
     text, picture = b"line\r\n" * 999, Random(1).randbytes(2_500_000)
     described = {"z.txt": {"follows": True, "encoding": "gzip"}, "a.png": {"follows": True}}
@@ -144,7 +144,6 @@ def test_an_attachment_never_runs_as_a_page(db: Client) -> None:
     assert db("GET", "/e/a").headers["Content-Type"] == "application/octet-stream"
 
 
-@pytest.mark.heavy
 def test_sweeps_remove_dropped_databases_and_abandoned_uploads(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -167,7 +166,6 @@ def test_sweeps_remove_dropped_databases_and_abandoned_uploads(
         wait(lambda: not cluster.rows(rows), "the sweeps")
 
 
-@pytest.mark.heavy
 def test_a_large_document_travels_in_pieces_up_to_the_limit(server: Client, db: Client) -> None:
     db.put("d", text="x" * 2_500_000)
     assert len(db.get("/d")["text"]) == 2_500_000

@@ -18,8 +18,9 @@ from comitia.frontends.couchdb import watchers
 from comitia.frontends.couchdb.hub import Hub
 from comitia.wire.couchdb.errors import unavailable
 
+pytestmark = pytest.mark.heavy
 
-@pytest.mark.heavy
+
 def test_a_filter_that_drops_every_change_advances_and_keeps_a_long_poll_waiting(
     db: Client,
 ) -> None:

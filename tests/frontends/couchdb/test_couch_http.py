@@ -16,6 +16,8 @@ from timeouts import wait
 from comitia.engine.couchdb.messages import PIECE_BYTES
 from comitia.service import http
 
+pytestmark = pytest.mark.heavy
+
 
 def test_ranges_of_an_attachment(db: Client) -> None:
     db.ok("PUT", "/a/f", digits := b"0123456789", Content_Type="audio/ogg")

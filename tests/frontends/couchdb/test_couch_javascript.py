@@ -16,6 +16,8 @@ from comitia.engine.couchdb import design_check, sandbox
 from comitia.frontends.couchdb.hub import Hub
 from comitia.system.process_usage import resident_bytes
 
+pytestmark = pytest.mark.heavy
+
 OWNERS = """function (doc, old, user) {
   if (old && old.owner !== user.name) throw {forbidden: require('lib/words').mine + old._rev};
   if (!user.name) throw {unauthorized: 'log in'};
@@ -175,7 +177,6 @@ def test_validation_sees_an_unchanged_document_as_unchanged(db: Client) -> None:
     assert [*new.items()] == [*old.items()] == [*db.get("/d?revs=true").items()]
 
 
-@pytest.mark.heavy
 def test_a_stored_revision_is_not_refused_and_cannot_smuggle_a_history(db: Client) -> None:
     assert db.merge("d", 1, "a") == db.merge("d", 2, "z") == []
     db.put("_design/a", validate_doc_update="() => { throw {forbidden: 'closed'} }")
@@ -183,7 +184,6 @@ def test_a_stored_revision_is_not_refused_and_cannot_smuggle_a_history(db: Clien
     assert db.leaves("d") == ["1-a", "2-z"]
 
 
-@pytest.mark.heavy
 def test_a_filter_sees_conflicts_and_the_request_but_no_password(db: Client) -> None:
     db.merge("d", 1, "a")
     db.merge("d", 1, "b")

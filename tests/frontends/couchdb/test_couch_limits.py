@@ -22,6 +22,8 @@ from comitia.system import disk
 from comitia.wire.couchdb import json_text
 from comitia.wire.couchdb.errors import CouchError
 
+pytestmark = pytest.mark.heavy
+
 
 def record_calls(monkeypatch: pytest.MonkeyPatch, owner: Any, name: str) -> list[Any]:
     """Return the list that will receive each result of the function `name`."""
@@ -48,7 +50,6 @@ def test_json_is_measured_alike_wherever_its_slices_end(
         list(json_text.count_values(b"[%b]" % text, 100))
 
 
-@pytest.mark.heavy
 def test_json_with_too_many_values_is_refused_before_it_is_decoded(
     db: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -67,7 +68,6 @@ def test_json_with_too_many_values_is_refused_before_it_is_decoded(
     db.ok("POST", "/_bulk_docs", {"docs": [{"a": [None] * 35_000}] * 2})
 
 
-@pytest.mark.heavy
 def test_what_cannot_travel_in_pieces_is_limited(db: Client) -> None:
     empty = {"data": ""}
     for attachments in ({"n" * 9_000_000: empty}, dict.fromkeys(map(str, range(10_001)), empty)):

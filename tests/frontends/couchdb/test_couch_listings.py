@@ -17,10 +17,11 @@ from comitia.engine.couchdb.tables import SCHEMA, Tables
 from comitia.engine.couchdb.trees import Trees
 from comitia.wire.couchdb.documents import parse_document
 
+pytestmark = pytest.mark.heavy
+
 IDS = [f"{prefix}{n}" for prefix in ("A", "_design/", "a", "é", "\uffee", "😀") for n in range(6)]
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("journal_bytes", [2000, ranks.JOURNAL_BYTES])
 def test_ranks_equal_a_count_in_old_snapshots_and_after_rollbacks(
     monkeypatch: pytest.MonkeyPatch, journal_bytes: int

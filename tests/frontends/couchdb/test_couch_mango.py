@@ -14,6 +14,8 @@ from couch_cluster import Client
 
 from comitia.wire.couchdb import collation
 
+pytestmark = pytest.mark.heavy
+
 
 def index(db: Client, *fields: str, **options: Any) -> dict[str, Any]:
     return db.ok("POST", "/_index", {"index": {"fields": fields}} | options)

@@ -14,6 +14,8 @@ from comitia.frontends.couchdb.option_table import OPTIONS
 from comitia.frontends.couchdb.setting_table import FIXED, OBEYED, refusal
 from comitia.frontends.couchdb.settings import Settings
 
+pytestmark = pytest.mark.heavy
+
 PAGE = "http://page.test"
 LOGIN = {"name": "admin", "password": PASSWORD}
 

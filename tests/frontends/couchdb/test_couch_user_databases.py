@@ -14,6 +14,8 @@ from comitia.engine.couchdb.messages import Write
 from comitia.frontends.couchdb import user_databases
 from comitia.frontends.couchdb.hub import Hub
 
+pytestmark = pytest.mark.heavy
+
 
 def own(server: Client, login: tuple[str, str], prefix: str = "userdb-") -> Client:
     return Client(server.port, login, f"/{prefix}{login[0].encode().hex()}")
@@ -24,7 +26,6 @@ def delete(server: Client, login: tuple[str, str]) -> None:
     server.ok("DELETE", f"{path}?rev={server.get(path)['_rev']}")
 
 
-@pytest.mark.heavy
 def test_earlier_and_later_users_have_a_private_database_at_once(
     server: Client, configure: Callable, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -113,6 +113,7 @@ def test_members_with_different_settings_follow_the_leader_and_stay_equal(tmp_pa
         until(lambda: stage.inside(lambda: len({each.digest() for each in machines})) == 1)
 
 
+@pytest.mark.heavy
 def test_a_member_without_clients_frees_what_was_compacted(stage):
     machine = stage.door().machine
     compact = [b"COMPACT", b"", encode({"revision": 5001})]

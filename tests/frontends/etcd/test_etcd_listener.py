@@ -26,6 +26,8 @@ from comitia.machines.etcd.machine import encode
 from comitia.ops.migrate.etcd import snapshot_files
 from comitia.wire.http2 import connection as http2
 
+pytestmark = pytest.mark.heavy
+
 ALL = {"key": b"\0", "range_end": b"\0"}
 QUICK = {"election_timeout_ms": 50}
 NO_USER = (3, "etcdserver: user name is empty")
@@ -271,7 +273,6 @@ def trusting(certificates, shown=None):
     return context
 
 
-@pytest.mark.heavy
 def test_a_member_with_a_password_wants_that_or_a_certificate(guarded, certificates, tmp_path):
     stranger = guarded.client(tls=trusting(certificates))
     assert stranger.socket.selected_alpn_protocol() == "h2"
@@ -314,7 +315,6 @@ def acl(stage, words):
         client.execute_command("ACL", *words.split())
 
 
-@pytest.mark.heavy
 def test_a_token_outlives_the_password_on_its_connection(guarded, certificates):
     root = guarded.client(tls=trusting(certificates))
     root.token = root.call("Authenticate", name="root", password="sesame")["token"]

@@ -18,6 +18,8 @@ from comitia.machines.sliced_work import run_to_completion
 from comitia.torture.etcd.random_requests import KEYS, Requests
 from comitia.wire.etcd.messages import MESSAGES
 
+pytestmark = pytest.mark.heavy
+
 ALL = {"key": b"\0", "range_end": b"\0"}
 
 
@@ -43,7 +45,6 @@ def sliced(machine, word, request):
         return refusal.status.failure()
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("seed", range(3))
 def test_a_read_in_slices_shows_its_first_moment_whatever_is_written_and_compacted(
     seed, monkeypatch
@@ -112,7 +113,6 @@ def test_readers_that_overlap_keep_only_what_they_may_read():
     assert len(machine.store._older[b"a"]) <= 3
 
 
-@pytest.mark.heavy
 def test_freeing_keeps_up_with_nested_transactions_of_many_puts(monkeypatch):
     monkeypatch.setattr("comitia.machines.etcd.machine.PAGE", 10)
     machine = Etcd()

@@ -13,6 +13,8 @@ from etcd_cluster import Failed, Stage, post, until
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.node.admin import admin_requests
 
+pytestmark = pytest.mark.heavy
+
 ALL = {"key": b"\0", "range_end": b"\0"}
 NO_LEASE = (5, "etcdserver: requested lease not found")
 

@@ -12,6 +12,8 @@ from comitia.node.transport.peer_status import MemoryReport
 from comitia.service import quota as quotas
 from comitia.system.memory_limit import LEAST_PART
 
+pytestmark = pytest.mark.heavy
+
 QUOTA, VALUE = 200_000, bytes(20_000)
 NO_SPACE = (8, "etcdserver: mvcc: database space exceeded")
 QUICK = {"options": {"election_timeout_ms": 50}}

@@ -16,6 +16,8 @@ from comitia.service import client_budget
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.http2 import connection as http2
 
+pytestmark = pytest.mark.heavy
+
 PUT = METHODS["Put"].path.decode()
 EXCEEDED = (4, "context deadline exceeded")
 VALUE = bytes(range(256)) * 400

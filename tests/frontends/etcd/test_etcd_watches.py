@@ -16,6 +16,8 @@ from comitia.frontends.etcd.watch_events import Watch, WatchIndex, prefix_end
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.mvcc_store import MvccStore, within
 
+pytestmark = pytest.mark.heavy
+
 ALL = {"key": b"\0", "range_end": b"\0"}
 
 

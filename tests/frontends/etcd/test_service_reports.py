@@ -20,6 +20,8 @@ from comitia.service.machine_backend import MachineBackend
 from comitia.system.operator_statistics import EXCERPT_ITEMS, Reporter, Summary
 from comitia.system.ports import free_ports
 
+pytestmark = pytest.mark.heavy
+
 
 def staged(folder, **settings):
     zookeeper = f"127.0.0.1:{free_ports(1)[0]}"
@@ -181,7 +183,6 @@ def test_a_service_that_waits_for_an_upgrade_has_an_alarm_if_its_port_is_open(
     assert "DEGRADED" in result.output and result.exit_code == 0  # the upgrade must go on
 
 
-@pytest.mark.heavy
 def test_an_excerpt_of_etcd_has_the_keys_with_a_prefix_and_the_holders_of_locks(stage, client):
     for lease in (0x2A, 0x1B):
         client.call("LeaseGrant", ID=lease, TTL=600)

@@ -18,7 +18,7 @@ from comitia.frontends.sql.writing import tenure, writer
 from comitia.service.replies import UNKNOWN
 from comitia.wire.hrana import OUTCOME_UNKNOWN, Export, HranaError
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.heavy]
 anyio_backend, members, cluster = shared_cluster(3, in_process=True)
 
 
@@ -85,7 +85,6 @@ async def log(cluster: SqlCluster, monkeypatch: pytest.MonkeyPatch) -> AsyncIter
         stream.close()
 
 
-@pytest.mark.heavy
 async def test_independent_transactions_share_an_entry(cluster: SqlCluster, log: SlowLog) -> None:
     groups = log.databases.totals["groups"]
     for n in range(6):
@@ -326,7 +325,6 @@ async def test_a_group_waits_for_queued_transactions_but_not_for_long(
     assert log.databases.totals["groups"] == groups + 1 or not last_commits
 
 
-@pytest.mark.heavy
 async def test_single_writers_that_begin_apart_end_in_one_batch(
     cluster: SqlCluster, log: SlowLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:

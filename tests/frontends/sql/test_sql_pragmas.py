@@ -14,7 +14,7 @@ from comitia.frontends.sql.writing.forwarding import Forwarder
 from comitia.wire import hrana, sql_text
 from comitia.wire.hrana import HranaError
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.heavy]
 anyio_backend, members, cluster = shared_cluster(3, in_process=True)
 
 FILL = """
@@ -113,7 +113,6 @@ async def test_no_other_client_inherits_a_setting(cluster: SqlCluster) -> None:
     assert [await each.value("PRAGMA secure_delete") for each in (other, db)] == [0, 1]
 
 
-@pytest.mark.heavy
 async def test_no_pragma_of_this_sqlite_harms_the_member_or_another_client(
     cluster: SqlCluster, tmp_path: Path
 ) -> None:

@@ -15,7 +15,7 @@ from sql_cluster import Client, SqlCluster, shared_cluster
 from comitia.wire import hrana
 from comitia.wire.hrana import BatchStep, CondNot, CondOk, Execute, HranaError, Stmt
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.heavy]
 anyio_backend, members, cluster = shared_cluster(3, in_process=True)
 
 FAMILY = """
@@ -31,7 +31,6 @@ async def in_one_batch(*work: tuple[Client, str]) -> list[str]:
     return [each.error.code if isinstance(each, Exception) else "ok" for each in outcomes]
 
 
-@pytest.mark.heavy
 async def test_a_write_at_one_member_is_read_at_every_other(cluster: SqlCluster) -> None:
     one = cluster.client(1)
     await one.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, x TEXT)")
@@ -46,7 +45,6 @@ async def test_a_write_at_one_member_is_read_at_every_other(cluster: SqlCluster)
     assert (await one.execute("UPDATE t SET y = 1")).affected_row_count == 5
 
 
-@pytest.mark.heavy
 async def test_time_and_random_numbers_are_equal_on_all_members(cluster: SqlCluster) -> None:
     db = cluster.client()
     await db.script("""
@@ -358,7 +356,6 @@ async def test_a_file_whose_schema_no_client_could_load_is_refused(cluster: SqlC
             await send_file(cluster.client(), plain.serialize())
 
 
-@pytest.mark.heavy
 async def test_unknown_names_count_only_while_they_have_a_stream(
     cluster: SqlCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,7 +14,7 @@ from comitia.engine.sql import reads
 from comitia.engine.sql.errors import failure
 from comitia.wire import hrana
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.heavy]
 anyio_backend, members, cluster = shared_cluster(3, in_process=True)
 
 
@@ -32,7 +32,6 @@ async def numbers(client: Client) -> list[int]:
     return [n for (n,) in await client.rows("SELECT n FROM t")]
 
 
-@pytest.mark.heavy
 async def test_others_see_a_transaction_only_after_its_commit(
     cluster: SqlCluster, db: Client
 ) -> None:
@@ -45,7 +44,6 @@ async def test_others_see_a_transaction_only_after_its_commit(
     assert "no transaction is active" in (await db.fails("COMMIT")).message
 
 
-@pytest.mark.heavy
 async def test_a_transaction_is_refused_only_if_its_reads_have_changed(
     cluster: SqlCluster, db: Client
 ) -> None:
@@ -61,7 +59,6 @@ async def test_a_transaction_is_refused_only_if_its_reads_have_changed(
     assert await numbers(db) == [1, 7, 3]
 
 
-@pytest.mark.heavy
 async def test_transactions_and_single_writes_of_all_members_take_turns(
     cluster: SqlCluster, db: Client
 ) -> None:

@@ -48,6 +48,8 @@ from comitia.service.backend import ignore_replies
 from comitia.service.outcome import FailedOutcomes
 from comitia.service.replies import BEHIND, NO_LEADER, UNKNOWN
 
+pytestmark = pytest.mark.heavy
+
 
 def served(alone: Alone, client: Raw) -> Any:
     """Return the member's side of the client's connection."""
@@ -166,7 +168,6 @@ def test_damaged_requests_get_an_error_or_a_reply_and_harm_nothing(client: Raw, 
     assert {0, -5, -8, -101} <= errors <= {0, -5, -8, -101, -102, -103, -108, -110, -114}
 
 
-@pytest.mark.heavy
 def test_a_client_that_does_not_read_makes_the_member_hold_little(
     alone: Alone, client: Raw, other: Raw, top: str
 ) -> None:
@@ -179,7 +180,6 @@ def test_a_client_that_does_not_read_makes_the_member_hold_little(
     assert all(len(client.reply().body) > 1_000_000 for _ in range(200))
 
 
-@pytest.mark.heavy
 def test_a_client_that_does_not_read_its_events_is_disconnected(
     alone: Alone, client: Raw, other: Raw, top: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -50,6 +50,8 @@ from comitia.machines.zookeeper.writes import WORDS
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.login_throttle import DIFFERENT
 
+pytestmark = pytest.mark.heavy
+
 NO_AUTH, AUTH_FAILED, AUTH_REQUIRED = -102, -115, -124
 CREATOR = [(ALL, "auth", "")]
 USERS = (

@@ -15,6 +15,8 @@ from zookeeper_raw import OPEN, Raw, check, create, delete, get, multi, put, set
 
 from comitia.machines.zookeeper.machine import ZooKeeper
 
+pytestmark = pytest.mark.heavy
+
 QUOTA, DATA = 100_000, bytes(30_000)
 EXCEEDED, NO_NODE, NODE_EXISTS = -125, -101, -110
 

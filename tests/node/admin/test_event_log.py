@@ -53,6 +53,7 @@ def test_damaged_lines_are_left_out(tmp_path: Path, damage: bytes) -> None:
     assert read(tmp_path / "events") == 2 * [NodeEvent(1, 2, "disk", "x")]
 
 
+@pytest.mark.heavy
 def test_only_the_newest_are_kept(tmp_path: Path) -> None:
     async def life() -> None:
         cluster = Cluster(tmp_path)

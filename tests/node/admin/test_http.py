@@ -17,6 +17,8 @@ from comitia.clients.admin import call
 from comitia.node.admin.http_server import AdminApi, HttpServer
 from comitia.system.login_throttle import TooManyAttempts
 
+pytestmark = pytest.mark.heavy
+
 
 def ask(port: int, request: str) -> int:
     """Return the code of the answer to `request`."""

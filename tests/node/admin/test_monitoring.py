@@ -40,6 +40,7 @@ def expressions() -> Iterator[str]:
         yield from (target["expr"] for target in panel["targets"])
 
 
+@pytest.mark.heavy
 def test_every_metric_that_is_named_exists(tmp_path: Path) -> None:
     async def life() -> str:
         cluster = Cluster(tmp_path)

@@ -20,6 +20,8 @@ from comitia.kernel.stable_state import StableCodec, Values
 from comitia.node.storage.durable_state import WINDOW, DirectoryLocked, Storage, StorageEvents
 from comitia.node.storage.wal_segment import CorruptLog, Identity
 
+pytestmark = pytest.mark.heavy
+
 
 class Keeper(Node):
     stable: ClassVar[tuple[str, ...]] = ("term", "log")

@@ -10,6 +10,8 @@ from node_cluster import Cluster, eventually
 from comitia.node.admin.fault_tolerance import trouble
 from comitia.node.storage import file_checks
 
+pytestmark = pytest.mark.heavy
+
 VALUES = [b"value %d " % n * 300 for n in range(12)]
 FILES = {
     "identity": ("identity", "identity", 0, 20),
@@ -77,7 +79,6 @@ def test_a_damaged_file_is_written_again_and_the_node_restarts_with_all_data(tmp
     asyncio.run(scenario())
 
 
-@pytest.mark.heavy
 def test_background_checks_raise_no_alarm_during_compactions_and_find_damage(tmp_path, monkeypatch):
     for name in ("RETRY_S", "INTERVAL_S", "PAUSE_FACTOR"):
         monkeypatch.setattr(file_checks, name, 0)

@@ -19,6 +19,8 @@ from comitia.node.transport.snapshot_transfer import Chunk, Offer, _encode
 from comitia.protocols.raft.messages import InstallSnapshot
 from comitia.system.io_thread import IOThread
 
+pytestmark = pytest.mark.heavy
+
 
 def offer(host: Host, directory: Path, slot: int) -> Chunk:
     """Let leader 2 offer `host` a snapshot of `slot`; return its only piece."""

@@ -17,7 +17,7 @@ from comitia.node.storage.identity import AdmissionGate, OutdatedDisk, read
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.node.storage.wal_segment import Identity
 
-pytestmark = pytest.mark.usefixtures("quick_disk")
+pytestmark = [pytest.mark.usefixtures("quick_disk"), pytest.mark.heavy]
 
 
 def run(directory: Path, scene: Callable[[Cluster], Awaitable[None]]) -> None:

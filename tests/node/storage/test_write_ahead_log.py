@@ -19,6 +19,8 @@ from comitia.node.storage.wal_segment import (
     Item,
 )
 
+pytestmark = pytest.mark.heavy
+
 WHO = Identity("demo", 1, "raft", 1)
 SMALL = FIRST_FRAME_OFFSET + 512
 

@@ -24,6 +24,8 @@ from comitia.node.transport.address_book import AddressBook, AddressEntry
 from comitia.node.transport.links import PeerLinks
 from comitia.system.addresses import Address
 
+pytestmark = pytest.mark.heavy
+
 DAY_S = 86400
 PAGE = Path(__file__).parents[3] / "docs" / "deployment.md"
 USAGE = "keyUsage = critical, keyCertSign, cRLSign"
@@ -118,7 +120,6 @@ async def until(condition: object) -> None:
             await asyncio.sleep(0.01)
 
 
-@pytest.mark.heavy
 def test_a_peer_is_who_its_certificate_says(tmp_path: Path) -> None:
     certs = certified(tmp_path / "certs", [1, 2, 3])
     of_others = certified(tmp_path / "others", [2])
@@ -233,7 +234,6 @@ def test_the_page_makes_certificates_with_openssl_that_everybody_accepts(tmp_pat
         assert "refuse it: name db.example in" in str(own.refusal("db.example"))
 
 
-@pytest.mark.heavy
 @pytest.mark.peer("openssl")
 def test_an_authority_that_new_clients_refuse_is_refused_and_the_page_mends_it(
     tmp_path: Path,

@@ -20,6 +20,8 @@ from comitia.node.tls.certificates import Certificates, client_context
 from comitia.node.tls.listener import TlsListener
 from comitia.system.addresses import Address
 
+pytestmark = pytest.mark.heavy
+
 
 class Echo(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

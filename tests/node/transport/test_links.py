@@ -25,7 +25,7 @@ from comitia.node.transport.handshake import Handshake, HandshakeError, objectio
 from comitia.node.transport.links import PeerLinks
 from comitia.system.addresses import Address
 
-pytestmark = pytest.mark.usefixtures("quick_disk")
+pytestmark = [pytest.mark.usefixtures("quick_disk"), pytest.mark.heavy]
 
 ME = Identity("demo", 1, "raft", 1)
 HELLO = Handshake(handshake.WIRE, replace(ME, node=2), 1, b"nonce", ())

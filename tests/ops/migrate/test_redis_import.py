@@ -29,6 +29,8 @@ from comitia.ops.migrate.redis import importer
 from comitia.system.ports import free_ports
 from comitia.wire.redis.encoder import bulk_command
 
+pytestmark = pytest.mark.heavy
+
 FILES = sorted((Path(__file__).parent / "redis_files").glob("*.rdb"))
 """Each was saved by the server whose name it has, with keys of every type."""
 PAGE = Path(__file__).parents[3] / "docs" / "migrating-redis.md"
@@ -127,7 +129,6 @@ def compared(port: int, file: Path) -> tuple[int, Any]:
     return result.exit_code, facts(result)
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("change", "kind", "name"),
     [
@@ -204,7 +205,6 @@ def read(content: bytes) -> tuple[list[bytes], int | None]:
     return keys, None
 
 
-@pytest.mark.heavy
 def test_a_file_that_is_cut_off_is_read_up_to_there() -> None:
     content = FILES[0].read_bytes()
     whole, none = read(content)
@@ -214,7 +214,6 @@ def test_a_file_that_is_cut_off_is_read_up_to_there() -> None:
         assert keys == whole[: len(keys)] and at is not None and at <= size
 
 
-@pytest.mark.heavy
 def test_every_changed_byte_is_noticed() -> None:
     content = FILES[0].read_bytes()
     for place in range(len(content) - 8):
@@ -323,7 +322,6 @@ def test_commands_as_people_type_them_are_a_file_too(
         assert client.strlen("k") == 5000
 
 
-@pytest.mark.heavy
 @pytest.mark.peer("redis-server")
 def test_a_folder_of_append_only_files_is_read_by_its_manifest(
     port: int, client: redis.Redis, tmp_path: Path

@@ -227,6 +227,7 @@ def test_an_order_is_accepted_with_a_round_s_worth_of_distinct_signatures_the_co
 # ---- mutants ----
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("kind", "n", "m", "traitors", "broken"),
     [

@@ -17,6 +17,8 @@ from comitia.quorums.readwrite import ReadWrite, threshold
 from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.run import Settings, simulate
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.mark.slow
 def test_registers_are_linearizable_and_everybody_is_served_after_the_faults() -> None:
@@ -37,7 +39,6 @@ def test_the_simulator_kills(mutant) -> None:
     raise AssertionError(f"{mutant.__doc__} lives")
 
 
-@pytest.mark.heavy
 def test_quorums_that_do_not_meet_break_the_chain() -> None:
     report = breadth_first(space_of(models.quorums_that_miss(), PROTOCOL.invariants))
     assert (report.outcome, report.property) == (Outcome.BROKEN, "Chain")
@@ -119,7 +120,6 @@ def test_any_quorum_system_will_do_whose_phases_meet(system: ReadWrite) -> None:
         assert failure is None, failure
 
 
-@pytest.mark.heavy
 def test_the_simulator_breaks_quorums_that_do_not_meet() -> None:
     system = ReadWrite.unchecked(choose(2, FOUR), choose(2, FOUR))
     for seed in range(300):

@@ -44,6 +44,7 @@ def test_paxos_commit_is_consistent_with_three_acceptors_and_a_second_leader() -
     assert report.states > 4_000, "not only the run without a take-over"
 
 
+@pytest.mark.heavy
 def test_paxos_commit_with_one_acceptor_is_two_phase_commit_and_consistent() -> None:
     report = explore(models.paxos_commit(acceptors=1, both=True))
     assert report.outcome is Outcome.HOLDS, report.counterexample

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from multipaxos_world import PaxosWorld, pvalue
 
 from comitia.kernel import BYTES_A_MS, ZERO, Ballot
@@ -338,6 +339,7 @@ def test_a_lost_p2a_is_sent_again_by_the_second_heartbeat() -> None:
     assert world.values(2) == ["a"]
 
 
+@pytest.mark.heavy
 def test_a_large_command_and_what_waits_behind_it_have_the_time_to_arrive() -> None:
     world = PaxosWorld()
     size = 5 * BYTES_A_MS * world.nodes[1].options.heartbeat_ms

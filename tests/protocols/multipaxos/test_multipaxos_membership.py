@@ -18,6 +18,8 @@ from comitia.protocols.multipaxos.messages import (
     TakeOver,
 )
 
+pytestmark = pytest.mark.heavy
+
 
 def changing(window: int = 4, size: int = 3, *newcomers: int) -> PaxosWorld:
     world = PaxosWorld(size=size, window=window)
@@ -423,7 +425,6 @@ def test_leadership_is_handed_to_no_learner_and_to_no_stranger() -> None:
     assert world.answer(11) is None
 
 
-@pytest.mark.heavy
 def test_a_leader_waits_for_no_dead_acceptor_that_knew_more() -> None:
     """n2 leads and lacks a slot of the next acceptors; only n4 knows that it is decided, and dies.
 

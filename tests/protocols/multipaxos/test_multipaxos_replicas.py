@@ -17,6 +17,8 @@ from comitia.protocols.multipaxos.messages import (
     P2a,
 )
 
+pytestmark = pytest.mark.heavy
+
 
 def test_all_replicas_perform_the_same_commands_in_the_order_of_slots() -> None:
     world = PaxosWorld()
@@ -76,7 +78,6 @@ def test_what_an_acceptor_reports_of_large_commands_fits_into_a_message() -> Non
     assert world.values(3) == [value * 4 for value in "abcdef"]
 
 
-@pytest.mark.heavy
 def test_what_an_acceptor_holds_behind_a_gap_fits_into_a_message() -> None:
     world = PaxosWorld(window_bytes=10)
     for value in "abcdefg":

@@ -12,6 +12,8 @@ from comitia.protocols.paxos.proposer import Proposer
 from comitia.sim.mutants import edited
 from comitia.sim.run import Settings
 
+pytestmark = pytest.mark.heavy
+
 NOT_ASKED = {
     "ForgetsItsBallot": "an assertion of the acceptor fails before it accepts a second value",
     "GoesOnAfterARestart": "the same assertion fails",

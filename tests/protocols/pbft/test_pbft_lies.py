@@ -39,6 +39,8 @@ from comitia.protocols.pbft.messages import (
 from comitia.protocols.pbft.state import CLIENT_WINDOW, LARGEST_BATCH
 from comitia.sim.mutants import Mutant, edited
 
+pytestmark = pytest.mark.heavy
+
 R = PbftReplica
 X, Y = batch("x"), batch("y")
 STATE = digest("a state")
@@ -96,7 +98,6 @@ def test_a_client_cannot_have_others_wait_for_more_than_they_can_order() -> None
     assert len(cluster.nodes[2].waiting) == 2 * CLIENT_WINDOW
 
 
-@pytest.mark.heavy
 def test_a_replica_asks_for_no_more_than_others_remember() -> None:
     cluster = world()
     cluster.isolate(3)
@@ -365,7 +366,6 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
 ]
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize(("mutant", "rule"), MUTANTS, ids=[str(case[0]) for case in MUTANTS])
 def test_a_rule_s_own_test_kills_its_mutant(
     mutant: Mutant, rule: Callable[[], None], monkeypatch: pytest.MonkeyPatch

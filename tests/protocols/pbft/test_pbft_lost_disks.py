@@ -149,6 +149,7 @@ def lone(id: NodeId) -> tuple[Any, Any]:
     return made.keys, made.options
 
 
+@pytest.mark.heavy
 def test_who_has_forgotten_changes_views_only_when_it_can_tell_what_has_prepared() -> None:
     world = Disks()
     world.propose(1, "x")

@@ -156,6 +156,7 @@ def test_what_others_say_of_places_far_ahead_is_not_kept() -> None:
     assert not cluster.nodes[4].commit_reports
 
 
+@pytest.mark.heavy
 def test_a_checkpoint_is_stable_when_one_correct_replica_says_so() -> None:
     cluster = world()
     for name in "abc":

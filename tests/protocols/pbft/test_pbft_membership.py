@@ -235,6 +235,7 @@ def test_a_member_with_a_new_key_is_believed_by_it_alone() -> None:
         assert cluster.nodes[id].is_signed(fresh)
 
 
+@pytest.mark.heavy
 def test_nonsense_in_the_place_of_a_wish_changes_nothing() -> None:
     cluster = world()
     for id in (1, 2, 3):

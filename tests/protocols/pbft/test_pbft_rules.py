@@ -100,6 +100,7 @@ def test_two_quorums_share_a_correct_replica_for_every_size(
     assert node.quorum <= size - faults, "the faulty could stop the others by silence"
 
 
+@pytest.mark.heavy
 def test_what_comes_in_one_turn_is_one_batch_and_batches_overlap() -> None:
     cluster = world(parallel=2)
     for name in "abcd":
@@ -140,6 +141,7 @@ def test_a_request_that_one_backup_alone_was_sent_reaches_the_primary() -> None:
     assert cluster.nodes[4].view == 0
 
 
+@pytest.mark.heavy
 def test_a_replica_that_lags_drops_no_batch_that_a_correct_primary_orders() -> None:
     """The primary uses the lower half of its window: others may be one checkpoint behind."""
     cluster = world(checkpoint_every=1, window=8, parallel=8)
@@ -381,6 +383,7 @@ def test_a_checkpoint_is_stable_when_a_quorum_has_the_same_state() -> None:
         assert list(node.accepted) == list(node.prepared) == [5]
 
 
+@pytest.mark.heavy
 def test_who_missed_the_votes_for_a_checkpoint_is_shown_them() -> None:
     cluster = world(checkpoint_every=1, window=8)
     cluster.propose(1, "x", settle=False)
@@ -472,6 +475,7 @@ def test_who_lags_gets_the_last_state_that_can_be_proved_where_hosts_have_kept_o
     assert cluster.installed == [(4, 1)]
 
 
+@pytest.mark.heavy
 def test_a_state_is_taken_over_only_with_its_proof_and_its_snapshot() -> None:
     cluster = keeping()
     cluster.isolate(4)
@@ -658,6 +662,7 @@ def test_a_view_begins_although_every_view_change_was_lost_at_first() -> None:
     assert {cluster.nodes[id].view for id in (2, 3, 4)} == {1}
 
 
+@pytest.mark.heavy
 def test_who_has_left_a_view_alone_is_served_by_those_who_stay() -> None:
     cluster = world()
     leave(cluster, 3)
@@ -726,6 +731,7 @@ def test_all_may_restart_at_once() -> None:
     cluster.elapse(lambda: all(cluster.values(id) == [*"abcd"] for id in cluster.nodes))
 
 
+@pytest.mark.heavy
 def test_what_was_executed_last_comes_again_when_all_have_forgotten_it_in_a_crash() -> None:
     """Only what has prepared is on disk by then: nobody writes for a reply alone."""
     cluster = world()
@@ -781,6 +787,7 @@ def test_real_signatures_do_what_symbolic_ones_do() -> None:
         assert not keys.verify(signer, text, said)
 
 
+@pytest.mark.heavy
 def test_a_client_whose_key_comes_later_is_served_and_one_that_is_known_keeps_its_own() -> None:
     seeds = {id: bytes([id % 256]) * 32 for id in (1, 2, 3, 4, -1, -2)}
     public = {id: public_key(seed) for id, seed in seeds.items()}

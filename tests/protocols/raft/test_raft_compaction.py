@@ -14,6 +14,8 @@ from comitia.protocols.raft.messages import (
 )
 from comitia.protocols.raft.progress import REPLICATE, SNAPSHOT
 
+pytestmark = pytest.mark.heavy
+
 THREE = Configuration((1, 2, 3))
 
 
@@ -45,7 +47,6 @@ def test_compaction_keeps_the_term_and_the_configuration_and_drops_the_entries()
     assert node.snapshot_slot == 2
 
 
-@pytest.mark.heavy
 def test_entries_behind_a_snapshot_are_kept_up_to_a_number_and_a_size() -> None:
     world = led(trailing_entries=3)
     for value in range(10):

@@ -15,6 +15,8 @@ from comitia.protocols.raft.messages import (
     RequestVoteResponse,
 )
 
+pytestmark = pytest.mark.heavy
+
 
 def silent_world(size: int = 3, **options: object) -> World:
     """Nobody has heard a leader for an election timeout."""

@@ -6,6 +6,7 @@ Each test replays the run in which that library loses an acknowledged write or a
 
 from __future__ import annotations
 
+import pytest
 from raft_world import World
 
 from comitia.protocols.raft.messages import (
@@ -54,6 +55,7 @@ def test_success_is_not_told_for_a_write_that_a_partial_snapshot_replaces() -> N
     assert world.values(1)[-1] == world.values(3)[-1] == "write"
 
 
+@pytest.mark.heavy
 def test_an_acknowledgement_of_an_older_term_does_not_commit() -> None:
     """What n3 acknowledged in term 1 is gone from every other log when n1 leads term 3 and stores
     another entry at the same index, which n1 and n2 alone hold.

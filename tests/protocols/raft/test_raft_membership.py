@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from raft_world import World
 
 from comitia.protocols.raft import Configuration
@@ -14,6 +15,8 @@ from comitia.protocols.raft.messages import (
     RequestVote,
     RequestVoteResponse,
 )
+
+pytestmark = pytest.mark.heavy
 
 
 def led(size: int = 3, **options: object) -> World:

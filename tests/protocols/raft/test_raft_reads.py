@@ -14,6 +14,8 @@ from comitia.protocols.raft.messages import (
     RequestVote,
 )
 
+pytestmark = pytest.mark.heavy
+
 MS = 1000
 LEASE = (300 - 30) * MS
 

@@ -15,6 +15,8 @@ from comitia.protocols.raft.messages import (
 from comitia.protocols.raft.progress import PROBE, REPLICATE
 from comitia.protocols.raft.replication import last_at_most
 
+pytestmark = pytest.mark.heavy
+
 
 def led(size: int = 3, **options: object) -> World:
     world = World(size, **options)
@@ -370,7 +372,6 @@ def test_a_follower_that_was_away_for_long_catches_up() -> None:
     assert len(world.values(3)) == 200
 
 
-@pytest.mark.heavy
 def test_no_turn_makes_a_whole_window_ready_for_a_follower_that_was_away() -> None:
     world = led(max_append_bytes=1)
     world.isolate(3)

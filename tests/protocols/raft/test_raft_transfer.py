@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
 from raft_world import World
 
 from comitia.protocols.raft.messages import AppendEntries, TimeoutNow
+
+pytestmark = pytest.mark.heavy
 
 
 def led(size: int = 3, **options: object) -> World:

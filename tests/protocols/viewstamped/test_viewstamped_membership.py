@@ -22,6 +22,8 @@ from comitia.protocols.viewstamped.messages import (
     View,
 )
 
+pytestmark = pytest.mark.heavy
+
 
 def test_a_newcomer_is_warmed_up_and_then_decides() -> None:
     world = VR()
@@ -34,7 +36,6 @@ def test_a_newcomer_is_warmed_up_and_then_decides() -> None:
     assert world.values(4) == ["a", "b", "c"]
 
 
-@pytest.mark.heavy
 def test_every_member_may_be_replaced_at_once() -> None:
     world = VR()
     world.propose(1, "a")
@@ -48,7 +49,6 @@ def test_every_member_may_be_replaced_at_once() -> None:
     assert world.values(6) == ["a", "b"]
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("restarted", [False, True])
 def test_who_was_replaced_tells_the_new_group_until_a_quorum_of_it_runs(restarted: bool) -> None:
     world = VR()
@@ -71,7 +71,6 @@ def test_who_was_replaced_tells_the_new_group_until_a_quorum_of_it_runs(restarte
     assert "hand-on" not in world.timers[1]
 
 
-@pytest.mark.heavy
 def test_who_speaks_for_an_epoch_that_is_over_is_told_and_not_heard() -> None:
     world = VR()
     world.propose(1, "a")
@@ -113,7 +112,6 @@ def test_learners_are_refused_by_name() -> None:
     assert "no learners" in world.refusal(9)
 
 
-@pytest.mark.heavy
 def test_a_restart_in_a_later_epoch_enters_no_epoch_twice() -> None:
     world = VR()
     world.start(4)
@@ -145,7 +143,6 @@ def test_a_primary_that_hears_no_quorum_is_not_shown_as_the_leader() -> None:
     assert world.nodes[1].leader == 1
 
 
-@pytest.mark.heavy
 def test_who_asked_for_a_change_is_answered_though_the_new_group_s_word_is_lost() -> None:
     world = VR()
     world.start(4)

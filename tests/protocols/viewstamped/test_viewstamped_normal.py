@@ -28,6 +28,8 @@ from comitia.protocols.viewstamped.messages import (
     View,
 )
 
+pytestmark = pytest.mark.heavy
+
 
 def test_requests_are_executed_by_all_replicas_in_the_order_of_the_primary() -> None:
     world = VR()
@@ -154,7 +156,6 @@ STALE = View(0, 1)
 """n2, with two others, is its primary, as it is of view 4."""
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("leads", [False, True], ids=["joining", "leading"])
 @pytest.mark.parametrize(
     "message",

@@ -31,6 +31,8 @@ from comitia.protocols.viewstamped.messages import (
     View,
 )
 
+pytestmark = pytest.mark.heavy
+
 
 def test_a_replica_without_its_log_gets_it_back_from_the_primary() -> None:
     world = VR(replica=InMemoryReplica)
@@ -217,7 +219,6 @@ def test_a_log_in_memory_is_recovered_after_a_reconfiguration() -> None:
     assert world.nodes[3].groups == world.nodes[2].groups
 
 
-@pytest.mark.heavy
 def test_a_log_in_memory_is_recovered_from_a_checkpoint_older_than_its_group() -> None:
     world = VR(replica=InMemoryReplica, trailing_ops=0)
     world.propose(1, "a")

@@ -24,6 +24,8 @@ from comitia.protocols.viewstamped.messages import (
     View,
 )
 
+pytestmark = pytest.mark.heavy
+
 
 def test_a_silent_primary_is_replaced_and_nothing_committed_is_lost() -> None:
     world = VR()
@@ -91,7 +93,6 @@ def test_a_primary_gives_up_for_a_member_that_cannot_come_back_to_its_view() -> 
     assert world.view(1) == 1
 
 
-@pytest.mark.heavy
 def test_who_hears_the_primary_of_a_view_that_is_over_hinders_nobody_from_leaving_a_later() -> None:
     world = VR(size=5)  # found by seed 333264: nothing was served any more
     world.isolate(1, 4)
@@ -134,7 +135,6 @@ def test_a_view_does_not_start_once_its_primary_knows_what_a_later_one_has_commi
     world.elapse(lambda: world.view(2) == 2 and world.nodes[2].leader == 3)
 
 
-@pytest.mark.heavy
 def test_the_new_log_is_that_of_the_latest_normal_view_even_if_another_is_longer() -> None:
     world = VR(size=5)
     world.isolate(1)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from zab_world import led
 
 from comitia.protocols.zab.messages import (
@@ -15,6 +16,8 @@ from comitia.protocols.zab.messages import (
     epoch_of,
     zxid_of,
 )
+
+pytestmark = pytest.mark.heavy
 
 
 def test_a_zxid_is_the_epoch_and_a_counter_from_one() -> None:

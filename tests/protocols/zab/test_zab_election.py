@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from zab_world import World, led
 
 from comitia.protocols.zab.messages import (
@@ -9,6 +10,8 @@ from comitia.protocols.zab.messages import (
     Vote,
     zxid_of,
 )
+
+pytestmark = pytest.mark.heavy
 
 
 def test_the_latest_epoch_wins_then_the_latest_zxid_then_the_greatest_id() -> None:

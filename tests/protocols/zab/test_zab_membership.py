@@ -14,6 +14,8 @@ from comitia.protocols.zab.messages import (
     zxid_of,
 )
 
+pytestmark = pytest.mark.heavy
+
 
 def test_a_newcomer_observes_then_votes() -> None:
     world = led()
@@ -40,7 +42,6 @@ def test_a_joint_change_does_not_commit_without_the_outgoing_majority() -> None:
     assert world.nodes[3].configuration.joint
 
 
-@pytest.mark.heavy
 def test_a_new_leader_finishes_a_change_although_nobody_proposes_anything() -> None:
     world = led()
     world.start(4)
@@ -100,7 +101,6 @@ def test_a_leader_that_is_removed_hands_over() -> None:
     assert world.leaders() == [2] and world.nodes[2].configuration.voters == (1, 2)
 
 
-@pytest.mark.heavy
 def test_all_voters_of_a_finished_change_restart_without_those_that_left() -> None:
     world = led()
     world.reconfigure(3, 1, (1, 2))
@@ -131,7 +131,6 @@ def test_a_leader_that_hands_over_has_no_lease_any_more() -> None:
         world.answer(2)
 
 
-@pytest.mark.heavy
 def test_all_servers_restart_at_once_and_nothing_is_lost() -> None:
     world = led()
     world.propose(3, "x")
@@ -170,7 +169,6 @@ def test_a_counter_that_is_nearly_used_up_begins_a_new_epoch() -> None:
     assert world.nodes[3].epoch == 2
 
 
-@pytest.mark.heavy
 def test_no_turn_makes_a_whole_window_ready_for_a_follower_that_was_away() -> None:
     world = led(max_message_bytes=1)
     world.crash(1)

@@ -95,6 +95,7 @@ def test_a_promise_that_is_forgotten_in_a_crash_is_caught() -> None:
     assert report.property in ("EpochsOnlyGrow", "OnePrimary")
 
 
+@pytest.mark.heavy
 def test_a_leader_without_what_was_delivered_is_caught() -> None:
     servers: dict[NodeId, type[OracleServer]] = {1: Survivor, 2: Survivor, 3: LeadsRegardless}
     report = explore(model(servers, (3,), BARE))

@@ -13,6 +13,8 @@ from comitia.protocols.zab.messages import (
     Synced,
 )
 
+pytestmark = pytest.mark.heavy
+
 
 def test_a_lease_answers_a_read_at_once_and_ends_before_another_leader_can_exist() -> None:
     world = led()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from zab_world import World, led
 
 from comitia.protocols.zab.messages import (
@@ -16,6 +17,8 @@ from comitia.protocols.zab.messages import (
     Snap,
     Trunc,
 )
+
+pytestmark = pytest.mark.heavy
 
 
 def test_a_follower_that_lacks_the_end_is_sent_a_diff_of_just_that() -> None:

@@ -8,6 +8,8 @@ from comitia.protocols.zab import PROTOCOL
 from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.run import Settings, simulate
 
+pytestmark = pytest.mark.heavy
+
 OPERATED = parse_faults("membership,crash,network,compact,sync,transfer")
 
 ALL = parse_faults("all,-identity")

@@ -29,6 +29,8 @@ from comitia.sim.mutants import Mutant, kill
 from comitia.sim.run import Settings, simulate
 from pages.mutant_tables import known, tell
 
+pytestmark = pytest.mark.heavy
+
 
 def behind(values: tuple[str, ...], committed: bool, size: int = 3) -> World:
     """n3 led; n1 has "x" only, n2 and n3 hold `values` as well; n3 is dead."""
@@ -95,7 +97,6 @@ def test_zookeeper_4785_all_of_a_diff_is_on_disk_before_ack_ld_leaves() -> None:
     acknowledges_then_dies(("y", "z"), one_is_logged)
 
 
-@pytest.mark.heavy
 def test_zookeeper_2845_what_is_logged_counts_in_elections_and_synchronisation() -> None:
     world = World()
     world.lead(3)
@@ -158,7 +159,6 @@ def test_zookeeper_4712_nothing_of_an_old_leader_is_logged_after_it_was_left() -
     assert "T2" not in world.values(world.leaders()[0])
 
 
-@pytest.mark.heavy
 def test_zookeeper_4925_a_diff_has_no_holes() -> None:
     world = World(5)
     world.lead(5)
@@ -192,7 +192,6 @@ PLAYS: dict[type[ZabServer], Callable[[], None]] = {
 }
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("bug", PLAYS, ids=lambda bug: bug.__name__)
 def test_with_zookeepers_mistake_the_play_breaks_a_promise(
     bug: type[ZabServer], monkeypatch: pytest.MonkeyPatch
