@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from functools import cache
-from typing import Any
+from typing import Any, cast
 
 from comitia.cluster_sim.hooks import HostObserver
 from comitia.cluster_sim.member_checks import ClusterHistory
@@ -15,6 +15,7 @@ from comitia.cluster_sim.world import World
 from comitia.kernel import Broken, Message, Protocol, Read, Request
 from comitia.kernel.stable_state import stable_names
 from comitia.node.host import Host
+from comitia.node.step_trace import StepRecorder
 from comitia.node.turn import Turn
 from comitia.protocols.raft.messages import AppendEntriesResponse, RequestVoteResponse
 from comitia.protocols.raft.raft import Raft
@@ -60,7 +61,7 @@ class RaftChecks(HostObserver):
         self._watched: tuple[Any, ...] | None = None
         self._reads: dict[int, tuple[int, dict[int, int]]] = {}
         self._led = 0  # the last term in which it was elected
-        vars(host)["recorder"] = self
+        host._recorder = cast(StepRecorder, self)
         self._after(host, "post", self._sent)
         self._after(host, "request", self._requested)
         self._after(host, "answered", self._answered)
