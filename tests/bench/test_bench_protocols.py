@@ -56,6 +56,7 @@ def test_the_table_has_a_column_a_protocol_and_a_dash_where_nothing_was_measured
     assert "✘ zab: n1 ended with code 1" in shown
 
 
+@pytest.mark.variants_in_ci("png")
 @pytest.mark.slow
 @pytest.mark.parametrize("ending", ["svg", "png"])
 def test_the_picture_is_drawn_even_where_a_protocol_failed(tmp_path: Path, ending: str) -> None:
@@ -105,7 +106,7 @@ def test_where_members_may_lie_none_writes_by_itself_unless_that_is_chosen() -> 
     assert protocol_options(protocols.load("raft"), "") == ""
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.usefixtures("patience")
 def test_a_log_and_registers_are_measured_on_nodes_of_their_own_that_leave_nothing(
     tmp_path: Path,

@@ -184,7 +184,7 @@ def test_an_object_serves_all_kinds_of_callers_across_a_crash_and_an_upgrade(tmp
         assert "Shop.draw uses random.random" in cluster.log(1).read_text()
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_status_names_a_method_that_no_audit_of_a_call_has_caught(tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
     settings = {"object": f"{HERE}/bft_shop.py:Warehouse", "options": "audit_ms=1000"}

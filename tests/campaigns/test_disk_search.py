@@ -184,6 +184,7 @@ def print_peaks(*sizes):
         tracemalloc.stop()
 
 
+@pytest.mark.campaign
 @slow
 def test_memory_does_not_grow_with_the_number_of_states(tmp_path):
     """In memory, the larger search takes a hundred bytes more for each further state."""

@@ -101,6 +101,7 @@ def holder(
     return process, int(process.stdout.readline())
 
 
+@pytest.mark.variants_in_ci("comitia")
 def test_who_was_stopped_has_lost_the_lock_when_it_wakes(
     servers: Servers, connect: Connect
 ) -> None:
@@ -137,6 +138,7 @@ def test_who_is_cut_off_knows_it_before_anybody_else_has_the_lock(
         relay.close()
 
 
+@pytest.mark.variants_in_ci("comitia")
 @pytest.mark.peer("faketime")
 @pytest.mark.parametrize("shows", ["+1h", "-1h"])
 def test_a_clock_that_jumps_takes_no_lock_away_and_leaves_none_behind(
@@ -306,6 +308,7 @@ def test_many_wait_and_are_served(servers: Servers, connect: Connect) -> None:
         assert len(late) <= 4, f"each came after the one before: {served}"
 
 
+@pytest.mark.variants_in_ci("comitia")
 def test_who_waits_and_is_cut_off_does_not_wait_for_ever(
     servers: Servers, connect: Connect
 ) -> None:

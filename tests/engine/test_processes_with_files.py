@@ -17,6 +17,7 @@ from comitia.system.ports import free_block
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.campaign
 def test_killed_members_keep_every_note_and_one_without_its_file_fetches_it(
     tmp_path: Path,
 ) -> None:

@@ -96,7 +96,7 @@ def test_replies_are_encoded_alike(native, version: int) -> None:
         assert native.join([OK, unusual], version) is None
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.peer("cc")
 def test_ten_million_inputs_trouble_no_sanitizer(tmp_path: Path) -> None:
     sources, program = Path(extension.__file__).parent, tmp_path / "fuzz"

@@ -130,7 +130,7 @@ def joins_and_is_equal(cluster: LocalCluster) -> None:
     wait(lambda: len(digests(cluster)) == 1, "equal digests")
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.cluster(nodes=1)
 def test_a_backup_becomes_a_cluster_of_another_protocol_and_size_that_the_old_cannot_enter(
     cluster: LocalCluster, tmp_path: Path

@@ -99,7 +99,7 @@ def test_up_starts_three_nodes_ctrl_c_stops_them_and_the_data_are_found_again(
     assert "stopped" in down(process)
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_up_starts_a_killed_node_again_and_serves_without_a_lost_folder(tmp_path: Path) -> None:
     port = first_port()
     data = tmp_path / "data"
@@ -133,7 +133,7 @@ def test_up_starts_a_killed_node_again_and_serves_without_a_lost_folder(tmp_path
     down(process)
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_up_names_a_node_with_an_older_copy_of_its_disk_and_serves_without_it(
     tmp_path: Path,
 ) -> None:

@@ -222,6 +222,7 @@ def test_a_pipeline_is_answered_in_order(any_cluster: Leaderless) -> None:
     assert answers[1::2] == [b"%d" % number for number in range(100)]
 
 
+@pytest.mark.campaign
 def test_members_come_and_go_by_command_under_load_and_every_increment_counts_once(
     tmp_path: Path,
 ) -> None:

@@ -40,7 +40,7 @@ from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_primaries_killed_again_and_again_cost_no_acknowledged_write(tmp_path: Path) -> None:
     with running(tmp_path, protocol="pbft", size=4) as cluster:
         with Load(cluster) as load:
@@ -136,6 +136,7 @@ def test_redis_py_gets_the_same_as_of_redis_while_one_replica_lies(
         }
 
 
+@pytest.mark.variants_in_ci("false")
 @pytest.mark.slow
 @pytest.mark.parametrize("tentative", ["false", "true"])
 def test_clients_are_served_linearizably_while_primaries_are_killed(
@@ -162,7 +163,7 @@ def patient(directory: Path, **options: Any) -> Gated:
     return cluster
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_large_values_of_several_clients_are_written_whatever_was_written_before(
     tmp_path: Path,
 ) -> None:
@@ -272,7 +273,7 @@ def answered(client: redis.Redis) -> bool:
         return False
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_a_backup_makes_a_new_cluster_that_goes_on(tmp_path: Path) -> None:
     file, made = tmp_path / "file", tmp_path / "made"
     with serving(cluster := patient(tmp_path / "old")):
@@ -286,7 +287,7 @@ def test_a_backup_makes_a_new_cluster_that_goes_on(tmp_path: Path) -> None:
         again.assert_equal_replicas()
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_a_second_gateway_needs_a_key_of_its_own_which_the_replicas_take_over(
     tmp_path: Path,
 ) -> None:

@@ -130,6 +130,7 @@ def test_a_rescue_leaves_out_a_directory_with_another_history(tmp_path: Path):
     assert "NOT CONFIRMED" in comitia("rescue", str(false), "--data", f"{tmp_path}/new", "--yes")
 
 
+@pytest.mark.campaign
 def test_an_object_is_backed_up_without_its_class_and_rescued_with_it(tmp_path: Path):
     old, new, file, kind = (
         tmp_path / "old",

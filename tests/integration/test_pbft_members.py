@@ -78,8 +78,7 @@ def served(client: redis.Redis) -> bool:
         return False
 
 
-@pytest.mark.variants_in_ci("macs")
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_members_change_while_one_of_them_lies_and_clients_are_served(
     tmp_path: Path, authenticator: str
@@ -128,8 +127,7 @@ def test_members_change_while_one_of_them_lies_and_clients_are_served(
         assert verdict, str(verdict)
 
 
-@pytest.mark.variants_in_ci("signatures")
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_a_lost_disk_and_a_stolen_key_are_made_good_while_another_replica_lies(
     tmp_path: Path, authenticator: str

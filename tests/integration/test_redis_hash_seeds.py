@@ -24,7 +24,7 @@ for kind in CALLS:
 """
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_the_same_log_gives_the_same_state_and_replies_in_every_process() -> None:
     told = {
         subprocess.run(

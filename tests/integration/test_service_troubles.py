@@ -384,6 +384,7 @@ LONG_SCRIPT = "for i = 1, ARGV[1] do redis.call('KEYS', 'x*') end return redis.c
 SHORT_TTL_S = 4
 
 
+@pytest.mark.campaign
 def test_all_leases_and_sessions_survive_a_longer_command(idle, tmp_path_factory, monkeypatch):
     def run_scripts():
         """Run longer and longer scripts, until one outlasts the time to live with its margin."""

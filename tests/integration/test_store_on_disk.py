@@ -150,6 +150,7 @@ def test_a_member_serves_while_a_read_waits_for_the_disk(tmp_path: Path, command
         assert "stalled" not in cluster._local.tail(1, 50)
 
 
+@pytest.mark.campaign
 def test_the_space_of_deleted_keys_returns_although_nobody_writes_any_more(tmp_path: Path) -> None:
     def table_bytes() -> int:
         try:
@@ -173,6 +174,7 @@ def test_the_space_of_deleted_keys_returns_although_nobody_writes_any_more(tmp_p
             wait(lambda n=keys: table_bytes() >> 20 == n, "the compaction")
 
 
+@pytest.mark.campaign
 def test_a_backup_moves_between_the_stores_and_a_rescue_keeps_the_keys(tmp_path: Path) -> None:
     def backup(cluster: Cluster, name: str) -> str:
         comitia("backup", str(tmp_path / name), f"--node={cluster.http[1]}")

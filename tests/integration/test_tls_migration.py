@@ -46,7 +46,7 @@ class Writer(threading.Thread):
             client.close()
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.usefixtures("patience")
 def test_nobody_waits_for_a_cluster_that_begins_to_encrypt(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

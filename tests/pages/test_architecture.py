@@ -54,7 +54,9 @@ def test_links_between_pages_lead_somewhere(page: Path) -> None:
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("verb", ["check", pytest.param("sim --seeds 100", marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "verb", ["check", pytest.param("sim --seeds 100", marks=pytest.mark.campaign)]
+)
 @pytest.mark.parametrize(
     ("stable", "code"), [('("voted_for",)', 0), ("()", 1)], ids=["as it is", "forgetful"]
 )

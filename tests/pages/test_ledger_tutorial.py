@@ -54,7 +54,7 @@ def test_the_chinese_page_has_the_same_commands_and_output():
     assert blocks("tutorial-ledger.zh.md") == blocks("tutorial-ledger.md")
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.timeout(600)
 def test_four_organisations_keep_a_ledger_name_a_liar_and_verify_a_backup(tmp_path):
     commands, expected = [], {}

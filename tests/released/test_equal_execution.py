@@ -68,6 +68,7 @@ print(machine.digest().hex())
 """
 
 
+@pytest.mark.variants_in_ci("16cc166")
 @pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES)
 def test_members_of_two_versions_agree_on_every_reply_and_state(

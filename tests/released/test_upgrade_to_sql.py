@@ -23,7 +23,7 @@ def creates_table(url: str) -> bool:
     return True
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.usefixtures("patience")
 def test_sql_is_refused_until_the_last_member_is_upgraded(tmp_path: Path) -> None:
     members = SqlMembers(tmp_path, 3)
@@ -49,7 +49,7 @@ def test_sql_is_refused_until_the_last_member_is_upgraded(tmp_path: Path) -> Non
         members.stop()
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.usefixtures("patience")
 def test_statements_become_pages_in_a_rolling_upgrade_and_in_a_restore_under_another_sqlite(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

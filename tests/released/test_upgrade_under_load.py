@@ -48,7 +48,7 @@ class Writer(threading.Thread):
         self.join(60)
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.usefixtures("patience")
 def test_nothing_acknowledged_is_lost_by_upgrades_and_ways_back_under_load(
     older: tuple[str, ...], tmp_path: Path

@@ -12,7 +12,7 @@ from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.usefixtures("steady")
 def test_members_agree_on_every_service_during_and_after_an_upgrade(tmp_path, monkeypatch):
     services, numbers = {case.service for case in CASES.values()}, itertools.count()

@@ -135,7 +135,7 @@ def manage(directory: Path, url: str, *words: str, test: str | None = None) -> s
     return f"{ran.stdout}{ran.stderr}exit {ran.returncode}"
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_django_migrates_and_its_tests_never_touch_the_real_database(url, member, tmp_path) -> None:
     assert manage(tmp_path, url, "migrate").endswith("exit 0")
     assert manage(tmp_path, url, "dbshell", "INSERT INTO auth_group VALUES (1, 'real')") == "exit 0"

@@ -352,6 +352,7 @@ def test_every_call_returns_the_same(both: list[redis.Redis]) -> None:
     assert differences(both) == []
 
 
+@pytest.mark.variants_in_ci("raft")
 @pytest.mark.slow
 @on_a_cluster_of_every_log
 @pytest.mark.usefixtures("patience")

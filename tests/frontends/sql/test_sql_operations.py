@@ -89,7 +89,7 @@ def test_the_engine_runs_with_the_wrong_clock_of_comitia_torture(
         assert execute(members.url(), "SELECT 1") == [(1,)]
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_sqlite_is_upgraded_member_by_member_while_clients_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -148,6 +148,7 @@ def test_every_log_carries_sessions_writes_and_watches_through_the_death_of_its_
         assert [at(cluster, id)(children("/locks")).names for id in cluster.ids] == [[]] * 3
 
 
+@pytest.mark.campaign
 def test_the_largest_node_passes_the_links_the_log_and_a_snapshot(tmp_path: Path) -> None:
     data = bytes(range(256)) * ((32 << 12) - 1)
     with running(tmp_path, zookeeper_max_request_bytes=str(32 << 20)) as cluster:
