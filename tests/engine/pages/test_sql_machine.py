@@ -20,10 +20,11 @@ from comitia.engine.messages import EngineCommand, Position, encode
 from comitia.engine.pages.entries import Piece, decode_header
 from comitia.engine.pages.errors import Obsolete
 from comitia.engine.sql import commands, copies
-from comitia.engine.sql.database import SqlDatabase
-from comitia.engine.sql.legacy import log_writer
+from comitia.engine.sql.legacy import log_writer, requests
+from comitia.engine.sql.legacy.convertible import ConvertibleDatabase
 from comitia.engine.sql.legacy.messages import Statement, Write
-from comitia.engine.sql.machine import CONVERTING, EXPIRED, OK, STALE, TOO_MANY_DATABASES, Sql
+from comitia.engine.sql.machine import Sql
+from comitia.engine.sql.replies import CONVERTING, EXPIRED, OK, STALE, TOO_MANY_DATABASES
 from comitia.service.machine_files import offline_files
 from comitia.wire.hrana import HranaError
 
@@ -34,7 +35,7 @@ LOCK, UNLOCK, REMOVE = ([verb, b"main", b"me"] for verb in (b"lock", b"unlock", 
 
 
 class Member(Sql):
-    executor, in_process = "comitia.engine.sql.database:PageExecutor", True
+    in_process = True
 
     def run(self, *log: list[bytes]) -> list[Any]:
         replies = self.apply(log)
@@ -42,7 +43,7 @@ class Member(Sql):
         return replies
 
     @property
-    def files(self) -> SqlDatabase:
+    def files(self) -> ConvertibleDatabase:
         (client := self._open("main")).flush()
         return client._link._engine._writers["main"].database
 
@@ -71,7 +72,7 @@ def pages(pieces: list[Piece], database: bytes = b"main") -> list[list[bytes]]:
     return [[b"pages", database, b"me", each.header, each.data] for each in pieces]
 
 
-def value(files: SqlDatabase, sql: str = COUNT) -> Any:
+def value(files: ConvertibleDatabase, sql: str = COUNT) -> Any:
     with contextlib.closing(files.connect()) as reader:
         reader.begin_read()
         return reader.db.execute(sql).get
@@ -202,7 +203,7 @@ def test_readers_and_copies_outlive_a_conversion(opened: Opener, tmp_path: Path)
     (member := opened("a")).run(legacy_write(CREATE), legacy_write(fill(200)), [b"freeze", b"main"])
     entry = pages(Replica(tmp_path / "source").commit(CREATE))
     assert member.run(legacy_write(fill(1)), LOCK, *entry, UNLOCK)[::2] == [CONVERTING] * 2
-    vote, *pieces = member.files.conversion_items(commands.CONVERT)
+    vote, *pieces = member.files.conversion_items(requests.CONVERT)
     *first, last = ([b"convert", b"main", vote.rows, *each[:2]] for each in pieces)
     member.run(*first)
     (late := opened("b")).restore(filter(None, member.snapshot()))
@@ -219,9 +220,11 @@ def test_readers_and_copies_outlive_a_conversion(opened: Opener, tmp_path: Path)
     assert [*member.files.check()] and [*member.files.contents()] == [*late.files.contents()]
 
 
-def open_files(directory: Path) -> SqlDatabase:
+def open_files(directory: Path) -> ConvertibleDatabase:
     path = directory / "main.sqlite"
-    return SqlDatabase(DatabaseHost("main", path, {}, Position(2), lambda job: job(), pytest.fail))
+    return ConvertibleDatabase(
+        DatabaseHost("main", path, {}, Position(2), lambda job: job(), pytest.fail)
+    )
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in (1, 2, 3))])
@@ -232,7 +235,7 @@ def test_a_conversion_survives_a_power_failure_at_any_sync_and_keeps_differing_r
     majority.run(legacy_write(CREATE), legacy_write(fill(300)))
     minority.run(legacy_write(CREATE), legacy_write(fill(301)))
     minority.close_files()
-    vote, *pieces = majority.files.conversion_items(commands.CONVERT)
+    vote, *pieces = majority.files.conversion_items(requests.CONVERT)
     log = [
         EngineCommand(n, 0, 0, encode(commands.ApplyPiece(decode_header(header), data, vote.rows)))
         for n, (header, data, _) in enumerate(pieces, 3)

@@ -1,5 +1,6 @@
 """Replicated SQLite: the state machine, and the executor that runs SQL in the engine.
 
-`machine` and `messages` are imported by the member.  All other modules need apsw, and run in the
-engine.  `docs/adr/0010-the-log-holds-changed-pages.md` explains the design.
+The member imports `machine`, and the modules with commands, replies, messages and errors.  The
+others need apsw, and run in the engine.  `legacy` has the format of earlier versions.
+`docs/adr/0010-the-log-holds-changed-pages.md` explains the design.
 """

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from contextlib import closing, suppress
+from contextlib import closing
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import apsw
 
@@ -13,12 +13,10 @@ from comitia.engine.pages import view
 from comitia.engine.pages.files import Files
 from comitia.engine.pages.page_set import FilePages
 from comitia.engine.pages.vfs import CHANGE_COUNTER
+from comitia.engine.sql.database import SqlDatabase
 from comitia.engine.sql.file_checks import IN_INTERNAL, drop_internal_tables, first_damage, unusable
-from comitia.engine.sql.tables import Table, all_rows, stored_tables
+from comitia.engine.sql.tables import Table, stored_tables
 from comitia.wire.hrana import INTERNAL_PREFIX
-
-if TYPE_CHECKING:
-    from comitia.engine.sql.database import SqlDatabase
 
 _MAGIC: Final = b"SQLite format 3\0"
 _FORMAT_VERSIONS, _PAGE_COUNT, _COUNT_VALID_FOR = 18, 28, 92  # offsets in SQLite's header
@@ -39,7 +37,7 @@ class PlainFile:
         return closing(db)
 
     def finish(self, commit_count: int) -> FilePages:
-        """Return the pages, without the tables of `legacy`, and with a new change counter."""
+        """Return the pages, without internal tables, and with a new change counter."""
         with self.connect() as db:
             drop_internal_tables(db)
             pages, page_bytes = db.pragma("page_count"), db.pragma("page_size")
@@ -52,39 +50,6 @@ class PlainFile:
     def close(self) -> None:
         """Remove the file; the result of `finish` stays readable."""
         self.file.path.unlink(missing_ok=True)
-
-
-def copy_of_legacy(files: Files, source: apsw.Connection) -> FilePages:
-    """Return the pages of a database that SQLite itself keeps.  Raises apsw.Error and OSError."""
-    if _can_shrink(source, by=1 / 8):
-        # Unlike a plain VACUUM, this keeps all rowids.  A damaged file is copied as it is.
-        with suppress(apsw.CorruptError, apsw.SQLError), closing(PlainFile(files)) as plain:
-            source.execute("VACUUM INTO ?", (str(plain.file.path),))
-            return plain.finish(commit_count=1)
-    with closing(PlainFile(files)) as plain:
-        with plain.connect() as copy, copy.backup("main", source, "main") as backup:
-            backup.step()
-        return plain.finish(commit_count=1)
-
-
-def size_of_copy(source: apsw.Connection) -> int:
-    """Return the bytes of `copy_of_legacy`, also at a member with somewhat fewer free pages."""
-    free = source.pragma("freelist_count") if _can_shrink(source, by=1 / 4) else 0
-    return int((source.pragma("page_count") - free) * source.pragma("page_size"))
-
-
-def _can_shrink(source: apsw.Connection, by: float) -> bool:
-    """Return whether that part of the pages is free, and VACUUM needs no program's functions."""
-    if source.pragma("freelist_count") <= by * source.pragma("page_count"):
-        return False
-    schema = "SELECT sql FROM sqlite_schema WHERE rootpage AND name NOT GLOB 'sqlite_*'"
-    with closing(apsw.Connection(":memory:")) as trial:
-        try:
-            for (sql,) in all_rows(source, f"{schema} ORDER BY type DESC"):
-                trial.execute(sql)
-        except (apsw.SQLError, UnicodeError):
-            return False
-    return True
 
 
 class Import:

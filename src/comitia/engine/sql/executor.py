@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import Any, Self
 
-from comitia.engine.executor import Call
-from comitia.engine.messages import EngineCommand
+from comitia.engine.executor import BaseExecutor, Call, DatabaseHost
+from comitia.engine.messages import EngineCommand, encode
 from comitia.engine.sql import messages
+from comitia.engine.sql.commands import WRITE_BACK
 from comitia.engine.sql.connection import REQUEST_ERRORS, explain
-from comitia.engine.sql.database import PageExecutor, SqlDatabase
+from comitia.engine.sql.database import SqlDatabase
 from comitia.engine.sql.groups import Groups
 from comitia.engine.sql.messages import Reply
 from comitia.engine.sql.pool import ConnectionPool
@@ -17,24 +18,38 @@ from comitia.engine.sql.session import Session
 from comitia.engine.sql.single_writes import BatchRunner
 
 
-class SqlExecutor(PageExecutor):
+class SqlExecutor(BaseExecutor):
     """Executes SQL on one database.  Requests and replies travel as encoded messages."""
 
+    database: SqlDatabase
+    database_class, groups_class, session_class = SqlDatabase, Groups, Session
+
     def __init__(self, database: SqlDatabase) -> None:
-        super().__init__(database)
-        self._pool, self._groups = ConnectionPool(database.connect), Groups(database)
+        self.database = database
+        self._pool, self._groups = ConnectionPool(database.connect), self.groups_class(database)
         self._sessions: dict[int, Session] = {}
+
+    @classmethod
+    def open(cls, host: DatabaseHost) -> Self:
+        return cls(cls.database_class(host))
+
+    @property
+    def is_acknowledged_early(self) -> bool:
+        return True
+
+    def describe(self) -> bytes:
+        return encode(self.database.version.id)
 
     def apply(self, commands: Sequence[EngineCommand]) -> list[Any]:
         generation = self.database.overlay.applied.generation
-        results = super().apply(commands)
+        results = self.database.execute(commands)
         if generation != self.database.overlay.applied.generation:
             self._pool.close()  # they would keep their caches, and the space of a removed file
         return results
 
     def read(self, request: Any, call: Call) -> Iterator[Any]:
-        if not isinstance(request, bytes):
-            yield from super().read(request, call)
+        if request == WRITE_BACK:
+            self.database.write_back()
             return
         try:
             reply = self._handle(messages.decode_request(request), call)
@@ -53,8 +68,8 @@ class SqlExecutor(PageExecutor):
                 return BatchRunner(request, self._pool, self._groups).run()
             case messages.NextPiece(tenure):
                 return Reply(piece=self._groups.next_piece(tenure))
-            case messages.BeginTenure(tenure, legacy):
-                self._groups.begin(tenure, legacy)
+            case messages.BeginTenure():
+                self._groups.begin(request)
             case messages.EndTenure(tenure):
                 self._groups.end(tenure)
         return Reply()
@@ -65,7 +80,7 @@ class SqlExecutor(PageExecutor):
 
     def _session(self, id: int) -> Session:
         return self._sessions.get(id) or self._sessions.setdefault(
-            id, Session(self.database, self._pool, self._groups)
+            id, self.session_class(self.database, self._pool, self._groups)
         )
 
     def close(self) -> None:

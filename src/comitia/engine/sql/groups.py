@@ -9,13 +9,11 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator, Sequence
 
-import apsw
-
 from comitia.engine.pages.overlay import Entry
 from comitia.engine.sql.connection import Connection
 from comitia.engine.sql.database import SqlDatabase
 from comitia.engine.sql.errors import lock_lost
-from comitia.engine.sql.messages import EntryPiece, Receipt
+from comitia.engine.sql.messages import BeginTenure, EntryPiece, Receipt
 
 
 class Groups:
@@ -30,14 +28,11 @@ class Groups:
         self._tenure = self._epoch = self._commit = 0
         self._receipts: list[Receipt] = []  # of the open group
         self._pieces: Iterator[EntryPiece] | None = None  # of the entry that is being sent
-        self.legacy = False
-        """See `BeginTenure`."""
 
-    def begin(self, tenure: int, legacy: bool) -> None:
-        """Begin `tenure`; the file must have all entries from before its claim."""
+    def begin(self, request: BeginTenure) -> None:
+        """Begin a tenure; the file must have all entries from before its claim."""
         with self._mutex:
-            self._reset(tenure)
-            self.legacy = legacy
+            self._reset(request.tenure)
 
     def end(self, tenure: int) -> None:
         """End `tenure`, unless it has ended."""
@@ -53,8 +48,7 @@ class Groups:
         self._receipts, self._pieces = [], None
 
     def _check(self, tenure: int) -> None:
-        dropped = self._epoch != self._database.overlay.epoch and not self.legacy
-        if tenure != self._tenure or dropped:
+        if tenure != self._tenure or self._epoch != self._database.overlay.epoch:
             raise lock_lost()
 
     def begin_read(self, tenure: int, connection: Connection) -> int:
@@ -80,15 +74,6 @@ class Groups:
             publish()
             self._receipts += receipts
             self._commit += 1
-            return self._commit
-
-    def publish_statements(self, tenure: int, payloads: list[bytes]) -> int:
-        """Do what `publish` does for a legacy transaction, which is a group by itself."""
-        pieces = [EntryPiece((apsw.sqlite_lib_version().encode(), each)) for each in payloads]
-        with self._mutex:
-            self._check(tenure)
-            pieces[-1].completes = self._commit = self._commit + 1
-            self._pieces = iter(pieces)
             return self._commit
 
     def next_piece(self, tenure: int) -> EntryPiece:

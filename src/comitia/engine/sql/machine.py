@@ -11,11 +11,8 @@ It needs no file for that, so all members accept and refuse alike, and answer at
 | `note DATABASE OWNER NOTE...` | passes the lock holder's notes to all members, without pages |
 | `early DATABASE OWNER FLAG` | announces whether the holder's clients get early answers |
 | `remove DATABASE OWNER` | removes the database, if the owner holds the lock |
-| `freeze DATABASE` | begins the conversion of a legacy database, which then accepts no statement |
-| `vote DATABASE ROWS SOUND` | records what a member has found in its file |
-| `convert DATABASE ROWS HEADER DATA` | applies a piece of the adopted file |
 
-`_apply_legacy` has the commands of feature level 3, whose log carries statements.
+`legacy.log_commands` has the commands of the old format, and of its conversion.
 """
 
 from __future__ import annotations
@@ -29,29 +26,16 @@ import msgspec
 from comitia.engine.machine import EngineMachine
 from comitia.engine.messages import Position, encode
 from comitia.engine.pages.entries import EMPTY, decode_header
-from comitia.engine.sql.commands import ApplyPiece, DiscardPieces, Remove, Vote
-from comitia.machines.reply import Failure, Reply
+from comitia.engine.sql.commands import ApplyPiece, DiscardPieces, Remove
+from comitia.engine.sql.legacy import log_commands
+from comitia.engine.sql.legacy.requests import Vote
+from comitia.engine.sql.replies import CONVERTING, EXPIRED, MALFORMED, OK, STALE, TOO_MANY_DATABASES
+from comitia.machines.reply import Reply
 from comitia.machines.sql.write_locks import Claim, WriteLocks
 from comitia.machines.state_machine import Command, Millis
 
 PAGES_LEVEL: Final = 4
 """The feature level from which the log carries pages."""
-ANY_VERSION: Final = b""
-"""The version of a legacy payload that every SQLite executes alike, such as a changeset."""
-
-OK: Final = "OK"
-EXPIRED: Final = "EXPIRED"
-"""The command was refused, because its sender has lost the lock."""
-STALE: Final = "STALE"
-"""The piece was refused, because it rests on another version, or an earlier piece is missing."""
-CONVERTING: Final = "CONVERTING"
-"""The write was refused, because the database does not have its format yet, or any more."""
-TOO_MANY_DATABASES: Final = "TOO_MANY_DATABASES"
-LOCKED: Final = "LOCKED"
-"""The legacy write was refused, because a transaction holds the lock."""
-WRONG_VERSION: Final = "WRONG_VERSION"
-"""The legacy write was refused, because other members might execute it differently."""
-_MALFORMED: Final = Failure("ERR unknown or malformed SQL command")
 
 
 class UnfinishedEntry(msgspec.Struct, array_like=True, frozen=True):
@@ -93,7 +77,7 @@ class Sql(EngineMachine):
     """Keeps the write locks and the version of each file; the engine keeps the pages."""
 
     directory_name = "sql"
-    executor = "comitia.engine.sql.executor:SqlExecutor"
+    executor = "comitia.engine.sql.legacy.executor:ConvertibleExecutor"
     linger_s = 0.02
     content_format = "pages 1"
 
@@ -129,7 +113,7 @@ class Sql(EngineMachine):
                     return EXPIRED
                 if self.is_legacy(database):
                     return CONVERTING
-                return self._apply_piece(database, owner, header, data, notes)
+                return self.apply_piece(database, owner, header, data, notes)
             case [b"note" | b"early" as verb, name, owner, *arguments]:
                 if self.locks.holder(database := _text(name)) != owner:
                     return EXPIRED
@@ -151,15 +135,13 @@ class Sql(EngineMachine):
                 self.locks.renew(_text(name), owner)
             case [b"expire", name, renewal] if renewal.isdigit():
                 self.locks.expire(_text(name), int(renewal[:20]))
-            case [b"freeze" | b"vote" | b"convert", name, *_]:
-                return self._convert(_text(name), command, origin)
             case _:
-                return self._apply_legacy(command)
+                return log_commands.apply(self, command, origin)
         return OK
 
     # -- pages --
 
-    def _apply_piece(
+    def apply_piece(
         self,
         database: str,
         owner: bytes | None,
@@ -168,10 +150,11 @@ class Sql(EngineMachine):
         notes: Sequence[bytes] = (),
         rows: bytes = b"",
     ) -> Reply:
+        """Hand a piece of an entry to the engine, if it continues the newest version."""
         try:
             pages, header = self.pages, decode_header(encoded)
         except msgspec.DecodeError:
-            return _MALFORMED
+            return MALFORMED
         if not self.accepts(database):
             return TOO_MANY_DATABASES
         continues = pages.unfinished.get(database) == UnfinishedEntry(
@@ -207,53 +190,6 @@ class Sql(EngineMachine):
             self.submit_removal(database, encode(Remove()))
             self._settle(database, EMPTY)
             del self.pages.versions[database]
-
-    # -- legacy databases --
-
-    def _convert(self, database: str, command: Command, origin: int) -> Reply:
-        match command:
-            case [b"freeze", _] if self.is_legacy(database):
-                self.pages.votes.setdefault(database, {})
-                self.pages.begun = True
-            case [b"vote", _, rows, sound] if self.is_frozen(database):
-                self.pages.votes[database][origin] = Vote(rows, sound == b"1")
-            case [b"convert", _, rows, header, data] if self.is_frozen(database):
-                return self._apply_piece(database, None, header, data, rows=rows)
-            case _:
-                return STALE
-        return OK
-
-    def _apply_legacy(self, command: Command) -> Reply:
-        """Apply a command with statements.  One that reaches the engine gets its number."""
-        match command:
-            case [b"write", name, version, payload]:
-                if not self.locks.admits_single_writes(_text(name)):
-                    return LOCKED
-                return self._execute_statements(_text(name), version, payload)
-            case [b"commit" | b"piece" as verb, name, version, payload, owner]:
-                if self.locks.holder(database := _text(name)) != owner:
-                    return EXPIRED
-                reply = self._execute_statements(database, version, payload)
-                if verb == b"commit":
-                    self.locks.release(database, owner)
-                return reply
-            case [b"replicate", version]:
-                self.version = version
-                return OK
-        return _MALFORMED
-
-    def _execute_statements(self, database: str, version: bytes, payload: bytes) -> Reply:
-        if self.pages.begun and (self.is_frozen(database) or not self.is_legacy(database)):
-            return CONVERTING
-        if not self.accepts(database):
-            return TOO_MANY_DATABASES
-        if version not in (self.version, ANY_VERSION):
-            if self.version is not None:
-                return WRONG_VERSION
-            self.version = version
-        if database not in self.databases:
-            self.on_legacy()
-        return self.submit(database, payload)
 
     # -- see `CommandSkipper` --
 

@@ -32,7 +32,6 @@ from comitia.engine.sql.connection import (
 from comitia.engine.sql.database import SqlDatabase
 from comitia.engine.sql.errors import failure, lock_lost, needs_lock, snapshot_outdated, time_is_up
 from comitia.engine.sql.groups import Groups
-from comitia.engine.sql.legacy.trial import TrialConnection, after_upgrade, check_operation
 from comitia.engine.sql.messages import Notice, Phase, Reply, SessionRequest, encode
 from comitia.engine.sql.pool import ConnectionPool
 from comitia.engine.sql.reads import NotedRead, ReadSet, fetch
@@ -133,16 +132,8 @@ class Session:
         profile = request.profile
         if request.has_temporary and not self._has_temporary:
             raise failure(UNAVAILABLE, "the engine was replaced, and the temporary tables are lost")
-        if request.phase == "write" and self._groups.legacy:
-            check_operation(request.operation)
-        if request.phase == "write" and request.begins:
-            if request.has_read and self._phase != "read":  # a new engine cannot repeat the reads
-                raise lock_lost()
-            self._leave_snapshot()
-            if self._groups.legacy:
-                if self._connection is not None:
-                    raise after_upgrade("a temporary table")
-                self._connection = TrialConnection(self._database.connect(trial=True), profile)
+        if request.phase == "write":
+            self._prepare_write(request)
         elif request.begins and self._phase == "read":
             self._leave_snapshot()
         if self._connection is None:
@@ -153,6 +144,12 @@ class Session:
         elif self._connection.profile != profile:
             self._connection.configure(profile)
         return self._connection
+
+    def _prepare_write(self, request: SessionRequest) -> None:
+        if request.begins:
+            if request.has_read and self._phase != "read":  # a new engine cannot repeat the reads
+                raise lock_lost()
+            self._leave_snapshot()
 
     def _handle(self, connection: Connection, request: SessionRequest, reply: Reply) -> None:
         match request.operation:
@@ -215,21 +212,21 @@ class Session:
         self._end()
         if reads is not None and has_snapshot:
             self._reads = reads
-            if self._groups.legacy:
-                reads.stamp = None
 
     def _begin_writing(self, connection: Connection, request: SessionRequest) -> None:
         reads, self._reads, self._phase = self._reads, None, "write"
-        if not isinstance(connection, TrialConnection):
-            self._commit = self._groups.begin_write(request.tenure, connection)
-            if not (isinstance(request.operation, messages.Change) and request.operation.implicit):
-                connection.begin()
-            # A transaction with temporary changes has not ended, and may have kept its snapshot.
-            if connection.has_snapshot and not self._database.overlay.is_tip(connection.pages.view):
-                raise snapshot_outdated()
+        self._begin_at_tip(connection, request)
         if reads is not None:
             reads.check(connection)
         self._shadow.earlier_reads = reads
+
+    def _begin_at_tip(self, connection: Connection, request: SessionRequest) -> None:
+        self._commit = self._groups.begin_write(request.tenure, connection)
+        if not (isinstance(request.operation, messages.Change) and request.operation.implicit):
+            connection.begin()
+        # A transaction with temporary changes has not ended, and may have kept its snapshot.
+        if connection.has_snapshot and not self._database.overlay.is_tip(connection.pages.view):
+            raise snapshot_outdated()
 
     def _change(self, connection: Connection, change: messages.Change, reply: Reply) -> StmtResult:
         if change.temporary:
@@ -255,10 +252,6 @@ class Session:
         self, connection: Connection, tenure: int, commit: messages.Commit, reply: Reply
     ) -> None:
         connection.should_stop = None
-        if isinstance(connection, TrialConnection):
-            self._committed = False
-            self._commit = self._groups.publish_statements(tenure, connection.finish())
-            return
         if not self._committed:
             connection.db.execute("COMMIT")  # a violated foreign key leaves the transaction open
         reply.written_bytes = size = connection.pages.written_bytes
@@ -284,12 +277,12 @@ class Session:
             self._import = None
         if (connection := self._connection) is not None:
             connection.release()
-            if isinstance(connection, TrialConnection):
-                self._connection = None
-                connection.pages.close()
-            elif connection.reusable:
-                self._connection = None
-                self._pool.give_back(connection)
+            self._give_back(connection)
+
+    def _give_back(self, connection: Connection) -> None:
+        if connection.reusable:
+            self._connection = None
+            self._pool.give_back(connection)
 
     def close(self) -> None:
         """Release everything."""

@@ -22,9 +22,9 @@ from comitia.system.memory_limit import engine_share, memory_limit
 from comitia.system.operator_statistics import Excerpt, HeldLock, Summary
 
 if TYPE_CHECKING:
-    from comitia.frontends.sql.conversion import Converter
     from comitia.frontends.sql.databases import Databases
     from comitia.frontends.sql.engine_session import Callback
+    from comitia.frontends.sql.legacy.conversion import Converter
     from comitia.frontends.sql.stream import Stream
     from comitia.wire.hrana import ClusterResult, Options
 
@@ -101,7 +101,7 @@ class SqlListener(Listener[SqlConnection]):
 
     def _convert(self) -> None:
         if self._converter is None and any(map(self.machine.is_legacy, self.machine.databases)):
-            from comitia.frontends.sql.conversion import Converter
+            from comitia.frontends.sql.legacy.conversion import Converter
 
             self._converter = Converter(self.backend, self.machine, self.cluster)
         if self._converter is not None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from comitia.engine.machine import MAX_DATABASES
-from comitia.engine.sql import machine
+from comitia.engine.sql import replies
 from comitia.engine.sql.errors import failure, lock_lost
 from comitia.machines.exactly_once import NOT_KEPT
 from comitia.service.outcome import NotExecuted, Reason, Unknown
@@ -22,11 +22,11 @@ def error_for(outcome: Any) -> HranaError:
         if outcome.reason is Reason.OUTDATED:
             return failure("SQLITE_CANTOPEN", outcome.text)
         return failure(UNAVAILABLE, outcome.text)
-    if outcome in (machine.EXPIRED, machine.STALE):
+    if outcome in (replies.EXPIRED, replies.STALE):
         return lock_lost()
-    if outcome in (machine.CONVERTING, machine.WRONG_VERSION):
+    if outcome in (replies.CONVERTING, replies.WRONG_VERSION):
         return failure(UNAVAILABLE, "the members are upgrading this database; try again")
-    if outcome == machine.TOO_MANY_DATABASES:
+    if outcome == replies.TOO_MANY_DATABASES:
         return failure("SQLITE_CANTOPEN", f"a cluster has at most {MAX_DATABASES} databases")
     raise AssertionError(f"the state machine has answered {outcome!r}")
 

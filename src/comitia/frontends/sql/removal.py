@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from comitia.engine.sql.errors import failure, lock_lost
-from comitia.engine.sql.machine import OK
+from comitia.engine.sql.replies import OK
 from comitia.frontends.sql.engine_session import EngineSession
 from comitia.frontends.sql.outcomes import error_for
 from comitia.frontends.sql.writing.writer import LocalLock

@@ -15,7 +15,7 @@ from comitia.engine.sql.errors import failure, lock_lost, needs_lock, read_only,
 from comitia.engine.sql.messages import Operation, Phase, Reply
 from comitia.frontends.sql import free_space
 from comitia.frontends.sql.engine_session import EngineSession
-from comitia.frontends.sql.writing import legacy
+from comitia.frontends.sql.legacy.writing import wait_until_writable
 from comitia.frontends.sql.writing.tenure import Tenure
 from comitia.frontends.sql.writing.writer import LocalLock
 from comitia.wire.hrana import UNAVAILABLE, Error, HranaError, Options
@@ -79,7 +79,7 @@ class Transaction:
         if self._phase == "autocommit" or session.options.stale:
             await self._databases.sync()  # a claim that this member has kept may have expired
         if self._databases.uses_statements(session.options.database):
-            await legacy.wait_until_writable(self._databases, session.options)
+            await wait_until_writable(self._databases, session.options)
         self._check()
         self._idle_since_s = None
         try:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from comitia.engine.sql.machine import OK
+from comitia.engine.sql.replies import OK
 from comitia.frontends.sql.outcomes import error_without_effect
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.sql.write_locks import LEASE_MS, WriteLocks

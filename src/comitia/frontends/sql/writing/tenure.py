@@ -20,8 +20,8 @@ from enum import Enum, auto
 
 from comitia.engine.sql import messages
 from comitia.engine.sql.errors import failure, lock_lost
-from comitia.engine.sql.machine import OK
 from comitia.engine.sql.messages import EntryPiece, Reply, encode
+from comitia.engine.sql.replies import OK
 from comitia.frontends.sql.database_access import DatabaseAccess
 from comitia.frontends.sql.outcomes import error_for, error_without_effect
 from comitia.frontends.sql.writing.claim import Claim

@@ -20,10 +20,10 @@ from typing import Any, Final
 from comitia.engine.sql.errors import failure, lock_lost
 from comitia.engine.sql.messages import Reply, Write, WriteBatch, encode
 from comitia.frontends.sql.database_access import DatabaseAccess
+from comitia.frontends.sql.legacy.writing import LegacyTenure
 from comitia.frontends.sql.peer_channel import peer_channel
 from comitia.frontends.sql.writing.claim import Claim
 from comitia.frontends.sql.writing.forwarding import Forwarder
-from comitia.frontends.sql.writing.legacy import LegacyTenure
 from comitia.frontends.sql.writing.notes import Forward, Note, decode_note
 from comitia.frontends.sql.writing.tenure import Tenure
 from comitia.frontends.sql.writing.waiter import Waiter

@@ -7,8 +7,8 @@ from typing import Final
 
 from comitia.engine.sql.errors import failure
 from comitia.engine.sql.legacy.messages import decode_outcome
-from comitia.engine.sql.machine import CONVERTING, OK
 from comitia.engine.sql.messages import EntryPiece
+from comitia.engine.sql.replies import CONVERTING, OK
 from comitia.frontends.sql.database_access import DatabaseAccess, sqlite_version
 from comitia.frontends.sql.outcomes import error_for
 from comitia.frontends.sql.peer_channel import peer_channel

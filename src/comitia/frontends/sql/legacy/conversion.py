@@ -16,9 +16,10 @@ from collections.abc import AsyncGenerator, Collection, Mapping
 from contextlib import aclosing
 from typing import Any, Final
 
-from comitia.engine.sql import commands
-from comitia.engine.sql.commands import Vote
-from comitia.engine.sql.machine import OK, PAGES_LEVEL, Sql, UnfinishedEntry
+from comitia.engine.sql.legacy import requests
+from comitia.engine.sql.legacy.requests import Vote
+from comitia.engine.sql.machine import PAGES_LEVEL, Sql, UnfinishedEntry
+from comitia.engine.sql.replies import OK
 from comitia.frontends.sql.free_space import require_everywhere, reserve
 from comitia.kernel import NodeId, View
 from comitia.quorums.witnesses import enough_witnesses
@@ -113,7 +114,7 @@ class Converter:
             if not self._is_arriving(database):
                 await self._vote_or_send(database)
         elif self._backend.leads:
-            size = await self._ask(database, commands.MEASURE)
+            size = await self._ask(database, requests.MEASURE)
             # The log carries a third copy, and allocates its segments ahead.
             margin = min(4 * size, MAX_RESERVE) + reserve(self._backend) // 2
             await require_everywhere(self._backend, "it", 2 * size + margin)
@@ -127,7 +128,7 @@ class Converter:
         return entry is not None and time.monotonic() - self._seen_s < STALLED_S
 
     async def _vote_or_send(self, database: str) -> None:
-        cluster, own = self._cluster, Vote(*await self._ask(database, commands.EXAMINE))
+        cluster, own = self._cluster, Vote(*await self._ask(database, requests.EXAMINE))
         if (votes := self._machine.pages.votes.get(database)) is None:
             return
         if votes.get(cluster.id) != own:  # a snapshot may have brought another file since
@@ -143,7 +144,7 @@ class Converter:
             raise Postponed(f"the running members have different rows; start or remove {absent}")
 
     async def _send(self, database: str, own: Vote) -> None:
-        async with aclosing(self._items(database, commands.CONVERT)) as items:
+        async with aclosing(self._items(database, requests.CONVERT)) as items:
             if Vote(*await anext(items)) != own:
                 return
             async for header, data, _ in items:
