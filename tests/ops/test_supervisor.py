@@ -4,7 +4,8 @@ from itertools import count
 from types import SimpleNamespace
 
 from comitia.ops import supervisor
-from comitia.ops.local_cluster import OUTDATED, LocalCluster
+from comitia.ops.errors import OUTDATED
+from comitia.ops.local_cluster import LocalCluster
 
 
 def supervised(tmp_path, monkeypatch, code: int, seconds: int) -> list[str]:

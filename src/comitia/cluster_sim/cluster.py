@@ -314,7 +314,8 @@ class SimulatedCluster:
             self.kill(id)
 
     def _server_factory(self, config: Config) -> tuple[Protocol, Callable[[], Server]]:
-        return server_factory(self.protocol, config.reads, config.timeout_ms)
+        served = config.service_addresses()
+        return server_factory(self.protocol, config.reads, config.timeout_ms, served=served)
 
     def _add_checks(self, id: int, host: Host) -> None:
         self._check_stalls(id, host)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial
 from pkgutil import resolve_name
@@ -43,6 +43,8 @@ class FrontendSpec(NamedTuple):
     """`comitia up` serves it this far above the Redis ports; with None, only on request."""
     settings: type[SettingGroup] = SettingGroup
     """Its settings besides the two addresses, unless they are a base of `Config` already."""
+    background: Callable[[MachineBackend, Any], Listener[Any]] | None = None
+    """Replaces `listener` if the port is off, and makes only what every member must run."""
 
 
 def _redis_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
@@ -63,24 +65,28 @@ FRONTENDS: dict[str, FrontendSpec] = {
         _imported("frontends.zookeeper.listener:ZooKeeperListener"),
         needs=2,
         port_offset=300,
+        background=_imported("frontends.zookeeper.background:ZooKeeperBackground"),
     ),
     "etcd": FrontendSpec(
         _imported("machines.etcd.machine:Etcd"),
         _imported("frontends.etcd.listener:EtcdListener"),
         needs=2,
         port_offset=400,
+        background=_imported("frontends.etcd.background:EtcdBackground"),
     ),
     "sql": FrontendSpec(
         _imported("engine.sql.machine:Sql"),
         _imported("frontends.sql.listener:SqlListener"),
         needs=3,
         port_offset=500,
+        background=_imported("frontends.sql.background:SqlBackground"),
     ),
     "couchdb": FrontendSpec(
         _imported("engine.couchdb.machine:CouchDb"),
         _imported("frontends.couchdb.listener:CouchListener"),
         needs=3,
         port_offset=600,
+        background=_imported("frontends.couchdb.background:CouchBackground"),
     ),
 }
 """All front ends, by the name that they have in the configuration and in the log."""
@@ -113,6 +119,7 @@ def server_factory(
     timeout_ms: int = TIMEOUT_MS,
     make_object: Callable[[], Any] | None = None,
     opaque_object: bool = False,
+    served: Collection[str] = FRONTENDS,
 ) -> tuple[Protocol, Callable[[], Server]]:
     """Return `protocol`, adapted for serving clients, and a function that makes its server.
 
@@ -121,6 +128,8 @@ def server_factory(
 
     PBFT's replicas also run the object that `make_object` returns.  With `opaque_object`, a tool
     that lacks the class can load their snapshots.
+
+    `served` names the front ends that may get a socket; the others import no listener.
     """
     # Every node starts here, so the code for other protocols is imported only for them.
     if protocol.name == "abd":
@@ -157,11 +166,15 @@ def server_factory(
             return ReplicaService(chosen, reads, timeout_ms)
 
         return protocol, lambda: RedisFrontend(service())
-    return protocol, lambda: _multiplexed_server(reads, timeout_ms)
+    return protocol, lambda: _multiplexed_server(reads, timeout_ms, served)
 
 
-def _multiplexed_server(reads: Reads, timeout_ms: int) -> Server:
-    """Return a server with all front ends, whose state machines share one log."""
+def _multiplexed_server(reads: Reads, timeout_ms: int, served: Collection[str]) -> Server:
+    """Return a server with all front ends, whose state machines share one log.
+
+    It imports every state machine now, because another member may serve it.  At its first entry,
+    the import could fail, or find the code of another version, at all members at once.
+    """
     multiplexer = Multiplexer(FRONTENDS[PRIMARY].machine(), secondary_machines())
     service = ReplicatedService(multiplexer, reads, timeout_ms)
     server = Server(service)
@@ -169,7 +182,8 @@ def _multiplexed_server(reads: Reads, timeout_ms: int) -> Server:
     for name, spec in FRONTENDS.items():
         prefix = b"" if name == PRIMARY else name.encode()
         backend = MachineBackend(service, prefix, spec.needs, server.auth, server.quotas)
-        server.listeners[name] = spec.listener(backend, multiplexer.machine(prefix))
+        make = spec.listener if name in served else spec.background or spec.listener
+        server.listeners[name] = make(backend, multiplexer.machine(prefix))
     service.stats.naming = MultiplexedNaming(service.stats.naming, multiplexer.secondaries)
     return server
 

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from comitia.errors import Error
 
+OUTDATED = 3
+"""The exit code of `comitia serve` if its data are an outdated copy; do not restart it."""
+
 
 class OperationError(Error):
     """An operation on a cluster has failed; the message tells the operator why, and what to do."""

@@ -20,8 +20,6 @@ from comitia.ops.errors import OperationError
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 
-OUTDATED = 3
-"""The exit code of `comitia serve` if its data are an outdated copy; do not restart it."""
 COMITIA = ("-P", "-m", "comitia")
 """The arguments that make Python run Comitia; -P keeps the current directory off `sys.path`."""
 START_S = 60.0

@@ -9,7 +9,8 @@ import time
 from collections.abc import Callable, Iterator
 
 from comitia.node.admin.status import NodeStatus
-from comitia.ops.local_cluster import OUTDATED, START_S, LocalCluster, NodeFailed
+from comitia.ops.errors import OUTDATED
+from comitia.ops.local_cluster import START_S, LocalCluster, NodeFailed
 
 MIN_BACKOFF_S, MAX_BACKOFF_S = 1.0, 60.0
 """The bounds of the delay before a restart; the delay doubles with every failure in a row."""

@@ -41,7 +41,9 @@ async def serve(settings: MemberSettings) -> None:
     """Run the member until the program has exited, a signal stops it, or it fails."""
     config, directory = settings.config, Path(settings.config.data)
     config.options.update({} if config.members else SINGLE_MEMBER_TIMEOUTS)
-    protocol, make_server = server_factory(PROTOCOL, config.reads, config.timeout_ms)
+    protocol, make_server = server_factory(
+        PROTOCOL, config.reads, config.timeout_ms, served=["sql"]
+    )
     server = make_server()
     server.application.settings = config
     kind = MemberKind(HostOptions(can_restart=True), operated=settings.operated)

@@ -12,8 +12,8 @@ from node_cluster import eventually
 from page_replicas import legacy_write
 from sql_cluster import SqlCluster, shared_cluster, sql_cluster
 
-from comitia.frontends.sql.database_access import sqlite_version
 from comitia.frontends.sql.legacy import conversion
+from comitia.frontends.sql.peer_channel import sqlite_version
 from comitia.service.engine_backend import EngineBackend
 from comitia.wire import hrana
 from comitia.wire.hrana import Execute, HranaError, Stmt

@@ -13,7 +13,7 @@ from node_cluster import eventually
 from sql_cluster import Client, SqlCluster, shared_cluster
 
 from comitia.engine.sql import messages, single_writes
-from comitia.frontends.sql import free_space, transaction
+from comitia.frontends.sql import background, free_space, transaction
 from comitia.frontends.sql.writing import writer
 from comitia.system import disk
 from comitia.wire import hrana
@@ -181,7 +181,7 @@ async def test_large_work_is_refused_if_another_member_lacks_the_space(
     monkeypatch.setattr("comitia.service.peer_queries.TIMEOUT_S", 50)
     monkeypatch.setattr(transaction, "LARGE_BYTES", 5000)
     monkeypatch.setattr(
-        free_space,
+        background,
         "own_free_space",
         lambda at: own(at)._replace(data=1000) if at.settings.node == 2 else own(at),
     )

@@ -7,12 +7,11 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from comitia.frontends.etcd import monitoring
-from comitia.frontends.etcd.compactor import Compactor
+from comitia.frontends.etcd.background import EtcdBackground
 from comitia.frontends.etcd.quota import QuotaEnforcer
 from comitia.machines.etcd.machine import Etcd
-from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
-from comitia.system.operator_statistics import Excerpt, Summary
+from comitia.system.operator_statistics import Summary
 
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
@@ -26,22 +25,16 @@ carries gRPC.
 """
 
 
-class EtcdListener(Listener["EtcdConnection"]):
-    """Accepts the etcd clients of one member; also compacts history and enforces the quota."""
+class EtcdListener(EtcdBackground["EtcdConnection"]):
+    """Accepts the etcd clients of one member, and enforces the quota."""
 
     refuses_requests = True
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
-        super().__init__(backend.intake)
-        self.backend, self.machine = backend, machine
+        super().__init__(backend, machine)
         self._dispatcher: Dispatcher | None = None
-        self._compactor = Compactor(backend, machine)
-        backend.quota.alarmed = lambda: machine.out_of_space
         self.quota_enforcer = QuotaEnforcer(backend, machine)
         backend.when_full = self.quota_enforcer.write
-
-    def start_maintenance(self) -> None:
-        self._compactor.start()
 
     async def serve(self, listen: socket.socket) -> None:
         self.tls = self.cluster.tls_context(ALPN_PROTOCOLS) or self.tls
@@ -60,16 +53,10 @@ class EtcdListener(Listener["EtcdConnection"]):
     def _watch_count(self) -> int:
         return self._dispatcher.watches.count if self._dispatcher else 0
 
-    def unready(self) -> str | None:
-        return super().unready() or self.backend.unready()
-
     def summary(self) -> Summary:
-        summary, counted = super().summary(), {"requests": 0, "errors": 0, "failures": 0}
+        summary = super().summary()
         if self._dispatcher:
-            counted = self._dispatcher.stats.totals()
-        summary.totals = counted | {"rejected_clients": self.rejected}
-        monitoring.add_to_summary(summary, self.machine, self._watch_count)
-        self.backend.report(summary, bool(self.port))
+            summary.totals |= self._dispatcher.stats.totals()
         return summary
 
     def metrics(self) -> Iterable[Metric]:
@@ -83,11 +70,7 @@ class EtcdListener(Listener["EtcdConnection"]):
                 call.method for call in calls if not call.finished
             )
 
-    def excerpt(self, prefix: bytes) -> Excerpt:
-        return monitoring.excerpt(self.machine, prefix, self.backend.guard.protected)
-
     async def close(self) -> None:
-        self._compactor.stop()
         await super().close()
         self.quota_enforcer.stop()
         if self._dispatcher is not None:

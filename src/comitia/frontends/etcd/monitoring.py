@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
-
-from prometheus_client.core import GaugeMetricFamily, Metric
+from typing import TYPE_CHECKING
 
 from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.machine import NOSPACE, Etcd
@@ -24,6 +23,9 @@ from comitia.system.operator_statistics import (
     string_key,
     text_of,
 )
+
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
 
 VERSION, CLUSTER_VERSION = "3.5.21", "3.5.0"
 """The versions reported to clients, which choose features by them: Kubernetes requests watch
@@ -66,6 +68,8 @@ def metrics(
 
     Metrics that make no sense for Comitia, or that the node exports elsewhere, are left out.
     """
+    from prometheus_client.core import GaugeMetricFamily  # imports slowly
+
     quota = backend.quota
     learns = cluster.id in cluster.view.learners
     for name, text, value in (

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from functools import cache
 from itertools import count
 from typing import Any, Final
 
@@ -18,16 +17,6 @@ from comitia.service.machine_backend import VERSIONS_UNKNOWN, MachineBackend
 from comitia.wire.hrana import UNAVAILABLE, Function
 
 _TOTALS: Final = ("requests", "errors", "failures", "transactions", "groups", "lock_timeouts")
-
-
-@cache
-def sqlite_version() -> str:
-    """Return the version of this member's SQLite; without one, the engine raises the alarm."""
-    try:
-        import apsw  # only once SQL is used
-    except ImportError:
-        return ""
-    return apsw.sqlite_lib_version()
 
 
 class DatabaseAccess:

@@ -4,37 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from typing import Final, NamedTuple
 
 import msgspec
 
 from comitia.engine.directory import reserve_bytes
-from comitia.engine.pages.scratch_budget import temporary_directory
 from comitia.engine.sql.errors import failure
 from comitia.engine.sql.machine import Sql
 from comitia.engine.sql.messages import Growth
-from comitia.frontends.sql.peer_channel import peer_channel
+from comitia.frontends.sql.peer_channel import SPACE, FreeSpace, own_free_space, peer_channel
 from comitia.service.machine_backend import MachineBackend
-from comitia.system import disk
 from comitia.wire.hrana import HranaError
-
-QUESTION: Final = b"space"
-
-
-class FreeSpace(NamedTuple):
-    """The free bytes of one member."""
-
-    member: int
-    data: int
-    temporary: int
-    """Those in the directory where SQLite sorts, and where VACUUM builds its copy."""
-
-
-def own_free_space(backend: MachineBackend) -> FreeSpace:
-    """Return the free space of this member."""
-    data = Path(backend.settings.data)
-    temporary = temporary_directory()
-    return FreeSpace(backend.settings.node, disk.free_bytes(data), disk.free_bytes(temporary))
 
 
 def reserve(backend: MachineBackend) -> int:
@@ -71,7 +50,7 @@ async def require_everywhere(
 ) -> None:
     """Raise HranaError unless each member that answers has that many bytes free for `what`."""
     answered: asyncio.Future[list[bytes]] = asyncio.get_running_loop().create_future()
-    peer_channel(backend).ask(QUESTION, answered.set_result)
+    peer_channel(backend).ask(SPACE, answered.set_result)
     answers = filter(None, await asyncio.shield(answered))
     others = [msgspec.msgpack.decode(each, type=FreeSpace) for each in answers]
     for space in (own_free_space(backend), *others):

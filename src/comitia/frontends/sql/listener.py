@@ -3,53 +3,41 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from comitia.engine.sql.commands import WRITE_BACK
 from comitia.engine.sql.machine import Sql
+from comitia.frontends.sql.background import SqlBackground
 from comitia.frontends.sql.connection import Session, SqlConnection
-from comitia.frontends.sql.peer_channel import peer_channel
+from comitia.frontends.sql.peer_channel import sqlite_version
 from comitia.service.database_rights import DatabaseRight
-from comitia.service.engine_backend import report_resources
-from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.login_throttle import TooManyAttempts
-from comitia.system.memory_limit import engine_share, memory_limit
-from comitia.system.operator_statistics import Excerpt, HeldLock, Summary
+from comitia.system.operator_statistics import Summary
 
 if TYPE_CHECKING:
     from comitia.frontends.sql.databases import Databases
     from comitia.frontends.sql.engine_session import Callback
-    from comitia.frontends.sql.legacy.conversion import Converter
     from comitia.frontends.sql.stream import Stream
     from comitia.wire.hrana import ClusterResult, Options
 
 SERVICE: Final = "sql"
-WRITE_BACK_S = 2.0
 MAX_STREAMS: Final = 10_000
 
 
-class SqlListener(Listener[SqlConnection]):
+class SqlListener(SqlBackground[SqlConnection]):
     """Accepts the SQL clients of one member, and opens their streams."""
 
     refuses_requests = True
 
     def __init__(self, backend: MachineBackend, machine: Sql) -> None:
-        super().__init__(backend.intake)
-        self.backend, self.machine = backend, machine
+        super().__init__(backend, machine)
         self.http_state: Any = None
         """What the HTTP handlers share between connections; it has a method `close`."""
         self._streams: dict[Stream, tuple[str, Options]] = {}  # each with its user
-        self._converter: Converter | None = None
         backend.guard.follow_users(self._review_users)
-        peer_channel(backend).answer = self._answer_member
-        machine.heap_bytes = lambda: (
-            backend.settings.sql_memory_bytes or engine_share(memory_limit())
-        )
 
     @cached_property
     def databases(self) -> Databases:
@@ -91,21 +79,6 @@ class SqlListener(Listener[SqlConnection]):
 
             self.failures += 1
             raise failure(UNAVAILABLE, self.unavailable)
-
-    # -- legacy databases --
-
-    def start_maintenance(self) -> None:
-        loop = asyncio.get_running_loop()
-        self.machine.on_legacy = lambda: loop.call_soon_threadsafe(self._convert)
-        self._convert()
-
-    def _convert(self) -> None:
-        if self._converter is None and any(map(self.machine.is_legacy, self.machine.databases)):
-            from comitia.frontends.sql.legacy.conversion import Converter
-
-            self._converter = Converter(self.backend, self.machine, self.cluster)
-        if self._converter is not None:
-            self._converter.start()
 
     # -- users --
 
@@ -189,7 +162,6 @@ class SqlListener(Listener[SqlConnection]):
 
     def describe_cluster(self, user: str) -> ClusterResult:
         """Return the members that serve SQL, and the databases of `user`."""
-        from comitia.frontends.sql.database_access import sqlite_version
         from comitia.wire.hrana import ClusterResult, Member
 
         cluster = self.cluster
@@ -199,55 +171,22 @@ class SqlListener(Listener[SqlConnection]):
         return ClusterResult(cluster.id, members, sqlite_version(), databases, cluster.unique_id)
 
     def _answer_member(self, question: bytes) -> bytes:
-        from comitia.frontends.sql import free_space
-        from comitia.frontends.sql.database_access import sqlite_version
         from comitia.frontends.sql.writing.notes import FORWARD
 
         if question.startswith(FORWARD):
             self.databases.receive_writes(question.removeprefix(FORWARD))
-        if question == free_space.QUESTION:
-            return msgspec.msgpack.encode(free_space.own_free_space(self.backend))
-        return sqlite_version().encode() if question == b"sqlite" else b""
+        return super()._answer_member(question)
 
     # -- operators --
 
-    def unready(self) -> str | None:
-        return super().unready() or self.backend.unready()
-
     def summary(self) -> Summary:
-        summary, machine = super().summary(), self.machine
-        counted = {"requests": 0, "errors": 0, "transactions": 0, "groups": 0, "lock_timeouts": 0}
+        summary = super().summary()
         if self._used:
-            counted = self.databases.totals
-        summary.totals |= counted
+            summary.totals |= self.databases.totals
         summary.local["streams"] = len(self._streams)
-        self.backend.report(summary, bool(self.port))
-        summary.stored |= {
-            "databases": len(machine.databases),
-            "lock_claims": len(machine.locks),
-        }
-        summary.alarms |= machine.alarms
-        if self._converter is not None and self._converter.obstacle:
-            summary.alarms["CONVERSION"] = self._converter.obstacle
-        report_resources(summary, self.backend, machine)
         return summary
 
-    def excerpt(self, prefix: bytes) -> Excerpt:
-        """Return the write locks that are held, each with the member of its holder."""
-        held = []
-        for name in sorted(self.machine.databases):
-            if queue := list(self.machine.locks.claims(name).values()):
-                holders, waiters = [f"n{queue[0].origin}"], len(queue) - 1
-                held.append(
-                    HeldLock(name=name, size=1, waiters=waiters, holders=holders, tokens=[])
-                )
-        return Excerpt(held=held)
-
-    async def close(self) -> None:
-        self.machine.on_legacy = lambda: None
-        await super().close()
-        if self._converter is not None:
-            self._converter.close()
+    def _close_streams(self) -> None:
         if self.http_state is not None:
             self.http_state.close()
         for stream in list(self._streams):
@@ -255,16 +194,3 @@ class SqlListener(Listener[SqlConnection]):
         if self._used:
             for writer in self.databases.writers.values():
                 writer.close()
-        if self._cluster is not None:  # until then, another thread may be restoring the files
-            await self._write_back()
-
-    async def _write_back(self) -> None:
-        """Leave files that plain SQLite can read, if that is quick; a restart needs none of it."""
-        names = list(self.machine.pages.versions)
-        ended: asyncio.Queue[str | None] = asyncio.Queue()
-        for name in names:
-            self.machine.request(name, WRITE_BACK, lambda items: None, ended.put_nowait)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(WRITE_BACK_S):
-                for _ in names:
-                    await ended.get()

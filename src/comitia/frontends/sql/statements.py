@@ -21,9 +21,9 @@ from comitia.engine.sql import messages
 from comitia.engine.sql.errors import failure, read_only, time_is_up
 from comitia.engine.sql.messages import Operation, Outcome, Reply, Statement
 from comitia.frontends.sql.classification import Classification, Kind
-from comitia.frontends.sql.database_access import sqlite_version
 from comitia.frontends.sql.engine_session import EngineSession
-from comitia.frontends.sql.free_space import own_free_space, require
+from comitia.frontends.sql.free_space import require
+from comitia.frontends.sql.peer_channel import own_free_space, sqlite_version
 from comitia.frontends.sql.removal import remove_database
 from comitia.frontends.sql.settings import MAX_SECONDS, StreamSettings, number_in, single_value
 from comitia.frontends.sql.transaction import Transaction

@@ -14,6 +14,7 @@ from comitia.frontends.sql.batches import execute_batch
 from comitia.frontends.sql.classification import Classification, Kind, classify
 from comitia.frontends.sql.engine_session import EngineSession
 from comitia.frontends.sql.file_import import FileImport
+from comitia.frontends.sql.peer_channel import own_free_space
 from comitia.frontends.sql.statements import StatementRunner
 from comitia.wire import hrana, sql_text
 from comitia.wire.hrana import OUTCOME_UNKNOWN, PROTOCOL_ERROR, UNAVAILABLE, HranaError
@@ -148,7 +149,7 @@ class Stream:
                     raise failure("SQLITE_MISUSE", "cannot export from within a transaction")
                 databases, database = self._session.databases, self._session.options.database
                 if offset == 0 and databases.machine.is_legacy(database):  # that takes a copy
-                    space = free_space.own_free_space(databases.backend)
+                    space = own_free_space(databases.backend)
                     free_space.require(space, "an export", 2 * databases.machine.file_bytes)
                 return (await runner.ask(messages.ExportChunk(offset))).result
         return None

@@ -2,6 +2,7 @@
 
 | file | job |
 |---|---|
+| `background.py` | does what every member must do, even without a port |
 | `listener.py` | accepts clients, and turns changes of the tree into watch events |
 | `connection.py` | serves one client, and keeps its replies and events in order |
 | `client_session.py` | holds a client's session and identities |
@@ -13,5 +14,5 @@
 | `session_renewal.py` | keeps the sessions of this member's clients alive |
 | `ensemble_config.py` | keeps the list of members in `/zookeeper/config` up to date |
 | `four_letter_words.py` | answers `ruok`, `mntr` and the other four-letter words |
-| `monitoring.py` | reports statistics, alarms and metrics to operators |
+| `monitoring.py` | samples nodes and locks for operators |
 """

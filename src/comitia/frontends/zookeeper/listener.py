@@ -9,11 +9,10 @@ from functools import partial
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final
 
-from comitia.frontends.zookeeper import monitoring
 from comitia.frontends.zookeeper.auth import ClientAuthenticator
+from comitia.frontends.zookeeper.background import ZooKeeperBackground
 from comitia.frontends.zookeeper.client_session import ClientSession
-from comitia.frontends.zookeeper.ensemble_config import EnsembleConfig
-from comitia.frontends.zookeeper.four_letter_words import ServerInfo
+from comitia.frontends.zookeeper.four_letter_words import ServerInfo, mntr_values
 from comitia.frontends.zookeeper.local_requests import RequestContext
 from comitia.frontends.zookeeper.missed_events import ChangeHistory
 from comitia.frontends.zookeeper.quota import write_when_full
@@ -25,12 +24,11 @@ from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.reads import PAGE
 from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DETACHED, LEFT, UPGRADED, Change
 from comitia.machines.zookeeper.wire_records import LONG
-from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import NotExecuted
 from comitia.system import time
 from comitia.system.logging import Logger
-from comitia.system.operator_statistics import Excerpt, Summary
+from comitia.system.operator_statistics import Summary
 from comitia.wire.zookeeper import jute
 
 if TYPE_CHECKING:
@@ -46,14 +44,13 @@ MAX_LONG_REPLIES: Final = 4
 log = Logger("comitia")
 
 
-class ZooKeeperListener(Listener["ZooKeeperConnection"]):
+class ZooKeeperListener(ZooKeeperBackground["ZooKeeperConnection"]):
     """Accepts the ZooKeeper clients of one member, and holds the state that they share."""
 
     refuses_requests = True
 
     def __init__(self, backend: MachineBackend, machine: ZooKeeper) -> None:
-        super().__init__(backend.intake)
-        self.backend, self.machine = backend, machine
+        super().__init__(backend, machine)
         backend.when_full = partial(write_when_full, backend, machine)
         self.password_suffix = b""
         """A hash of the cluster's name that ends each session password, so that a cluster restored
@@ -62,7 +59,6 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         self.watches: WatchTable[ClientSession] = WatchTable()
         self.history = ChangeHistory(machine.tree.zxid)
         self.renewals = SessionRenewer(backend)
-        self.ensemble = EnsembleConfig(backend, machine)
         self.auth = ClientAuthenticator(
             backend.guard,
             machine,
@@ -92,9 +88,6 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         """
         self._follow()
 
-    def start_maintenance(self) -> None:
-        self.ensemble.start(self.cluster)
-
     async def serve(self, listen: socket.socket) -> None:
         self.password_suffix = blake2b(self.cluster.name.encode(), digest_size=4).digest()
         self._follow()
@@ -103,7 +96,6 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
     async def close(self) -> None:
         await super().close()
         self.renewals.stop()
-        self.ensemble.stop()
         for task in self._tasks:
             task.cancel()
 
@@ -176,19 +168,20 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
 
     # -- for operators --
 
-    def unready(self) -> str | None:
-        return super().unready() or self.backend.unready()
-
     def summary(self) -> Summary:
         summary = super().summary()
-        monitoring.add_to_summary(summary, self.info, self.errors)
+        received = self.info.received + sum(each.received for each in self.connections.values())
+        summary.local["watches"] = len(self.watches)
+        summary.totals |= {"requests": received + self.failures, "errors": self.errors}
         return summary
 
     def metrics(self) -> Iterable[Metric]:
-        return monitoring.metrics(self.info) if self.port else ()
+        """Yield the numbers of `mntr` as gauges; as in ZooKeeper, without the prefix `zk_`."""
+        from prometheus_client.core import GaugeMetricFamily  # imports slowly
 
-    def excerpt(self, prefix: bytes) -> Excerpt:
-        return monitoring.excerpt(self.machine.tree, prefix)
+        for name, value in mntr_values(self.info).items() if self.port else ():
+            if isinstance(value, int | float):
+                yield GaugeMetricFamily(name, f"As zk_{name} of mntr", value)
 
     # -- changes --
 

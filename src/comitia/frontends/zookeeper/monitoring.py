@@ -1,15 +1,11 @@
-"""Reports the ZooKeeper service to operators: statistics, alarms, metrics and samples of nodes."""
+"""Reports the ZooKeeper service to operators: its alarm, and samples of nodes and locks."""
 
 from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Iterator
 from itertools import islice
 
-from prometheus_client.core import GaugeMetricFamily, Metric
-
-from comitia.frontends.zookeeper.four_letter_words import ServerInfo, mntr_values
 from comitia.machines.zookeeper.acl import READ, permissions
 from comitia.machines.zookeeper.tree import DataTree, acl_of, parent_of, parts_of
 from comitia.system.operator_statistics import (
@@ -18,7 +14,6 @@ from comitia.system.operator_statistics import (
     Excerpt,
     HeldLock,
     KeyExcerpt,
-    Summary,
     beginning,
     string_key,
     text_of,
@@ -28,30 +23,6 @@ FULL = "writes that need memory are refused: delete nodes, or raise zookeeper_qu
 
 _CONTENDER = re.compile(rb"[-_/](?:lock|latch)[-_]+(\d{10})\Z")
 """Matches the node of a contender for an exclusive lock or election of Curator or kazoo."""
-
-
-def add_to_summary(summary: Summary, info: ServerInfo, errors: int) -> None:
-    """Add the numbers of requests, watches, nodes and sessions, and the alarms, to `summary`."""
-    received = info.received + sum(each.received for each in info.listener.connections.values())
-    summary.local["watches"] = len(info.watches)
-    summary.stored = {"keys": len(info.machine.tree), "sessions": len(info.machine.sessions)}
-    summary.totals = {
-        "requests": received + info.listener.failures,
-        "errors": errors,
-    } | summary.totals
-    if info.backend.quota.full:
-        summary.alarms["QUOTAEXCEEDED"] = FULL
-    info.backend.report(summary, bool(info.listener.port))
-
-
-def metrics(info: ServerInfo) -> Iterator[Metric]:
-    """Yield the numeric values of `mntr` as Prometheus gauges.
-
-    As in ZooKeeper, their names lack the prefix `zk_`.
-    """
-    for name, value in mntr_values(info).items():
-        if isinstance(value, int | float):
-            yield GaugeMetricFamily(name, f"As zk_{name} of mntr", value)
 
 
 def excerpt(tree: DataTree, prefix: bytes) -> Excerpt:

@@ -18,7 +18,7 @@ from comitia.cli.support.setting_options import option_for
 from comitia.cli.support.store_options import check_store
 from comitia.node.config import Config, ConfigError, load, password_in
 from comitia.node.listener_security_check import Unprotected, check_protected
-from comitia.ops.local_cluster import OUTDATED
+from comitia.ops.errors import OUTDATED
 from comitia.system import gc as collector
 from comitia.system.event_loop import run
 from comitia.system.logging import Logger
@@ -79,7 +79,7 @@ def command(path: Path | None, byzantine: str, **flags: Any) -> None:
     warnings = environment_warnings()
     try:
         config = load(path, os.environ, flags, config_class=_config_class(), warn=warnings.append)
-        protocol = protocol_named(config.protocol)
+        protocol, served = protocol_named(config.protocol), config.service_addresses()
         password = password_in(config.password_file, os.environ)
         check_protected(config, password, signed=protocol.keys is not None)
     except (ConfigError, Unprotected) as error:
@@ -88,7 +88,7 @@ def command(path: Path | None, byzantine: str, **flags: Any) -> None:
     make_object = replicated_class(config.object, protocol)
     try:
         adapted, make_server = server_factory(
-            protocol, config.reads, config.timeout_ms, make_object
+            protocol, config.reads, config.timeout_ms, make_object, served=served
         )
     except LookupError as error:
         raise click.UsageError(str(error)) from error

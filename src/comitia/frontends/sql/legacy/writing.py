@@ -9,9 +9,9 @@ from comitia.engine.sql.errors import failure
 from comitia.engine.sql.legacy.messages import decode_outcome
 from comitia.engine.sql.messages import EntryPiece
 from comitia.engine.sql.replies import CONVERTING, OK
-from comitia.frontends.sql.database_access import DatabaseAccess, sqlite_version
+from comitia.frontends.sql.database_access import DatabaseAccess
 from comitia.frontends.sql.outcomes import error_for
-from comitia.frontends.sql.peer_channel import peer_channel
+from comitia.frontends.sql.peer_channel import SQLITE, peer_channel, sqlite_version
 from comitia.frontends.sql.writing.tenure import Tenure
 from comitia.wire.hrana import UNAVAILABLE, HranaError, Options
 
@@ -49,7 +49,7 @@ async def wait_until_writable(databases: DatabaseAccess, options: Options) -> No
     versions = {machine.version}
     if machine.version is None:  # the first write chooses it
         answered: asyncio.Future[list[bytes]] = loop.create_future()
-        peer_channel(databases.backend).ask(b"sqlite", answered.set_result)
+        peer_channel(databases.backend).ask(SQLITE, answered.set_result)
         versions = {own, *await asyncio.shield(answered)}
     if versions != {own}:
         raise failure(

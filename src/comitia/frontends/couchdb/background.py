@@ -1,0 +1,47 @@
+"""The part of the CouchDB front end that runs on every member, even without a port."""
+
+from __future__ import annotations
+
+from comitia.engine.couchdb.machine import NO_JAVASCRIPT, CouchDb
+from comitia.frontends.couchdb.background_indexing import BackgroundIndexing
+from comitia.service.engine_backend import report_resources
+from comitia.service.listener import C, Listener
+from comitia.service.machine_backend import MachineBackend
+from comitia.system.operator_statistics import Summary
+
+
+class CouchBackground(Listener[C]):
+    """Keeps the indexes up to date, and reports on the databases."""
+
+    def __init__(self, backend: MachineBackend, machine: CouchDb) -> None:
+        super().__init__(backend.intake)
+        self.backend, self.machine = backend, machine
+        self._indexing: BackgroundIndexing | None = None
+
+    def start_maintenance(self) -> None:
+        self._indexing = self._indexing or BackgroundIndexing(self.machine)
+
+    def unready(self) -> str | None:
+        return super().unready() or self.backend.unready() or self._lacks_javascript()
+
+    def _lacks_javascript(self) -> str | None:
+        """Return the alarm about JavaScript, unless no other member would serve clients better."""
+        if (alarm := self.machine.alarms.get(NO_JAVASCRIPT)) is None:
+            return None
+        others = {*self.cluster.members}.intersection(self.cluster.connected)
+        lacking = self.backend.service.host.peers.members_without("quickjs-ng")
+        return alarm if others.difference(lacking) else None
+
+    def summary(self) -> Summary:
+        summary = super().summary()
+        summary.totals |= {"requests": 0, "errors": 0}
+        summary.local["feeds"] = 0
+        self.backend.report(summary, bool(self.port))
+        report_resources(summary, self.backend, self.machine)
+        summary.alarms |= self.machine.alarms
+        return summary
+
+    async def close(self) -> None:
+        if self._indexing is not None:
+            self._indexing.close()
+        await super().close()
