@@ -16,7 +16,7 @@ from comitia.ops.local_cluster import Ports
     [
         (
             "comitia.cli.commands.operate.status",
-            {"structlog", "comitia.node.host", "comitia.machines"},
+            {"comitia.node.host", "comitia.machines"},
         ),
         (
             "comitia.cli.commands.run.serve, comitia.frontends.registry",

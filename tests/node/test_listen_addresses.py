@@ -6,10 +6,9 @@ import socket
 from typing import Any
 
 import pytest
-from structlog.testing import capture_logs
+from captured_logs import captured_logs
 
 from comitia.node.listen_addresses import listening_socket
-from comitia.system.logging import Logger
 
 
 @pytest.mark.parametrize(
@@ -27,8 +26,7 @@ def test_a_name_that_only_this_machine_reaches_is_not_taken_in_silence(
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (at, port)) for at in found]
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
-    monkeypatch.setattr(Logger, "to_logging", False)  # as it is in a process of a node
-    with capture_logs() as said, listening_socket("peer", "db1.example:0") as sock:
+    with captured_logs() as said, listening_socket("peer", "db1.example:0") as sock:
         assert sock.getsockname()[0] == bound
     assert [(each["setting"], "db1.example is 127.0.1.1" in each["reason"]) for each in said] == [
         ("peer", True)

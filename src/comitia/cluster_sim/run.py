@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import logging
 import os
 import pickle
 import signal
@@ -12,15 +11,13 @@ import sys
 import tempfile
 import traceback
 import warnings
-from collections.abc import Awaitable, Callable, MutableMapping
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
 from importlib import import_module
 from pathlib import Path
 from random import Random
-from typing import Any, NoReturn
-
-import structlog
+from typing import NoReturn
 
 from comitia.bft.attacks import ATTACKS, Attacker
 from comitia.cluster_sim import sqlite_vfs
@@ -45,7 +42,7 @@ from comitia.frontends.registry import keeps_log, server_factory
 from comitia.kernel import Protocol
 from comitia.kernel.node_contract import check_node
 from comitia.sim.run import Failure, Outcome, Settings
-from comitia.system.logging import Logger
+from comitia.system.logging import Facts, Logger
 from comitia.torture.modelling.clients import ChasingReader, MemberReader, ModelWriter
 from comitia.torture.runner import TorturePlan, TortureWorkload
 from comitia.torture.workloads import (
@@ -379,18 +376,11 @@ def _slow_down_when_busy(world: World, workload: TortureWorkload) -> None:
 def _capture_logs(world: World) -> None:
     """Send the members' log lines to the log of the run."""
 
-    def capture(logger: object, level: str, event: MutableMapping[str, Any]) -> NoReturn:
-        what = event.pop("event")
-        facts = " ".join(f"{name}={value}" for name, value in event.items())
+    def capture(level: str, what: str, values: Facts) -> None:
+        facts = " ".join(f"{name}={value}" for name, value in values.items())
         if world.running.alive and what not in ("extension in C", "serving"):
             world.note(world.running.machine.name, f"{what}  {facts}".rstrip())
             if what == "an HTTP request has failed":
                 world.fail("exception", f"in {world.running.machine.name}: {facts}")
-        raise structlog.DropEvent
 
-    Logger.to_logging = False
-    structlog.configure(
-        processors=[capture],
-        wrapper_class=structlog.make_filtering_bound_logger(logging.INFO),
-        cache_logger_on_first_use=True,
-    )
+    Logger.to_logging, Logger.level, Logger.write = False, "info", capture

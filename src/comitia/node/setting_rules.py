@@ -49,7 +49,7 @@ LOCAL_LIBRARIES: Final[Mapping[str, Uniformity]] = {
     **dict.fromkeys(
         (
             "anyio", "click", "h11", "hiredis", "httptools", "prometheus-client", "pymysql",
-            "rich", "starlette", "structlog", "uvicorn", "uvloop",
+            "rich", "starlette", "uvicorn", "uvloop",
         ),
         Free("It handles only this member's input and output."),
     ),

@@ -1,15 +1,49 @@
-"""Logging for the parts of a node, through structlog or the standard `logging` module.
+"""Logging for the parts of a node: events with named values, as lines of text or JSON.
 
-A process that only runs a node logs with structlog, as `comitia serve` sets it up.  Inside another
-program, messages go to `logging`, as with any library: nothing is printed unless the program wants
-it.
+A process that only runs a node writes the lines itself, as `comitia serve` sets it up.  Inside
+another program, messages go to `logging`, as with any library: nothing is printed unless the
+program wants it.
 """
 
 from __future__ import annotations
 
+import json
 import logging
-from functools import cached_property
-from typing import Any, ClassVar
+from collections.abc import Callable, Mapping
+from datetime import UTC, datetime
+from typing import Any, ClassVar, Final, TypeAlias
+
+Facts: TypeAlias = Mapping[str, Any]
+
+_LEVELS: Final = logging.getLevelNamesMapping()
+_COLORS: Final = {"debug": 34, "info": 32, "warning": 33, "error": 31}
+"""The ANSI color of each level."""
+_NEEDS_QUOTES: Final = frozenset(" \t\r\n=\"'")
+
+
+def text_line(level: str, event: str, facts: Facts, colored: bool = False) -> str:
+    """Return the line for people: the time, the level, the event, and the facts by name."""
+    shown = f"\x1b[1;{_COLORS[level]}m{level:9}\x1b[0m" if colored else f"{level:9}"
+    values = " ".join(f"{name}={_quoted(facts[name])}" for name in sorted(facts))
+    return f"{_timestamp()} [{shown}] {event:30} {values}".rstrip() + "\n"
+
+
+def json_line(level: str, event: str, facts: Facts) -> str:
+    """Return the line for programs: one JSON object."""
+    fields = {**facts, "event": event, "level": level, "timestamp": _timestamp()}
+    return json.dumps(fields, default=repr) + "\n"
+
+
+def _quoted(value: object) -> str:
+    return value if isinstance(value, str) and _NEEDS_QUOTES.isdisjoint(value) else repr(value)
+
+
+def _timestamp() -> str:
+    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+
+
+def _print(level: str, event: str, facts: Facts) -> None:
+    print(text_line(level, event, facts), end="", flush=True)
 
 
 class Logger:
@@ -17,15 +51,13 @@ class Logger:
 
     to_logging: ClassVar[bool] = False
     """Whether to use the standard `logging` module, as a node inside another program does."""
+    write: ClassVar[Callable[[str, str, Facts], object]] = _print
+    """Otherwise this gets the level, the name and the facts of each event."""
+    level: ClassVar[str] = "debug"
+    """The lowest level that `write` gets."""
 
     def __init__(self, name: str) -> None:
         self._name = name
-
-    @cached_property
-    def _structured(self) -> Any:
-        import structlog  # takes a tenth of a second, and most commands never log
-
-        return structlog.get_logger(self._name)
 
     def debug(self, event: str, **facts: Any) -> None:
         """Log `event` at the level DEBUG."""
@@ -44,9 +76,9 @@ class Logger:
         self._say("error", event, facts)
 
     def _say(self, level: str, event: str, facts: dict[str, Any]) -> None:
-        if not Logger.to_logging:
-            getattr(self._structured, level)(event, **facts)
-            return
-        told = ", ".join(f"{name}={value}" for name, value in facts.items())
-        number = logging.getLevelNamesMapping()[level.upper()]
-        logging.getLogger(self._name).log(number, "%s", f"{event}: {told}" if told else event)
+        number = _LEVELS[level.upper()]
+        if Logger.to_logging:
+            told = ", ".join(f"{name}={value}" for name, value in facts.items())
+            logging.getLogger(self._name).log(number, "%s", f"{event}: {told}" if told else event)
+        elif number >= _LEVELS[Logger.level.upper()]:
+            Logger.write(level, event, facts)

@@ -7,8 +7,8 @@ import socket
 from base64 import b64encode
 
 import pytest
+from captured_logs import captured_logs
 from etcd_cluster import PATIENCE_S, Failed, post, until
-from structlog.testing import capture_logs
 
 from comitia.frontends.etcd import call, connection
 from comitia.machines.etcd.machine import encode
@@ -210,12 +210,9 @@ def test_streams_that_the_client_does_not_read_hold_up_no_other(client, monkeypa
 
 def test_a_client_that_does_not_read_is_cut_off_and_the_log_says_so(stage, client, monkeypatch):
     monkeypatch.setattr(client_budget, "STALLED_S", 0.0)
-    monkeypatch.setattr(
-        client_budget.Logger, "to_logging", False
-    )  # as it is in a process of a node
     client.put(b"large", 3 * VALUE)
     stage.door().budget.unread.limit = 200_000
-    with capture_logs() as logs:
+    with captured_logs() as logs:
         client.start("Txn", **GET)
         until(lambda: not stage.door().connections)
     assert any("unread replies" in line.get("reason", "") for line in logs)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import threading
 
-import pytest
-import structlog
+from captured_logs import captured_logs
 
 from comitia.node.admin.profiling import sample_stacks, set_log_level
+from comitia.system.logging import Logger
 
 
 def test_a_profile_names_what_each_thread_was_busy_with() -> None:
@@ -27,16 +27,11 @@ def test_a_profile_names_what_each_thread_was_busy_with() -> None:
     assert int(stack.rsplit(" ", 1)[1]) >= 1
 
 
-def test_a_node_says_more_and_less_while_it_runs(capsys: pytest.CaptureFixture[str]) -> None:
-    structlog.reset_defaults()  # whatever tests before this one have set
-    log = structlog.get_logger("before")
-    try:
+def test_a_node_says_more_and_less_while_it_runs() -> None:
+    log = Logger("before")
+    with captured_logs() as lines:
         set_log_level("error")
         log.warning("unheard")
         set_log_level("debug")
         log.debug("heard")
-    finally:
-        structlog.reset_defaults()
-    said = capsys.readouterr().out
-    assert "heard" in said
-    assert "unheard" not in said
+    assert lines == [{"event": "heard"}]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import sys
 import threading
 import time
@@ -10,16 +9,15 @@ from collections import Counter
 from types import FrameType
 from typing import Final
 
+from comitia.system.logging import Logger
+
 LEVELS: Final = ("debug", "info", "warning", "error")
 SAMPLE_S: Final = 0.005
 
 
 def set_log_level(level: str) -> None:
     """Log messages of `level` or above from this moment."""
-    import structlog  # a member inside another program does not use it
-
-    number = logging.getLevelNamesMapping()[level.upper()]
-    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(number))
+    Logger.level = level
 
 
 def sample_stacks(seconds: float) -> str:
