@@ -11,7 +11,6 @@ import subprocess
 import sys
 import tempfile
 import time
-from pathlib import Path
 from statistics import median
 
 import redis
@@ -26,20 +25,32 @@ WITH_BYTECODE_CACHE = ENVIRONMENT | {"PYTHONDONTWRITEBYTECODE": ""}  # as in an 
 IDLE_S = 20
 
 
-def start(data: Path, port: int) -> tuple[subprocess.Popen[bytes], float]:
-    """Run `comitia up`; return it, and the seconds until a SET was answered."""
+def start(arguments: list[str], port: int) -> tuple[subprocess.Popen[bytes], float]:
+    """Run `comitia`; return its process, and the seconds until a SET was answered."""
     begun_s = time.monotonic()
-    command = [*COMITIA, "up", "--data", str(data), "--port", str(port)]
-    up = subprocess.Popen(command, env=WITH_BYTECODE_CACHE, stdout=subprocess.DEVNULL)
+    server = subprocess.Popen(
+        [*COMITIA, *arguments], env=WITH_BYTECODE_CACHE, stdout=subprocess.DEVNULL
+    )
     with redis.Redis("127.0.0.1", port, retry=Retry(NoBackoff(), 0)) as client:
-        while up.poll() is None:
+        while server.poll() is None:
             try:
                 client.set("first", 1)
             except redis.RedisError:  # it does not listen yet, is loading, or has no leader
                 time.sleep(0.02)
             else:
-                return up, time.monotonic() - begun_s
-    raise SystemExit("comitia up has ended")
+                return server, time.monotonic() - begun_s
+    raise SystemExit(f"comitia {arguments[0]} has ended")
+
+
+def node_start_s(port: int) -> float:
+    """Return the processor time that a lone `comitia serve` needs until it has answered a SET."""
+    flags = [f"--{name}=127.0.0.1:{at}" for at, name in enumerate(("redis", "peer", "http"), port)]
+    with tempfile.TemporaryDirectory(dir=".") as data:
+        node, _ = start(["serve", "--data", data, "--log-level=error", *flags], port)
+        took_s = cpu_seconds(node.pid)
+        node.terminate()
+        node.wait()
+    return took_s
 
 
 def status_s(http: str) -> float:
@@ -80,13 +91,20 @@ def measure(up: subprocess.Popen[bytes], port: int) -> None:
 
 
 def main() -> None:
-    """Start a new cluster four times; the first start compiles the modules and does not count."""
+    """Start six nodes and four clusters; the first of each may compile, and does not count."""
     parser = argument_parser(__doc__)
     parser.add_argument("--port", type=int, default=23000, help="the first of 750 free ports")
-    port = parser.parse_args().port
+    parser.add_argument("--node-only", action="store_true", help="measure only a node's start")
+    arguments = parser.parse_args()
+    port = arguments.port
+    _, *starts = (node_start_s(port) for _ in range(6))
+    spread = f"{min(starts):.2f} to {max(starts):.2f} s; median {median(starts):.2f}"
+    print(f"a node's processor time until its first write: {spread}")
+    if arguments.node_only:
+        return
     for number in range(4):
         with tempfile.TemporaryDirectory(dir=".") as data:
-            up, took_s = start(Path(data), port)
+            up, took_s = start(["up", "--data", data, "--port", str(port)], port)
             try:
                 if number:
                     print(f"comitia up, until the first SET is answered: {took_s:.2f} s")

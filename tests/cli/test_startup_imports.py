@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
+from contextlib import suppress
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
 
 import pytest
+from timeouts import wait
 
-from comitia.ops.local_cluster import Ports
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_ports
 
 
 @pytest.mark.slow
@@ -31,42 +37,63 @@ def test_a_command_imports_nothing_large_that_it_does_not_need(modules: str, nee
 
 
 NODE = """
-import os, socket, sys, threading, time
-
-def report_after_a_write():
-    while True:
-        try:
-            with socket.create_connection(("127.0.0.1", {port})) as client:
-                client.sendall(b"SET key value\\r\\n")
-                if client.recv(100).startswith(b"+OK"):
-                    break
-        except OSError:
-            pass
-        time.sleep(0.1)
-    print(*[*sys.modules], flush=True)
-    os._exit(0)
-
-threading.Thread(target=report_after_a_write, daemon=True).start()
+import atexit, sys
+atexit.register(lambda: open({path!r}, "w").write(" ".join(sys.modules)))
 from comitia.cli import main
 main()
 """
 TERMINAL = {"rich", "pygments"}
-OTHER_SERVICES = {
-    "apsw", "icu", "quickjs", "rocksdict", "comitia.wire.http2", "comitia.wire.hrana",
-    "comitia.frontends.zookeeper.connection", "comitia.frontends.etcd.dispatch",
-    "comitia.frontends.sql.databases", "comitia.frontends.couchdb.hub",
-}  # fmt: skip
+ENGINES = {"apsw", "icu", "quickjs", "rocksdict", "comitia.engine.executor"}
+BACKGROUND = {
+    "zookeeper": {"background", "ensemble_config", "monitoring"},
+    "etcd": {"background", "compactor", "monitoring"},
+    "sql": {"background", "peer_channel"},
+    "couchdb": {"background", "background_indexing"},
+}
+
+
+def below(package: str, modules: set[str]) -> set[str]:
+    return {each.removeprefix(f"{package}.") for each in modules if each.startswith(f"{package}.")}
+
+
+def is_ready(http: str) -> bool:
+    with suppress(HTTPError), urlopen(f"http://{http}/readyz"):
+        return True
+    return False
+
+
+def post(port: int, path: str, body: object) -> dict:
+    url = f"http://127.0.0.1:{port}{path}"
+    with urlopen(
+        Request(url, json.dumps(body).encode(), {"Content-Type": "application/json"})
+    ) as answer:
+        return json.load(answer)
 
 
 @pytest.mark.slow
-def test_a_redis_node_imports_no_terminal_library_and_nothing_for_other_clients(tmp_path):
-    ports = Ports.free(1)[1]
-    flags = [f"--{name}=127.0.0.1:{getattr(ports, name)}" for name in ("redis", "peer", "http")]
-    command = [sys.executable, "-c", NODE.format(port=ports.redis), "serve", "--data", tmp_path]
-    node = subprocess.run([*command, *flags], capture_output=True, text=True, check=True)
-    imported = {*node.stdout.split()}
-    assert "comitia.node.host" in imported and "[info     ] serving" in node.stderr
-    assert imported & (TERMINAL | OTHER_SERVICES) == set()
+@pytest.mark.usefixtures("patience")
+def test_a_redis_node_imports_nothing_for_the_clients_of_another_member(tmp_path):
+    cluster, report = LocalCluster(tmp_path, Ports.free(2)), tmp_path / "modules"
+    cluster.programs[2] = ("-c", NODE.format(path=str(report)))
+    try:
+        cluster.start(2)
+        cluster.doors = doors = dict(zip(("etcd", "sql"), free_ports(2), strict=True))
+        cluster.start(1)
+        assert len([*cluster.wait_until_served()]) == 2
+        wait(lambda: is_ready(cluster.http(1)), "all services of n1")
+        post(doors["etcd"], "/v3/kv/put", {"key": "YQ==", "value": "Yg=="})
+        written = post(doors["sql"], "/db/execute", ["CREATE TABLE t (a)", "VACUUM"])
+        assert "error" not in str(written)  # for VACUUM, n1 has asked n2 about its free space
+        wait(lambda: cluster.status(2).services["sql"].stored["databases"], "the database at n2")
+        on, off = (cluster.status(id).services for id in (1, 2))
+        assert off.keys() == on.keys() and off["etcd"].stored["keys"] == 1
+    finally:
+        cluster.stop()
+    imported = {*report.read_text().split()}
+    assert "comitia.node.host" in imported and imported & (TERMINAL | ENGINES) == set()
+    assert {name: below(f"comitia.frontends.{name}", imported) for name in BACKGROUND} == BACKGROUND
+    formats = {name for name in below("comitia.wire", imported) if not name.startswith("redis")}
+    assert formats == {"zookeeper", "zookeeper.sasl"}  # Redis's ACL stores the keys for SASL
 
 
 @pytest.mark.slow

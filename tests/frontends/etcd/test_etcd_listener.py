@@ -50,7 +50,7 @@ def test_a_member_imports_the_protocol_only_when_a_client_comes():
         "print(sorted(m for m in sys.modules if m.startswith(ours)))"
     )
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    early = ("compactor", "listener", "monitoring", "quota")
+    early = ("background", "compactor", "listener", "monitoring", "quota")
     assert said.stdout == f"{[f'comitia.frontends.etcd.{name}' for name in early]}\n"
 
 

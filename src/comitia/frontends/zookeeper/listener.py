@@ -9,6 +9,8 @@ from functools import partial
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final
 
+from prometheus_client.core import GaugeMetricFamily, Metric
+
 from comitia.frontends.zookeeper.auth import ClientAuthenticator
 from comitia.frontends.zookeeper.background import ZooKeeperBackground
 from comitia.frontends.zookeeper.client_session import ClientSession
@@ -32,8 +34,6 @@ from comitia.system.operator_statistics import Summary
 from comitia.wire.zookeeper import jute
 
 if TYPE_CHECKING:
-    from prometheus_client.core import Metric
-
     from comitia.frontends.zookeeper.connection import ZooKeeperConnection
 
 WARNING_INTERVAL_S: Final = 10.0
@@ -177,8 +177,6 @@ class ZooKeeperListener(ZooKeeperBackground["ZooKeeperConnection"]):
 
     def metrics(self) -> Iterable[Metric]:
         """Yield the numbers of `mntr` as gauges; as in ZooKeeper, without the prefix `zk_`."""
-        from prometheus_client.core import GaugeMetricFamily  # imports slowly
-
         for name, value in mntr_values(self.info).items() if self.port else ():
             if isinstance(value, int | float):
                 yield GaugeMetricFamily(name, f"As zk_{name} of mntr", value)
