@@ -10,7 +10,7 @@ from comitia.node.storage.file_snapshots import FileSnapshots
 from comitia.service.stalls import catch_up, crash_record, runaway
 
 if __name__ == "__main__":
-    for table in machine._BOUNDS:
+    for table in machine._BOUNDS + machine._DISK_BOUNDS:
         table[b"INCRBYFLOAT"] = lambda db, args: 1 / 0, 3, 3
         table[b"GETSET"] = lambda db, args: signal.raise_signal(signal.SIGKILL), 3, 3
     if "OOM_KILLS" in os.environ:

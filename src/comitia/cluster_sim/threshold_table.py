@@ -45,7 +45,6 @@ PER_MEMBER: dict[str, tuple[float, ...]] = {
     "frontends.etcd.watch_events:MAX_RESPONSE_BYTES": (64, 1024),
     "frontends.etcd.watches:PROGRESS_S": (0.5, 2),
     "frontends.etcd.watches:SLICE_S": (0,),
-    "frontends.redis.connection:LONG_REPLY": (4, 256),
     "frontends.redis.connection:REPLIES_PER_CHUNK": (1, 3),
     "frontends.redis.connection:WRITE_BYTES": (256, 4096),
     "frontends.redis.large_commands:MAX_IN_FLIGHT": (1, 2),

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum
+from functools import partial
 from hashlib import blake2b
 from itertools import chain
 from typing import Annotated
@@ -28,7 +29,7 @@ from comitia.kernel import DecodeError, Record, replace
 from comitia.kernel.coverage_marks import mark
 from comitia.kernel.placement import Placements
 from comitia.machines.file_owner import checkpoint_of, restore_from
-from comitia.machines.reply import Failure, Reply, TypedReply, pack_replies, unpack_replies
+from comitia.machines.reply import Failure, Reply, TypedReply, pack_replies, size_of, unpack_replies
 from comitia.machines.state_machine import OnReplies, StateMachine
 
 _Command = Annotated[Sequence[bytes], msgspec.Meta(min_length=1)]
@@ -165,22 +166,27 @@ class MemberSession:
 
 MAX_KEPT = 1 << 16
 """A snapshot omits the replies to a batch if they are longer than about this many bytes."""
+COUNTS_ELEMENTS, MAX_KEPT_SIZE = 5, 4 << 20
+"""From this feature level on, it also omits them if their `size_of` is larger than this, as with
+many empty strings.  So a member may lose any reply to a batch that exceeds its `ReplyBudget`.
+"""
 NOT_KEPT = Failure("UNKNOWN reply: the command was executed, but what it returned is not known")
 """Stands for each reply that a snapshot has omitted."""
 NOT_BUILT = Failure(
     "UNKNOWN reply: the command was executed, but this member lacks the memory for its result"
 )
-"""Stands for a reply that other members may have built, if its batch has over `MAX_KEPT` bytes."""
+"""Stands for a reply that other members may have built, in a batch too large for a snapshot."""
 DEFERRED = Failure("STALLED")
 """Stands for each reply of a stalled state machine, until it has caught up."""
 
 
-def _kept(replies: Sequence[Reply]) -> Sequence[Reply]:
+def _kept(replies: Sequence[Reply], level: int) -> Sequence[Reply]:
     """Return the replies to store in a snapshot for one batch of commands.
 
-    If they exceed `MAX_KEPT` in total, each is replaced by the placeholder `NOT_KEPT`.
+    If they are too large in total, each is replaced by the placeholder `NOT_KEPT`.
     """
-    return replies if _weight(replies) <= MAX_KEPT else [NOT_KEPT] * len(replies)
+    is_too_large = level >= COUNTS_ELEMENTS and size_of([*replies]) > MAX_KEPT_SIZE
+    return [NOT_KEPT] * len(replies) if is_too_large or _weight(replies) > MAX_KEPT else replies
 
 
 def _weight(reply: Reply) -> int:
@@ -329,8 +335,9 @@ class SessionTable:
             session.replies[sequence - session.first] = completed
 
     def _head(self) -> bytes:
+        kept = partial(_kept, level=getattr(self.machine, "level", 0))
         rows = [
-            (origin, s.incarnation, s.first, msgspec.Raw(pack_replies(list(map(_kept, s.replies)))))
+            (origin, s.incarnation, s.first, msgspec.Raw(pack_replies(list(map(kept, s.replies)))))
             for origin, s in sorted(self._sessions.items())
         ]
         head = _Head(rows, self.placements) if self.placements.version else (rows,)

@@ -9,6 +9,7 @@ own type here.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import chain
 from typing import Any, TypeAlias, Union
 
 import msgspec
@@ -147,6 +148,41 @@ def least_size(reply: Reply) -> int:
     if isinstance(reply, list | tuple):
         return sum(map(least_size, reply))
     return 0
+
+
+ELEMENT_BYTES = 32
+"""About the memory of one element of a reply, without the bytes of a string."""
+_ARRAYS = frozenset((list, tuple))
+
+
+def size_of(reply: Reply) -> int:
+    """Return about how much memory `reply` takes, if it shares nothing with the state."""
+    size = 0
+    elements: Sequence[Any] = reply if type(reply) is list else (reply,)
+    if type(reply) is dict:
+        elements = [*reply, *reply.values()]
+    while elements:  # one depth at a time, so that loops in C handle a uniform listing
+        size += ELEMENT_BYTES * len(elements)
+        kinds = set(map(type, elements))
+        if kinds == {bytes}:
+            return size + sum(map(len, elements))
+        if kinds <= _ARRAYS:
+            elements = [*chain.from_iterable(elements)]
+            continue
+        nested: list[Any] = []
+        for each in elements:
+            if (kind := type(each)) is bytes or kind is str:
+                size += len(each)
+            elif kind in _ARRAYS:
+                nested += each
+            elif kind is dict:
+                nested += chain(each, each.values())
+            elif kind is Failure:
+                size += len(each.text)
+            elif kind is not float and isinstance(each, TypedReply):
+                nested += each.items
+        elements = nested
+    return size
 
 
 def _extension(reply: Any) -> Ext:

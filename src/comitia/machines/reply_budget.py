@@ -13,15 +13,15 @@ from comitia.machines.memory_check import has_memory
 
 REPLY_COPIES = 4
 """While a reply is built, it may need this multiple of its size."""
-SHORT_COPY = 1 << 10
-"""A copy of up to this many bytes takes about as much memory as its command, and is not counted."""
 
 
 class ReplyBudget:
     """Counts the bytes of the replies to one batch."""
 
     def __init__(self) -> None:
-        self._earlier_bytes = 0
+        self.spent_bytes = 0
+        """The size of the earlier replies."""
+        self._granted_bytes = 0
         self.reply_bytes = 0
         """The size of the current reply."""
         self._is_exceeded = False
@@ -34,25 +34,32 @@ class ReplyBudget:
         """Like `admits`, for strings of `size` bytes in all."""
         self.reply_bytes += size
         if self.reply_bytes > MAX_KEPT and not self._is_exceeded:
-            needed_bytes = REPLY_COPIES * (self._earlier_bytes + self.reply_bytes)
-            self._is_exceeded = not has_memory(needed_bytes)
+            self._is_exceeded = not self.has_room(self.reply_bytes)
         return not self._is_exceeded
 
-    def admits_copy(self, size: int) -> bool:
-        """Return whether a whole reply of at least `size` bytes can be built.
+    def has_room(self, size: int) -> bool:
+        """Return whether the batch can take another reply of `size` bytes.
 
-        A short one may be lost, too, but only in a batch whose replies no snapshot keeps.
+        Short replies get twice the room, so that they outlast another client's large ones.
         """
-        total_bytes = self._earlier_bytes + size
-        if total_bytes > MAX_KEPT and not has_memory(REPLY_COPIES * total_bytes):
-            return False
-        self._earlier_bytes = total_bytes
+        copies = REPLY_COPIES if size > MAX_KEPT else REPLY_COPIES // 2
+        needed_bytes = copies * (self.spent_bytes + size)
+        if needed_bytes > self._granted_bytes:
+            if not has_memory(needed_bytes):
+                return False
+            self._granted_bytes = needed_bytes + needed_bytes // 16  # each check reads /proc
         return True
+
+    def spend(self, size: int) -> bool:
+        """Count a whole reply of `size` bytes, unless there is no room; return whether there is."""
+        if has_room := self.has_room(size):
+            self.spent_bytes += size
+        return has_room
 
     def end_reply(self) -> bool:
         """Return whether the current reply is complete, and begin the next."""
         is_complete = not self._is_exceeded
         if is_complete:
-            self._earlier_bytes += self.reply_bytes
+            self.spent_bytes += self.reply_bytes
         self.reply_bytes, self._is_exceeded = 0, False
         return is_complete

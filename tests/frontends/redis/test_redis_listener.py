@@ -25,9 +25,12 @@ from served_member import Stage
 
 from comitia.frontends.redis import transaction_state
 from comitia.frontends.redis.commands.table import TABLE
+from comitia.machines.exactly_once import NOT_BUILT
+from comitia.machines.memory_check import checking_memory
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.service.backend import Backend, RefusingBackend, ReplyCallback
+from comitia.service.stalls.runaway import Runaway
 from comitia.wire.redis.encoder import bulk_command
 
 SCRIPTS = {
@@ -353,6 +356,20 @@ def test_a_slow_reader_holds_neither_memory_nor_others(connect: Callable[[], Pee
     assert used_kib < 200 << 10
     for _ in range(count):
         assert len(slow.reply()) == (1 << 20) + 12
+
+
+@pytest.mark.parametrize("behind", [b"", b"INCR n\r\n"])
+def test_a_reply_that_cannot_be_encoded_in_the_free_memory_fails_alone(connect, behind) -> None:
+    def refuse(size):
+        raise Runaway
+
+    peer = connect()
+    peer.call(bulk_command([b"SET", b"big", bytes(1 << 20)]))
+    with checking_memory(refuse):
+        assert len(peer.call(bulk_command([b"MGET", *[b"big"] * 2]))) > 2 << 20
+        lost = peer.call(bulk_command([b"MGET", *[b"big"] * 100]) + behind)
+        assert lost == b"-%b\r\n" % NOT_BUILT.text.encode()
+        assert (peer.reply() if behind else peer.call(b"INCR n\r\n")) == b":1\r\n"
 
 
 def test_a_client_may_send_a_long_pipeline_before_it_reads(connect: Callable[[], Peer]) -> None:

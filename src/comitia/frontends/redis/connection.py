@@ -30,8 +30,10 @@ from comitia.frontends.redis.commands.restore import LARGE_PAYLOAD_BYTES
 from comitia.frontends.redis.pipeline import CommandBatch
 from comitia.frontends.redis.pipeline_abort import ABORT_TIMEOUT_S, SILENCE_S, replies_of, silence_s
 from comitia.frontends.redis.shared_state import ServerState
+from comitia.machines.exactly_once import NOT_BUILT
+from comitia.machines.memory_check import has_memory
 from comitia.machines.redis.databases import with_database
-from comitia.machines.reply import OK, Failure, Reply
+from comitia.machines.reply import OK, Failure, Reply, TypedReply, size_of
 from comitia.service import connection
 from comitia.service.backend import RefusingBackend
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason
@@ -44,12 +46,36 @@ MAX_UNAUTHENTICATED_BYTES = 64 << 10
 """The longest command of a client that has yet to authenticate, in bytes."""
 REPLIES_PER_CHUNK = 32
 """The number of replies encoded at a time, so that large ones are sent before more are encoded."""
-LONG_REPLY = 16 << 10
-"""A reply with more bytes or elements is encoded alone."""
+ENCODED_COPIES = 3
+"""Encoding a reply may need this multiple of its size."""
 WRITE_BYTES = 1 << 20
 """The bytes of replies handed to the transport at a time."""
 
-_name, _SIZED = itemgetter(0), (bytes, list)
+_name, _NESTED = itemgetter(0), (list, tuple, dict, TypedReply)
+
+
+def _join_if_short(replies: Sequence[Reply], version: int) -> bytes | None:
+    """Encode `replies` in the C extension; return None if it declines, as for long ones."""
+    if len(replies) > 1 or type(replies[0]) is not list:
+        return native.join(replies, version)
+    joined = native.join([*replies, OK], version)  # it would encode a single reply of any size
+    return joined and joined.removesuffix(b"+OK\r\n")
+
+
+def _encodable(replies: Sequence[Reply]) -> Sequence[Reply]:
+    """Return the first `replies` that make up `WRITE_BYTES`, and at least one.
+
+    A reply may repeat a long string any number of times, so its encoding may not fit into memory.
+    """
+    size = 0
+    for count, reply in enumerate(replies):
+        if type(reply) is bytes:
+            size += len(reply)
+        elif isinstance(reply, _NESTED):
+            size += size_of(reply)
+        if size > WRITE_BYTES:
+            return replies[:count] or [reply if has_memory(ENCODED_COPIES * size) else NOT_BUILT]
+    return replies
 
 
 class RedisConnection(ClientState):
@@ -251,12 +277,17 @@ class RedisConnection(ClientState):
             return
         if type(replies) is FailedOutcomes:
             self._refuse(replies_of(replies), replies.behind)
-        elif self._write_blocked or self._replies or len(replies) > REPLIES_PER_CHUNK:
+        elif (
+            self._write_blocked
+            or self._replies
+            or (type(replies[0]) is list if len(replies) == 1 else len(replies) > REPLIES_PER_CHUNK)
+        ):
             self._write(replies)
         elif USED and (joined := native.join(replies, self.version)) is not None:
             self._transport.write(joined)
         elif len(replies) == 1:
-            reply = replies[0]
+            if isinstance(reply := replies[0], _NESTED):
+                (reply,) = _encodable(replies)
             self._transport.write(b"+OK\r\n" if reply is OK else ENCODERS[self.version](reply))
         else:
             self._write(replies)
@@ -286,9 +317,8 @@ class RedisConnection(ClientState):
                 self._replies.extend(replies[position:])
                 break
             piece = replies[position : position + REPLIES_PER_CHUNK]
-            if not USED or (joined := native.join(piece, self.version)) is None:
-                if any(isinstance(each, _SIZED) and len(each) > LONG_REPLY for each in piece):
-                    piece = piece[:1]
+            if not USED or (joined := _join_if_short(piece, self.version)) is None:
+                piece = _encodable(piece)
                 joined = join(piece, self.version)
             pieces.append(joined)
             size, position = size + len(joined), position + len(piece)

@@ -142,7 +142,9 @@ class Databases:
         self.engine: LuaEngine | None = None
         """The Lua engine, created for the first script; it holds no replicated state."""
         self.reply_budget = ReplyBudget()
-        """Counts the results of scripts and the copies of values in the current batch."""
+        """Counts the replies to the current batch: see `reply_limit.py`."""
+        self.is_logged = True
+        """Whether all members execute the current batch, and keep its replies in a session."""
         self._used: dict[int, Keyspace] = {}  # ordered by number, on all members
 
     def __getitem__(self, number: int) -> Keyspace:
@@ -169,7 +171,7 @@ class Databases:
         self.cluster.advance(time_ms)
         self.rng, self.loaded_spot = self._replicated_rng, 0
         self.rng.time_ms = self.cluster.time_ms
-        self.reply_budget = ReplyBudget()
+        self.reply_budget, self.is_logged = ReplyBudget(), True
         most = REMOVALS
         for db in self._used.values():
             most -= db.advance(self.cluster.time_ms, most)
@@ -187,17 +189,9 @@ class Databases:
         this member.
         """
         self.rng = self._read_rng
-        self.reply_budget = ReplyBudget()
+        self.reply_budget, self.is_logged = ReplyBudget(), False
         for db in self._used.values():
             db.now_ms = max(now_ms, self.cluster.time_ms)
-
-    def may_copy(self, size: int) -> bool:
-        """Return whether a command may copy `size` bytes into its reply; if not, it has none.
-
-        A script gets every reply, because its writes may depend on it.
-        """
-        in_script = self.engine is not None and self.engine.is_running
-        return in_script or self.reply_budget.admits_copy(size)
 
     def next_deadline(self) -> float:
         """Return the earliest deadline of any key or field, in ms; infinity if there is none."""

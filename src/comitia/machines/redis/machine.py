@@ -26,6 +26,7 @@ from comitia.machines.redis.databases import (
     without_database,
 )
 from comitia.machines.redis.key_listeners import BatchEvents, ChangedKeys, DatabaseKey, Publication
+from comitia.machines.redis.reply_limit import execute_within_budget, may_repeat_data
 from comitia.machines.redis.scripts.call_stats import ScriptCallStats
 from comitia.machines.redis.shared_state import RedisSharedState
 from comitia.machines.redis.transactions import INTERNAL, MANY, decode_exec, without_restrictions
@@ -54,21 +55,26 @@ def flush_interval(count: int) -> int:
     return max(PIECE, count // PIECE)
 
 
-def _bounds(level: int) -> dict[bytes, tuple[Function, int, int]]:
+def _bounds(level: int, on_disk: bool) -> dict[bytes, tuple[Function, int, int]]:
     """Return the dispatch table of the commands that are available at feature `level`.
 
     It maps each name to (function, minimum length, maximum length), where a command's length is the
-    number of its arguments plus one for its name.
+    number of its arguments plus one for its name.  With keys `on_disk`, any reply may hold data
+    that would not be in memory otherwise, so all replies are counted.
     """
     bounds = {}
     for name, command in KNOWN[level].quick().items():
         if command.level <= level:
             most = command.arity if command.arity >= 0 else MANY
-            bounds[name] = (command.function, abs(command.arity), most)
+            function = command.function
+            if on_disk or may_repeat_data(command):
+                function = partial(execute_within_budget, command)
+            bounds[name] = (function, abs(command.arity), most)
     return bounds | INTERNAL
 
 
-_BOUNDS = [_bounds(level) for level in range(LEVEL + 1)]
+_BOUNDS = [_bounds(level, on_disk=False) for level in range(LEVEL + 1)]
+_DISK_BOUNDS = [_bounds(level, on_disk=True) for level in range(LEVEL + 1)]
 
 
 def only_reads(args: Sequence[bytes]) -> bool:
@@ -101,7 +107,7 @@ class Redis:
         self._timed = timed
         self._databases = new_databases(level)
         self._databases.coordination.timed = timed
-        self._db = self._databases[0]
+        self._db, self._bounds = self._databases[0], _BOUNDS
         self._on_events: Callable[[BatchEvents], None] | None = None
         self._users = self._databases.users
         self._on_users: Callable[[Users], None] | None = None
@@ -280,7 +286,7 @@ class Redis:
 
     def _execute(self, commands: Sequence[Sequence[bytes]]) -> list[Reply]:
         # The hot path: one lookup, one comparison and one call per command.
-        db, find = self._db, _BOUNDS[self._databases.cluster.level].get
+        db, find = self._db, self._bounds[self._databases.cluster.level].get
         replies: list[Reply] = []
         add = replies.append
         for args in commands:
@@ -300,7 +306,7 @@ class Redis:
         An example is a command that is prefixed with a database number.
         """
         db, rest = split_database(self._db, args)
-        found = _BOUNDS[self._databases.cluster.level].get(rest[0])
+        found = self._bounds[self._databases.cluster.level].get(rest[0])
         if found is not None and found[1] <= len(rest) <= found[2]:
             reply: Reply = found[0](db, rest)
             return reply
@@ -524,6 +530,7 @@ class Redis:
         self.store_cluster_state(shared)
         self._databases.coordination.timed = self._timed
         self._db = self._databases[0]
+        self._bounds = _BOUNDS if databases.cache is None else _DISK_BOUNDS
         self._users_changed()
         self._report_gap()
 

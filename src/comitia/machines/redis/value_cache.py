@@ -2,7 +2,7 @@
 
 Commands work on cached entries.  An entry that has changed is *dirty* until it is written back, and
 only clean ones are dropped.  `trim` does both, a little at a time.  It runs only between commands,
-because a command, a script or a transaction may hold a container and go on changing it.
+because a command may hold a dirty container and go on changing it.
 
 The cache has shards, and each shard has a young and an old generation.  An entry that is used moves
 to the young one.  To make room, the shards take turns to drop their old generation.  This
@@ -52,7 +52,7 @@ WRITE_STEP: Final = 256
 MAX_PREFETCH, PREFETCH_BYTES = 256, 8 << 20
 """The limits on one read of the store.  A prefetch may exceed the cache by as many bytes."""
 EXCESS_BYTES = 16 << 20
-"""Whenever one command has grown the cache this far beyond its limit, it drops clean strings."""
+"""Whenever one command has grown the cache this far beyond its limit, it drops clean entries."""
 ENTRY_BYTES: Final = 176
 """What an entry takes beyond `memory_of` its key and value; measured with CPython 3.11."""
 SHARD_BYTES, MAX_SHARDS = 256 << 10, 256
@@ -182,7 +182,7 @@ class ValueCache:
     def entry(self, address: bytes) -> Entry:
         """Return the entry at `address`, from the store if necessary.
 
-        An entry with a string may be dropped by the next call, unless it is dirty by then.
+        The entry may be dropped by the next call, unless it is dirty by then.
         """
         self.lookups += 1
         shard = address[KEY_AT - 1] & self._mask
@@ -212,9 +212,7 @@ class ValueCache:
     def _load(self, address: bytes) -> Entry:
         """Read `address` and some of the expected ones from the store, and return its entry."""
         if self.size > self._ceiling:
-            # For example, EXISTS with many long strings.  Strings are immutable, so this is safe.
-            self._evict(keep_containers=True)
-            self._ceiling = max(self.size, self.limit) + EXCESS_BYTES
+            self._evict()  # for example, in EXISTS with many long values
         others = islice(self._uncached(self._expected), self._prefetch_room)
         addresses = [*dict.fromkeys((address, *others))]
         if long := self._admit(addresses, self.store.get(addresses)):
@@ -397,8 +395,7 @@ class ValueCache:
         if self._deferred:
             self._trim_deferred()
         if self.size > self.limit:
-            self._evict(keep_containers=False)
-            self._ceiling = max(self.size, self.limit) + EXCESS_BYTES
+            self._evict()
 
     def _trim_deferred(self) -> None:
         """Write one idle value to the store, and the oldest ones while there are too many."""
@@ -502,21 +499,21 @@ class ValueCache:
             self._weigh(address, entry)
         return packed
 
-    def _evict(self, keep_containers: bool) -> None:
+    def _evict(self) -> None:
         """Let shards drop their old generation until the cache fits, or nothing more can go."""
         dirty, large, deferred = self._dirty, self.large, self._deferred
         for _ in range(2 * len(self._old)):
             if self.size <= self.limit:
-                return
+                break
             shard = self._turn = (self._turn + 1) & self._mask
             kept = self._young[shard]
             for address, entry in self._old[shard].items():
-                held = keep_containers and isinstance(entry.value, Container)
-                if held or address in dirty or address in large or address in deferred:
+                if address in dirty or address in large or address in deferred:
                     kept[address] = entry
                 else:
                     self.size -= entry.charge
             self._old[shard], self._young[shard] = kept, {}
+        self._ceiling = max(self.size, self.limit) + EXCESS_BYTES
 
 
 def _reindex(

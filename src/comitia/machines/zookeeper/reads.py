@@ -12,6 +12,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
+from comitia.machines.reply_budget import ReplyBudget
 from comitia.machines.sliced_work import SlicedWork, run_to_completion
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.tree import DataTree, acl_of, stat_of
@@ -31,6 +32,7 @@ from comitia.machines.zookeeper.wire_records import (
     STAT,
     STEP,
     SYNC,
+    SYSTEM_ERROR,
     KeeperError,
     failed_step,
     read_string,
@@ -83,11 +85,18 @@ def encoded(names: list[bytes]) -> SlicedWork[list[bytes]]:
 
     This generator yields after every `PAGE` names, so that other work can run.
     """
-    pages = [INT.pack(len(names))]
+    pages, budget, size = [INT.pack(len(names))], ReplyBudget(), 0
     for at in range(0, len(names), PAGE):
         pages.append(strings(names[at : at + PAGE])[INT.size :])
+        _require_room(budget, size := size + len(pages[-1]))
         yield
     return pages
+
+
+def _require_room(budget: ReplyBudget, size: int) -> None:
+    """Raise KeeperError if this member lacks the memory for a reply of `size` bytes."""
+    if not budget.has_room(size):
+        raise KeeperError(SYSTEM_ERROR)
 
 
 def _acl(tree: DataTree, path: bytes, client: bytes) -> bytes:
@@ -161,7 +170,7 @@ def multi_read(tree: DataTree, request: bytes, client: bytes) -> Answer:
 
 def _multi_read(tree: DataTree, request: bytes, client: bytes) -> SlicedWork[bytes]:
     found: list[bytes | list[bytes]] = []
-    least = 0  # a lower bound of the reply's size
+    budget, least = ReplyBudget(), 0  # a lower bound of the reply's size
     for operation, path in _steps(request):
         try:
             if operation == GET_DATA:
@@ -174,6 +183,7 @@ def _multi_read(tree: DataTree, request: bytes, client: bytes) -> SlicedWork[byt
         least += len(found[-1]) * (1 if isinstance(found[-1], bytes) else INT.size + 1)
         if least > MAX_MULTI_REPLY:
             raise KeeperError(BAD_ARGUMENTS)
+        _require_room(budget, least)
     pieces: list[bytes] = []
     size = 0
     for each in found:
@@ -181,4 +191,5 @@ def _multi_read(tree: DataTree, request: bytes, client: bytes) -> SlicedWork[byt
         pieces += more
         if (size := size + sum(map(len, more))) > MAX_MULTI_REPLY:
             raise KeeperError(BAD_ARGUMENTS)
+        _require_room(budget, size)
     return b"".join([*pieces, NO_MORE_STEPS])

@@ -43,6 +43,7 @@ WHO_AM_I: Final = 107
 CLOSE: Final = -11
 
 # Errors.
+SYSTEM_ERROR: Final = -1
 NOT_RUN: Final = -2
 CONNECTION_LOSS: Final = -4
 MALFORMED: Final = -5

@@ -16,6 +16,7 @@ from comitia.machines.redis.command_spec import TOO_NEW, CommandTable
 from comitia.machines.redis.databases import split_database
 from comitia.machines.redis.element_limit import with_element_limit
 from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.reply_limit import execute_within_budget
 from comitia.machines.redis.scripts.call_stats import with_call_stats
 from comitia.machines.reply import Failure, Reply
 
@@ -42,7 +43,7 @@ def run(db: Keyspace, args: Sequence[bytes]) -> Reply:
     if command.level > level:
         return TOO_NEW
     try:
-        reply: Reply = command.function(db, args)
+        reply = execute_within_budget(command, db, args)
     except CommandError as refusal:
         return refusal.failure
     if db.databases.notifier is not None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from comitia.machines.exactly_once import NOT_BUILT
 from comitia.machines.redis.arguments import (
     MAX_STRING,
     SYNTAX_ERROR,
@@ -24,7 +23,6 @@ from comitia.machines.redis.rdb.values import (
 )
 from comitia.machines.redis.types.value_base import Value
 from comitia.machines.reply import OK, Failure, Reply
-from comitia.machines.reply_budget import SHORT_COPY
 
 commands = CommandTable()
 Args = Sequence[bytes]
@@ -90,10 +88,7 @@ def dump(db: Keyspace, args: Args) -> Reply:
     value = db.value(args[1])
     if value is None:
         return None
-    measured = value if isinstance(value, bytes) else encode_value(value)
-    if len(measured) > SHORT_COPY and not db.databases.may_copy(len(measured)):
-        return NOT_BUILT
-    content = encode_value(value) if measured is value else measured
+    content = encode_value(value)
     return add_trailer(content, VERSION if db.databases.cluster.level < 2 else version_of(content))
 
 

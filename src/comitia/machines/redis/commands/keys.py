@@ -13,6 +13,7 @@ from comitia.machines.redis.arguments import (
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.glob import matcher
 from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.reply_limit import collect
 from comitia.machines.redis.scan_arguments import cursor_of, options
 from comitia.machines.redis.types.value_base import Value, type_of
 from comitia.machines.reply import OK, Reply
@@ -147,7 +148,8 @@ def copy(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def keys(db: Keyspace, args: Args) -> Reply:
     """KEYS pattern"""
-    return [*filter(matcher(args[1]), db.all_keys())]
+    found = filter(matcher(args[1]), db.all_keys())
+    return collect(db.databases, found)
 
 
 @commands.command(

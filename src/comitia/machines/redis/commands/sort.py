@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from math import isnan
 
 from comitia.machines.memory_check import require_memory
@@ -11,6 +11,7 @@ from comitia.machines.redis.arguments import SYNTAX_ERROR, WRONG_TYPE, CommandEr
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.field_expiry import unexpired
 from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.reply_limit import collect
 from comitia.machines.redis.types.doubles import lenient_double
 from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.redis.types.lists import List
@@ -99,7 +100,7 @@ class SortOptions:
             for element in _elements(value) if b"*" in pattern else ():
                 yield _key_and_field(pattern, element)[0]
 
-    def found(self, db: Keyspace, key: bytes) -> list[bytes | None]:
+    def found(self, db: Keyspace, key: bytes) -> Iterable[bytes | None]:
         """Sort the elements at `key`, apply LIMIT, and return them.
 
         With GET options, return the values that those patterns select for each element instead.
@@ -114,8 +115,8 @@ class SortOptions:
         first = max(self._first, 0)
         chosen = elements[first : None if self._count < 0 else first + self._count]
         if not self._get:
-            return [*chosen]
-        return [_fetched(db, pattern, element) for element in chosen for pattern in self._get]
+            return chosen
+        return (_fetched(db, pattern, element) for element in chosen for pattern in self._get)
 
     def _sorted(self, db: Keyspace, elements: list[bytes]) -> list[bytes]:
         if self._by is None and self._by_text:
@@ -149,10 +150,9 @@ def _with_target(args: Args) -> Args:
 def sort(db: Keyspace, args: Args) -> Reply:
     """SORT key [BY pattern] [LIMIT first count] [GET pattern ...] [DESC] [ALPHA] [STORE key]"""
     request = SortOptions(args[2:], stores=True)
-    found = request.found(db, args[1])
     if request.target is None:
-        return found
-    if found:
+        return collect(db.databases, request.found(db, args[1]))
+    if found := [*request.found(db, args[1])]:
         require_memory(sum(map(len, filter(None, found))))  # a snapshot repeats shared strings
         stored = List()
         stored.append([element or b"" for element in found])
@@ -169,4 +169,4 @@ def sort(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def sort_ro(db: Keyspace, args: Args) -> Reply:
     """SORT_RO key [BY pattern] [LIMIT first count] [GET pattern ...] [DESC] [ALPHA]"""
-    return SortOptions(args[2:], stores=False).found(db, args[1])
+    return collect(db.databases, SortOptions(args[2:], stores=False).found(db, args[1]))

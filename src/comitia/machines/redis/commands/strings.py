@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import cast
 
-from comitia.machines.exactly_once import NOT_BUILT
 from comitia.machines.redis.arguments import (
     FIRST_MAX_STRING,
     MAX_STRING,
@@ -22,10 +21,10 @@ from comitia.machines.redis.arguments import (
 from comitia.machines.redis.command_spec import CommandTable, keys_after_count, wrong_arity
 from comitia.machines.redis.commands.conditional_writes import COMPARISONS, satisfies
 from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.reply_limit import SHORT_REPLY, admitted, collect
 from comitia.machines.redis.types import lcs as subsequences
-from comitia.machines.redis.types.value_base import Container
+from comitia.machines.redis.types.value_base import Container, Value
 from comitia.machines.reply import OK, Failure, Reply
-from comitia.machines.reply_budget import SHORT_COPY
 
 commands = CommandTable()
 Args = Sequence[bytes]
@@ -149,10 +148,19 @@ def set_all(db: Keyspace, several: Sequence[Args]) -> Sequence[Reply]:
 
 def get_all(db: Keyspace, several: Sequence[Args]) -> Sequence[Reply]:
     """Execute a batch of `GET key` commands, and return their replies."""
+    if db.databases.cache is not None:
+        return [_loaded(db, db.value(key)) for _, key in several]
     found = db.values(several)
     if _STRINGS.issuperset(map(type, found)):
         return cast(list[Reply], found)
     return [WRONG_TYPE if isinstance(value, Container) else value for value in found]
+
+
+def _loaded(db: Keyspace, value: Value | None) -> Reply:
+    """Return the reply to GET for a `value` from the disk, which only that reply may hold."""
+    if type(value) is bytes:
+        return value if len(value) <= SHORT_REPLY else admitted(db.databases, value, len(value))
+    return None if value is None else WRONG_TYPE
 
 
 _STRINGS = frozenset({bytes, type(None)})
@@ -250,7 +258,10 @@ def getex(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def mget(db: Keyspace, args: Args) -> Reply:
     """MGET key [key ...]"""
-    return [value if type(value := db.value(key)) is bytes else None for key in args[1:]]
+    if db.databases.cache is None:
+        return [value if type(value := db.value(key)) is bytes else None for key in args[1:]]
+    values = map(db.value, args[1:])
+    return collect(db.databases, (each if type(each) is bytes else None for each in values))
 
 
 @commands.command(
@@ -338,11 +349,7 @@ def append(db: Keyspace, args: Args) -> Reply:
 def _range(db: Keyspace, args: Args) -> Reply:
     start, end = integer(args[2]), integer(args[3])
     value = db.get(args[1]) or b""
-    part = span(start, end, len(value))
-    size = min(part.stop, len(value)) - part.start
-    if SHORT_COPY < size < len(value) and not db.databases.may_copy(size):
-        return NOT_BUILT
-    return value[part]
+    return value[span(start, end, len(value))]
 
 
 @commands.command(
