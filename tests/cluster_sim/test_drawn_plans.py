@@ -1,6 +1,7 @@
 """Seeds draw thresholds and settings that take effect, and campaigns count coverage marks."""
 
 import ast
+from functools import cache
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -25,6 +26,11 @@ from comitia.sim.seed_summary import Tally
 from comitia.system.settings import settings_of
 
 DRAWN = {*member_settings.PER_MEMBER, *member_settings.VISIBLE, *member_settings.KEPT_LOG}
+
+
+@cache
+def syntax_tree(path):
+    return ast.parse(Path(path).read_bytes())
 
 
 def test_every_setting_in_which_members_may_differ_is_drawn():
@@ -59,6 +65,21 @@ def test_some_seeds_keep_all_defaults():
 
 
 @pytest.mark.slow
+def test_each_threshold_is_defined_where_the_table_says_and_some_code_reads_it():
+    @cache
+    def names(path):
+        nodes = ast.walk(syntax_tree(path))
+        return {(node.id, type(node.ctx)) for node in nodes if isinstance(node, ast.Name)}
+
+    def uses(variables, constant, context):
+        return (constant, context) in names(variables["__file__"])
+
+    for name, places in production_bindings().items():
+        assert uses(*places[0][:2], ast.Store), f"{name} is only a copy"
+        assert any(uses(*place[:2], ast.Load) for place in places), f"nothing reads {name}"
+
+
+@pytest.mark.slow
 def test_no_threshold_is_read_on_import():
     def names_outside_functions(node):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
@@ -72,7 +93,7 @@ def test_no_threshold_is_read_on_import():
         (variables["__name__"], constant)
         for places in production_bindings().values()
         for variables, constant, _ in places
-        if constant in names_outside_functions(ast.parse(Path(variables["__file__"]).read_bytes()))
+        if constant in names_outside_functions(syntax_tree(variables["__file__"]))
     ] == []
 
 

@@ -23,6 +23,7 @@ from comitia.cluster_sim.defects import Defect
 from comitia.cluster_sim.disk import Disk
 from comitia.cluster_sim.durability_checks import DurabilityChecks
 from comitia.cluster_sim.embedded_program import EmbeddedProgram
+from comitia.cluster_sim.hooks import add_hook
 from comitia.cluster_sim.lease_checks import LeaseChecks
 from comitia.cluster_sim.member_checks import ClusterHistory, MemberChecks
 from comitia.cluster_sim.member_settings import settings_of
@@ -37,6 +38,7 @@ from comitia.frontends.registry import frontends_of, keeps_log, server_factory
 from comitia.kernel import Protocol
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileError
+from comitia.machines.multiplexer import Multiplexer
 from comitia.node.config import Config
 from comitia.node.host import Host
 from comitia.node.storage.snapshots import SnapshotError
@@ -44,9 +46,8 @@ from comitia.node.storage.wal_segment import CorruptLog
 from comitia.service.member_process import ServerMember, serve_until
 from comitia.service.replicated import ReplicatedService
 from comitia.service.server import Server
-from comitia.service.stalls.supervisor import Behind, Supervisor
+from comitia.service.stalls.supervisor import Behind
 from comitia.system.addresses import Address
-from comitia.system.interception import intercept
 from comitia.torture.workloads import EMBEDDED
 
 PEER_PORT, HTTP_PORT, FIRST_FRONTEND_PORT = 7101, 7201, 7001
@@ -339,10 +340,10 @@ class SimulatedCluster:
 
         def build_features(build: Callable[[Host], None], host: Host) -> None:
             build(host)
-            if isinstance(service.stalls, Supervisor):
-                intercept(service.stalls, "_stall", checked)
+            if isinstance(service.machine, Multiplexer):
+                add_hook(self.world, service.stalls, "_stall", checked, mark="hook.stall")
 
-        intercept(service, "build_features", build_features)
+        add_hook(self.world, service, "build_features", build_features)
 
     def _expects(self, id: int, error: BaseException) -> bool:
         """Return whether a fault of its disk allows member `id` to stop with `error`."""

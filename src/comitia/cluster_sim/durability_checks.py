@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from comitia.cluster_sim.hooks import HostObserver, intercept
+from comitia.cluster_sim.hooks import HostObserver, add_hook
 from comitia.cluster_sim.member_checks import ClusterHistory
 from comitia.cluster_sim.world import World
 from comitia.kernel import Slot
@@ -28,9 +28,9 @@ class DurabilityChecks(HostObserver):
         self._begun = self._ended = 0  # the numbers of commits
         self._verified = 0, 0  # the segment and the offset up to which the log is on the disk
         self._segment_path = cache(host.storage.wal.path)
-        intercept(host.storage, "commit", self._commit)
+        add_hook(world, host.storage, "commit", self._commit)
         self._after(host.storage, "recover", self._recovered)
-        self._after(host.snapshots.compaction, "done", self._compacted)
+        self._after(host.snapshots.compaction, "done", self._compacted, mark="hook.log-cut")
         if host.protocol.name == "raft":  # others have flexible quorums, or recover from peers
             self._after(host.application, "apply", self._applied)
 
@@ -107,4 +107,4 @@ def check_renames(world: World) -> None:
             world.fail("durable-files", f"{process.machine.name} {text}")
         rename(source, target, **options)
 
-    intercept(os, "rename", checked)
+    add_hook(world, os, "rename", checked)

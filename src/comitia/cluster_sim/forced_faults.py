@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from comitia.cluster_sim.aiming import strike_at_event
-from comitia.cluster_sim.hooks import intercept
+from comitia.cluster_sim.hooks import add_hook
 from comitia.cluster_sim.injection import COMPACTION_S, REPEATED
 from comitia.cluster_sim.zone_faults import ZoneInjection
 from comitia.kernel import Compact, Propose, Read, Request, replace
@@ -28,13 +28,13 @@ class ForcedInjection(ZoneInjection):
 
     _over = False
 
-    def _meanwhile(self, owner: object, name: str, wrapper: Callable[..., Any]) -> None:
+    def _meanwhile(self, owner: object, name: str, wrapper: Callable[..., Any], mark: str) -> None:
         """Intercept a method until `_over` is set."""
 
         def call(method: Callable[..., Any], *arguments: Any) -> Any:
             return method(*arguments) if self._over else wrapper(method, *arguments)
 
-        intercept(owner, name, call)
+        add_hook(self._cluster.world, owner, name, call, mark)
 
     async def _until(self, condition: Callable[[], object], poll_s: float = POLL_S) -> None:
         deadline_s = self._cluster.world.now + WAIT_S
@@ -94,7 +94,7 @@ class ForcedInjection(ZoneInjection):
         hosts = [host for id, host in cluster.hosts().items() if id != self._victim]
         slot = max((host.applied for host in hosts), default=0)
         for host in hosts:
-            self._meanwhile(host, "request", _without_trailing_log)
+            self._meanwhile(host, "request", _without_trailing_log, mark="hook.lag")
             host.snapshots.compaction.laggards.give_up()
         self._compact(cluster.ids)
         await asyncio.sleep(COMPACTION_S / 2)
@@ -139,8 +139,10 @@ class ForcedInjection(ZoneInjection):
 
         self._note(hosts := self._cluster.hosts())
         for host in hosts.values():
-            self._meanwhile(host, "request", partial(request, host))
-            self._meanwhile(host.application, "application_message", receive)
+            self._meanwhile(host, "request", partial(request, host), mark="hook.refusals")
+            self._meanwhile(
+                host.application, "application_message", receive, mark="hook.lost-messages"
+            )
         self._cluster.hurry_clients(2)
         await self._last()
         self._over = True
@@ -161,7 +163,8 @@ class ForcedInjection(ZoneInjection):
         self._note(hosts := self._cluster.hosts())
         for host in hosts.values():
             assert isinstance(host.application, ReplicatedService)
-            self._meanwhile(host.application._proposals, "send", partial(send, host))
+            proposals = host.application._proposals
+            self._meanwhile(proposals, "send", partial(send, host), mark="hook.timeouts")
         self._cluster.hurry_clients(3)
         await self._last()
         self._over = True
@@ -185,7 +188,7 @@ class ForcedInjection(ZoneInjection):
             return leases
 
         self._note([self._victim])
-        self._meanwhile(machine, "renewed", renewed)
+        self._meanwhile(machine, "renewed", renewed, mark="hook.stale-expiry")
         await self._last()
         self._over = True
 

@@ -15,6 +15,7 @@ from comitia.cluster_sim.world import World
 from comitia.machines.etcd.machine import Etcd
 from comitia.machines.locks.state import LockTable
 from comitia.machines.multiplexer import Multiplexer
+from comitia.machines.state_machine import LeaseOwner
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.node.host import Host
 from comitia.service.lease_deadlines import PAUSE_MS, RemainingTime
@@ -47,11 +48,12 @@ class LeaseChecks(HostObserver):
         self._countdowns: dict[bytes, _Countdown] = {}
         self._checked_s, self._served = self._process.now, False
         self._audit_s = 0.0
-        if isinstance(service.leases, LeaseExpiry):
+        if isinstance(service.machine, LeaseOwner):
+            assert isinstance(service.leases, LeaseExpiry)
             self._deadlines = service.leases._deadlines
             self._after(service.machine, "renewed", self._renewed)
             self._after(self._deadlines, "expired", self._checked)
-            self._after(self._deadlines, "shorten", self._shortened)
+            self._after(self._deadlines, "shorten", self._shortened, mark="hook.lease-shortened")
 
     def _renewed(self, leases: Sequence[tuple[bytes, int, int]]) -> None:
         passed_s, self._checked_s = self._process.now - self._checked_s, self._process.now

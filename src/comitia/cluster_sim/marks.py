@@ -15,6 +15,7 @@ RARE = {
     "batch.answered-from-snapshot",
     "etcd.long-range",
     "etcd.watch-across-snapshot",
+    "hook.damage-found",
     "lease.expiry-overtaken",
     "lease.renewal-overtakes",
     "member.acquitted",
@@ -36,7 +37,7 @@ RARE = {
     "zone.lost",
 }
 """Fewer than about one seed in ten reaches these, so CI's seeds may miss one after any change."""
-_CALL = re.compile(rb' mark\("([\w-]+\.[\w.-]+)"\)')
+_CALL = re.compile(rb'[ _]mark[(=]"([\w-]+\.[\w.-]+)"')
 
 
 @cache

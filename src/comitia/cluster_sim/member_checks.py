@@ -102,11 +102,11 @@ class MemberChecks(HostObserver):
         self._after(application, "apply", self._applied)
         self._after(application, "requests", self._requested)
         self._after(application, "answered", self._answered)
-        self._after(application, "snapshot", self._saved)
-        self._after(application, "checkpoint", self._saved)
-        self._after(host, "_restore", self._restored)
-        self._after(host.repair, "update", self._reported)
-        self._after(host.file_checks, "note_damage", self._found_damage)
+        self._after(application, "snapshot", self._saved, mark="hook.snapshot")
+        self._after(application, "checkpoint", self._saved, mark="hook.checkpoint")
+        self._after(host, "_restore", self._restored, mark="hook.restore")
+        self._after(host.repair, "update", self._reported, mark="hook.damage-record")
+        self._after(host.file_checks, "note_damage", self._found_damage, mark="hook.damage-found")
 
     # -- the log --
 
@@ -191,6 +191,7 @@ def check_engine_results(world: World) -> None:
     known: dict[tuple[type, int, int], bytes] = {}
 
     def checked(self: Executor, commands: Sequence[EngineCommand]) -> list[Any]:
+        world.count_mark("hook.engine-batch")
         results = execute_batch(self, commands)
         for command, result in zip(commands, map(encode, results), strict=True):
             key = type(self), command.number, command.checksum

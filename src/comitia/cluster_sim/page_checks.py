@@ -33,10 +33,12 @@ def check_page_stores(cluster: SimulatedCluster) -> None:
                     world.fail("durable-files", f"{machine.name} relies on the unsynced {lost}")
 
     def checked_sync(self: PageStore) -> None:
+        world.count_mark("hook.pages-synced")
         sync(self)
         require_synced(*self._journals)
 
     def checked_write_pages(self: PageStore, journal: Journal, main: MainFile) -> None:
+        world.count_mark("hook.pages-written")
         require_synced(journal)
         write_pages(self, journal, main)
         require_synced(main)

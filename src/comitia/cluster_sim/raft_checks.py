@@ -53,8 +53,9 @@ class RaftChecks(HostObserver):
 
     def __init__(self, world: World, history: ClusterHistory, host: Host) -> None:
         super().__init__(world, host)
-        if not isinstance(host.node, Raft) or host.id in history.wiped:
+        if host.protocol.name != "raft" or host.id in history.wiped:
             return
+        assert isinstance(host.node, Raft)
         self._history, self._node, self._names = history, host.node, stable_names(type(host.node))
         self._raft = history.raft = history.raft or RaftHistory(host.protocol)
         self._raft.members.pop(host.id, None)
@@ -62,6 +63,7 @@ class RaftChecks(HostObserver):
         self._reads: dict[int, tuple[int, dict[int, int]]] = {}
         self._led = 0  # the last term in which it was elected
         host._recorder = cast(StepRecorder, self)
+        self._after(self, "record_step", self._stepped)
         self._after(host, "post", self._sent)
         self._after(host, "request", self._requested)
         self._after(host, "answered", self._answered)
@@ -80,8 +82,18 @@ class RaftChecks(HostObserver):
         self._remember()
 
     def record_step(self, node: Raft) -> None:
+        """Leave it to the hook, which notices if the host never calls this."""
+
+    def record_batch(self) -> None:
+        """Leave the disk to `DurabilityChecks`."""
+
+    record_release = record_batch
+
+    # -- steps --
+
+    def _stepped(self, _: None, node: Raft) -> None:
         monitor = self._raft.monitor
-        if not self._process.alive or monitor.read_watched(node) == self._watched:
+        if monitor.read_watched(node) == self._watched:
             return
         self._raft.members[node.id] = self
         nodes = {each._node.id: each._node for each in self._running()}
@@ -96,13 +108,6 @@ class RaftChecks(HostObserver):
         if node.role == LEADER:
             self._check_leader()
         self._remember()
-
-    def record_batch(self) -> None:
-        """Leave the disk to `DurabilityChecks`."""
-
-    record_release = record_batch
-
-    # -- steps --
 
     def _remember(self) -> None:
         node = self._node

@@ -28,6 +28,7 @@ from comitia.cluster_sim.byzantine.script import run_script
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.durability_checks import check_renames
 from comitia.cluster_sim.faults import FaultInjector
+from comitia.cluster_sim.hooks import check_hooks_were_called
 from comitia.cluster_sim.invariants import Monitor, check_replicas, report_violations
 from comitia.cluster_sim.member_checks import check_engine_results
 from comitia.cluster_sim.network_guard import guard_scenario
@@ -237,6 +238,7 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     world.run(_main(plan, cluster, workload, scenario), plan.seconds + LIMIT_S)
     if scenario is not None and (error := clients.unnoticed_error()) is not None:
         world.fail("scenario", f"a task was never awaited: {describe(error)}")
+    check_hooks_were_called(world)
     result = RunResult(None, world.fingerprint.hexdigest(), world.turns, world.events)
     if workload is not None:
         if world.violation is None:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
-from comitia.cluster_sim.hooks import HostObserver
+from comitia.cluster_sim.hooks import BYPASSED, HostObserver, add_hook
 from comitia.cluster_sim.member_checks import BatchId, ClusterHistory
 from comitia.cluster_sim.world import World
 from comitia.kernel import Slot
@@ -29,24 +29,36 @@ class ServiceChecks(HostObserver):
         self._history, self._service = history, service
         self._least: dict[PendingBatch, Slot] = {}  # the slot that each group of reads must see
         self._ids: dict[PendingBatch, BatchId] = {}
-        self._after(service, "read", self._read_queued)
+        self._after(service, "read", self._read_queued, mark="hook.read")
         self._after(service, "sync", self._read_queued)
+        add_hook(world, service._reads, "submit", self._submit_reads)
         self._after(service._reads, "_execute", self._read_executed)
-        self._after(service, "snapshot", self._repeat_reads)
-        self._after(service, "checkpoint", self._repeat_reads)
-        self._after(host, "_restore", self._repeat_reads)
-        self._after(service.replies, "fail", self._failed)
-        self._after(service.sessions, "execute", self._executed)
-        self._after(service.sessions, "encode", self._copy_made)
-        self._after(service._proposals, "_send", self._sent)
-        self._after(service._proposals, "refused", self._copy_refused)
-        self._after(service._proposals, "_on_refused", self._check_withdrawable)
-        self._after(service._proposals, "take", self._taken)
+        self._after(service, "snapshot", self._repeat_reads, mark="hook.snapshot")
+        self._after(service, "checkpoint", self._repeat_reads, mark="hook.checkpoint")
+        self._after(host, "_restore", self._repeat_reads, mark="hook.restore")
+        self._after(service.replies, "fail", self._failed, mark="hook.batch-failed")
+        self._after(service.sessions, "execute", self._executed, mark="hook.batch-executed")
+        self._after(service.sessions, "encode", self._copy_made, mark="hook.batch-encoded")
+        self._after(service._proposals, "_send", self._sent, mark="hook.batch-sent")
+        self._after(service._proposals, "refused", self._copy_refused, mark="hook.copy-refused")
+        self._after(
+            service._proposals,
+            "_on_refused",
+            self._check_withdrawable,
+            mark="hook.refusal-received",
+        )
+        self._after(service._proposals, "take", self._taken, mark="hook.batch-taken")
 
     # -- reads --
 
     def _read_queued(self, *_: object) -> None:
         self._least[self._service._reads._collecting] = self._history.applied_by(self._world.now)
+
+    def _submit_reads(self, submit: Callable[[], None]) -> None:
+        reads = self._service._reads._collecting
+        if reads.awaited and reads not in self._least and self._process.alive:
+            self._fail(BYPASSED, "serves reads whose arrival no check has seen")
+        submit()
 
     def _read_executed(self, _: None, reads: PendingBatch) -> None:
         if (slot := self._host.applied) < (least := self._least.pop(reads, 0)):

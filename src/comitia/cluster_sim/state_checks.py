@@ -65,9 +65,9 @@ class StateChecks(HostObserver):
         assert isinstance(service, ReplicatedService)
         self._history, self._service = history, service
         self._after(service, "apply", self._applied)
-        self._after(service, "snapshot", self._compare)
-        self._after(service, "checkpoint", self._compare)
-        self._after(host, "_restore", self._compare)
+        self._after(service, "snapshot", self._compare, mark="hook.snapshot")
+        self._after(service, "checkpoint", self._compare, mark="hook.checkpoint")
+        self._after(host, "_restore", self._compare, mark="hook.restore")
 
     @property
     def _sound(self) -> bool:

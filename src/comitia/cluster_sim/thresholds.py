@@ -13,6 +13,7 @@ from functools import cache
 from importlib import import_module
 from pathlib import Path
 from random import Random
+from types import ModuleType
 from typing import Any, NamedTuple
 
 from comitia.cluster_sim.threshold_table import COSTS, PER_MEMBER, UNIFORM
@@ -77,22 +78,30 @@ def bind(assignments: Iterable[Binding]) -> None:
 def lower_costs() -> None:
     """Give the constants of `COSTS` their values, for the rest of this process."""
     for name, value in COSTS.items():
-        module, constant = name.split(":")
-        setattr(import_module(f"comitia.{module}"), constant, value)
+        home, constant = _locate(name)
+        setattr(home, constant, value)
+
+
+def _locate(name: str) -> tuple[ModuleType, str]:
+    """Return the module and the constant of a table's line.  Raises LookupError."""
+    module, constant = name.split(":")
+    home = import_module(f"comitia.{module}")
+    if constant not in vars(home):  # `getattr` would accept the alias of a constant that has moved
+        raise LookupError(f"{home.__name__} has no constant {constant}")
+    return home, constant
 
 
 @cache
 def production_bindings() -> Mapping[str, list[Binding]]:
     """Return each threshold's constant, followed by its copies in the modules that import it.
 
-    Raises AttributeError if the table names a constant that does not exist.
+    Raises LookupError if the table names a constant that does not exist.
     """
-    places = {name: name.split(":") for name in PER_MEMBER | UNIFORM}
-    homes = {name: import_module(f"comitia.{module}") for name, (module, _) in places.items()}
+    places = {name: _locate(name) for name in PER_MEMBER | UNIFORM}
     loaded = [vars(module) for name, module in sys.modules.items() if name.startswith("comitia.")]
     found = {}
-    for name, (_, constant) in places.items():
-        home, value = homes[name], getattr(homes[name], constant)
+    for name, (home, constant) in places.items():
+        value = getattr(home, constant)
         imports = re.compile(rf"from {home.__name__} import (\([^)]*|.*)\b{constant}\b")
         importers = [
             variables

@@ -185,6 +185,8 @@ class World:
         self.log: list[LogLine] = []
         self.marks: Counter[str] = Counter()
         """How often each coverage mark was reached."""
+        self.hooks: dict[str, bool] = {}
+        """For each hook that every run must call, whether this one has; see `hooks.py`."""
         self.on_event: list[Callable[[str, int], None]] = []
         """Called within each mark, write and sync, with its name and its count so far."""
         self._occurrences: Counter[str] = Counter()
@@ -233,6 +235,10 @@ class World:
                 task.result()
             except BaseException as error:  # noqa: BLE001 - also a cancellation, or `pytest.fail`
                 self.fail("scenario", describe(error))
+
+    def count_mark(self, name: str) -> None:
+        """Count a coverage mark of the simulator's own code, at which no fault is aimed."""
+        self.marks[name] += 1
 
     def _on_mark(self, name: str) -> None:
         if self.running.alive:
