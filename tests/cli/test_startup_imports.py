@@ -56,8 +56,8 @@ def below(package: str, modules: set[str]) -> set[str]:
     return {each.removeprefix(f"{package}.") for each in modules if each.startswith(f"{package}.")}
 
 
-def is_ready(http: str) -> bool:
-    with suppress(HTTPError), urlopen(f"http://{http}/readyz"):
+def is_ready(http: str, service: str) -> bool:
+    with suppress(HTTPError), urlopen(f"http://{http}/readyz/{service}"):
         return True
     return False
 
@@ -80,7 +80,7 @@ def test_a_redis_node_imports_nothing_for_the_clients_of_another_member(tmp_path
         cluster.doors = doors = dict(zip(("etcd", "sql"), free_ports(2), strict=True))
         cluster.start(1)
         assert len([*cluster.wait_until_served()]) == 2
-        wait(lambda: is_ready(cluster.http(1)), "all services of n1")
+        wait(lambda: all(is_ready(cluster.http(1), name) for name in doors), "n1 to be ready")
         post(doors["etcd"], "/v3/kv/put", {"key": "YQ==", "value": "Yg=="})
         written = post(doors["sql"], "/db/execute", ["CREATE TABLE t (a)", "VACUUM"])
         assert "error" not in str(written)  # for VACUUM, n1 has asked n2 about its free space
