@@ -39,21 +39,23 @@ def looks(
     storage = SimpleNamespace(
         space_warning=low, stuck=more.get("stuck"), syncs=SimpleNamespace(count=0)
     )
-    host: Any = SimpleNamespace(
-        id=1,
-        view=View("leader", 2, more.get("leader", 1), 60, 50, (1, 2, 3), (4,)),
-        storage=storage,
-        repair=SimpleNamespace(damaged={}),
-        backlog=SimpleNamespace(stuck=more.get("paused", False)),
+    view = View("leader", 2, more.get("leader", 1), 60, 50, (1, 2, 3), (4,))
+    member = LeaderHandover(
+        SimpleNamespace(id=1, view=view, sync_ms=sync_ms),
+        storage,
+        peers=SimpleNamespace(
+            reports=reports,
+            connected=more.get("connected", [2, 3, 4]),
+            unavailable_at=lambda id: reports[id].unavailable,
+        ),
         application=SimpleNamespace(
             unavailable=more.get("unavailable", ()), placement=SimpleNamespace(current=Placements())
         ),
-        peers=SimpleNamespace(unavailable_at=lambda id: reports[id].unavailable),
-        sync_ms=sync_ms,
-        links=SimpleNamespace(reports=reports, connected=more.get("connected", [2, 3, 4])),
+        repair=SimpleNamespace(damaged={}),
+        backlog=SimpleNamespace(stuck=more.get("paused", False)),
         snapshots=SimpleNamespace(running=more.get("snapshot", False)),
+        operations=None,
     )
-    member = LeaderHandover(host)
     for _ in range(count):
         storage.syncs.count += more.get("syncs", 10)
         if (found := member.check()) is not None:
@@ -110,8 +112,8 @@ def test_a_leader_that_holds_up_all_services_hands_over_to_a_voter_that_lacks_on
 
 def test_only_handovers_that_the_protocol_has_accepted_are_counted() -> None:
     transfer = AsyncMock(side_effect=[OperationRefused("no leader"), TimeoutError, None])
-    host: Any = SimpleNamespace(id=1, operations=SimpleNamespace(transfer=transfer))
-    member = LeaderHandover(host)
+    unused = [None] * 6
+    member = LeaderHandover(SimpleNamespace(id=1), *unused, SimpleNamespace(transfer=transfer))
     for count in (0, 0, 1):
         asyncio.run(member._hand_over(2, FULL))
         assert member.count == count

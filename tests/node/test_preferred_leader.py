@@ -31,9 +31,10 @@ class Leader:
         )
         self.repair, self.backlog = SimpleNamespace(damaged={}), SimpleNamespace(stuck=False)
         self.snapshots = SimpleNamespace(running=False)
-        self.links = SimpleNamespace(reports={2: SOUND, 3: SOUND}, connected=[2, 3])
-        self.peers = SimpleNamespace(unavailable_at=lambda id: self.links.reports[id].unavailable)
-        self.handover = LeaderHandover(self)
+        self.peers = SimpleNamespace(reports={2: SOUND, 3: SOUND}, connected=[2, 3])
+        self.peers.unavailable_at = lambda id: self.peers.reports[id].unavailable
+        parts = self.storage, self.peers, self.application, self.repair, self.backlog
+        self.handover = LeaderHandover(self, *parts, self.snapshots, operations=None)
 
     def now_ms(self):
         return self.time_ms
@@ -44,7 +45,7 @@ class Leader:
             self.time_ms += 1000
             self.storage.syncs.count += 1
             for id in reporting:
-                self.links.reports[id] = replace(SOUND, **(report_of_n3 if id == 3 else {}))
+                self.peers.reports[id] = replace(SOUND, **(report_of_n3 if id == 3 else {}))
             unhealthy = self.handover.check()
             if target := unhealthy[0] if unhealthy else self.handover.check_priorities():
                 return target, check
@@ -125,7 +126,7 @@ def test_a_leader_stays_while_no_successor_could_be_elected():
     leader = Leader(0, 1, 5)
     leader.view = replace(leader.view, rule=QuorumRule("n1 + n2 + n3", "n1*n2*n3"))
     assert leader.run(reporting=[3]) is None
-    leader.links.connected, leader.storage.space_warning = [3], "full"
+    leader.peers.connected, leader.storage.space_warning = [3], "full"
     assert leader.run(reporting=[3]) is None
-    leader.links.connected = [2, 3]
+    leader.peers.connected = [2, 3]
     assert leader.run()[0] == 3

@@ -139,9 +139,9 @@ def test_a_question_is_asked_again_although_something_is_always_arriving() -> No
             storage=SimpleNamespace(in_long_write=False),
         ),
     )
-    assert timeout_extension.should_postpone(host, "transfer", 1)
-    assert not timeout_extension.should_postpone(host, "transfer", 4)
-    assert timeout_extension.should_postpone(host, "silence", 4)
+    assert timeout_extension.should_postpone(host, host.storage, links, "transfer", 1)
+    assert not timeout_extension.should_postpone(host, host.storage, links, "transfer", 4)
+    assert timeout_extension.should_postpone(host, host.storage, links, "silence", 4)
 
 
 @pytest.mark.slow
@@ -241,12 +241,12 @@ def test_who_is_waited_for(
             view=PROTOCOL.view(node),
         ),
     )
-    assert timeout_extension.should_postpone(host, "election") is waits
-    assert not timeout_extension.should_postpone(host, "heartbeat")
+    assert timeout_extension.should_postpone(host, host.storage, links, "election") is waits
+    assert not timeout_extension.should_postpone(host, host.storage, links, "heartbeat")
     links.byzantine = True  # then nobody else is believed
-    assert not timeout_extension.should_postpone(host, "election")
+    assert not timeout_extension.should_postpone(host, host.storage, links, "election")
     host.storage.in_long_write = True
-    assert timeout_extension.should_postpone(host, "election")
+    assert timeout_extension.should_postpone(host, host.storage, links, "election")
 
 
 @pytest.mark.slow

@@ -15,10 +15,11 @@ from __future__ import annotations
 
 import mmap
 import struct
+from collections.abc import Callable
 from pathlib import Path
 
 from comitia.kernel import Slot
-from comitia.node.host import Host
+from comitia.node.local_node import LocalNode
 from comitia.node.storage import datadir
 from comitia.protocols.raft.raft import Raft
 
@@ -40,17 +41,17 @@ class AppliedIndex:
         if log.first < slot <= log.last:
             _RECORD.pack_into(self._map, 0, slot, log[slot].term)
 
-    def replay(self, host: Host, alone: bool) -> None:
+    def replay(self, local: LocalNode, apply: Callable[[Slot, bytes], None], alone: bool) -> None:
         """After a restart, reapply the log entries that this member had applied before it stopped.
 
-        Call this after `host` has loaded its snapshot.  `alone` means that the cluster has no other
-        member.  The whole log is then known to be committed, and all of it is applied.
+        Call this after the snapshot is loaded.  `alone` means that the cluster has no other member.
+        The whole log is then known to be committed, and all of it is applied.
         """
-        node = host.node
+        node = local.node
         assert isinstance(node, Raft)
         log = node.log
         slot, term = (log.last, log[log.last].term) if alone else _RECORD.unpack_from(self._map)
         if log.first < slot <= log.last and log[slot].term == term:
-            for each in range(host.applied + 1, slot + 1):
-                host.apply(each, log[each].value)
+            for each in range(local.applied + 1, slot + 1):
+                apply(each, log[each].value)
             node.decided = slot

@@ -323,14 +323,13 @@ class EmbeddedMember:
         timeouts = CLUSTER_TIMEOUTS if self._config.members else SINGLE_MEMBER_TIMEOUTS
         options: dict[str, Any] = {**timeouts}
         config = dataclasses.replace(self._config, options=options)
-        kind = MemberKind(
-            HostOptions(on_settled=self._replay_once),
-            operated=self._operated,
-            segment_bytes=SEGMENT_BYTES,
+        host_options = HostOptions(
+            on_settled=self._replay_once,
             log_bytes=LOG_BYTES,
             early_snapshots=False,
             tunes_switch_interval=False,
         )
+        kind = MemberKind(host_options, operated=self._operated, segment_bytes=SEGMENT_BYTES)
         member = ClusterMember(config, PROTOCOL, self._service, kind)
         self._host = member.host
         return member
@@ -340,7 +339,7 @@ class EmbeddedMember:
         if not self._restored.is_set():
             assert self._host is not None
             applied_index = self._service.applied_index = AppliedIndex(Path(self._config.data))
-            applied_index.replay(self._host, self.machine.alone)
+            applied_index.replay(self._host, self._host.apply, self.machine.alone)
             self._restored.set()
 
     async def _start(self, member: ClusterMember, listen: socket.socket | None) -> None:

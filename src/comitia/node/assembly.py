@@ -57,8 +57,9 @@ def assemble(
     if (reason := slow_checksums()) is not None:
         log.warning("every write, message and snapshot is slow", reason=reason)
     identity = Identity(cluster, node.id, protocol.name, protocol.codec.version)
+    codec, options = StableCodec(type(node)), options or HostOptions()
     with contextlib.ExitStack() as cleanup:
-        storage = Storage(directory, identity, StableCodec(type(node)), segment_bytes)
+        storage = Storage(directory, identity, codec, segment_bytes, options.tunes_switch_interval)
         cleanup.callback(storage.close)
         close_to_others(directory, application.files.directories)
         if founders is not None:

@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from comitia.kernel import (
     Compact,
@@ -20,14 +19,12 @@ from comitia.kernel.request import MARKER_PREFIX, Propose
 from comitia.node.admin.admin_requests import AdminOperations
 from comitia.node.effect_queue import EffectQueue
 from comitia.node.intact_copies import IntactCopies, MemberCopies
+from comitia.node.leader_handover import LeaderHandover
 from comitia.node.node_state import NodeState
 from comitia.node.snapshots import Snapshots
 from comitia.node.timers import Timers
 from comitia.node.transport import frames
 from comitia.system.logging import Logger
-
-if TYPE_CHECKING:
-    from comitia.node.leader_handover import LeaderHandover
 
 RESTORED_BYTES = 2 << 20
 """The largest snapshot that is restored in the event loop; a larger one causes a restart."""
@@ -51,13 +48,18 @@ class Delivery(NodeState):
     """
     can_restart: bool
     """Whether the owner of the host restarts the node when `restart_needed` is set."""
-    on_marker: Callable[[bytes], None] | None = None
+    on_marker: list[Callable[[bytes], None]]
     """Called at the slot of each marker, with the bytes after `MARKER_PREFIX`."""
     _last_encoded: tuple[Message | None, bytes]
 
     def enqueue_message(self, src: NodeId, message: Message) -> None:
         """Queue a message of `src` for the node."""
         raise NotImplementedError
+
+    @property
+    def is_halted(self) -> bool:
+        """Whether the node takes no steps any more: it has failed, or waits for its restart."""
+        return self.failure.done() or self.restart_needed.is_set()
 
     @property
     def copies(self) -> IntactCopies:
@@ -95,8 +97,8 @@ class Delivery(NodeState):
         if self.protocol.byzantine is not None and value.startswith(MARKER_PREFIX):
             self.backlog.value_bytes -= len(value)
             self.apply(slot, b"")
-            if self.on_marker is not None:
-                self.on_marker(value.removeprefix(MARKER_PREFIX))
+            for listener in self.on_marker:
+                listener(value.removeprefix(MARKER_PREFIX))
         elif self.application.prepare(slot, value):
             self.backlog.value_bytes -= len(value)
             self.apply(slot, value)
@@ -146,7 +148,7 @@ class Delivery(NodeState):
         self.snapshots.compaction.abandon()
         size = self.snapshots.size(slot)
         is_repair = self.repair.record.replacement == slot
-        if self.can_restart and (is_repair or size > RESTORED_BYTES):
+        if self.can_restart and (is_repair or not self.restores_in_loop(size)):
             mark("snapshot.installed-by-restart")
             self.restart()
         else:
@@ -154,6 +156,10 @@ class Delivery(NodeState):
             mark("snapshot.installed-in-place")
             if is_repair:
                 self.repair.finish_in_place()
+
+    def restores_in_loop(self, size: int) -> bool:
+        """Return whether a snapshot of `size` bytes is small enough for the event loop."""
+        return size <= RESTORED_BYTES
 
     def _restore(self, slot: Slot) -> None:
         self.snapshots.restore(slot)

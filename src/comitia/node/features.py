@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from comitia.kernel import NodeId
 from comitia.kernel.placement import Placements
 from comitia.node.content_report import ContentReport
 from comitia.node.stall_report import Stall
@@ -52,6 +53,15 @@ class Contents:
     def diagnosis(self) -> str:
         """Return the fault of the user's state machine that makes members differ, if known."""
         return ""
+
+    def on_damage(self) -> None:
+        """Called when a service becomes damaged, or is repaired without a restart."""
+
+    def on_install(self) -> None:
+        """Called before the snapshot of a single peer replaces the state."""
+
+    def on_repair_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
+        """Handle a frame of one of the kinds `frames.REPAIR`."""
 
 
 class MemberPlacement:

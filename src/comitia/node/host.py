@@ -119,7 +119,7 @@ class Host(Delivery):
             application,
             self.repair,
             directory,
-            options.on_settled,
+            options,
         )
         own_files = OwnFiles(
             self, storage, links, application, self.repair, self.snapshots.compaction, directory
@@ -138,13 +138,23 @@ class Host(Delivery):
         # Unreleased turns with outputs for the application.
         self._unreleased_turns: deque[Turn] = deque()
         self.restart_needed = asyncio.Event()
+        self.on_marker = []
         self.listening = False
         """Whether the node has read its data and is reachable; it may still wait for some peers."""
         self._settle_waiters = 0  # the number of callers in `settled`
         self._turn_unfinished = False  # the node has taken steps, but its turn has not ended yet
         self.operations = AdminOperations(self)
         self.admission = DiskAdmission(self, storage, links, self.operations.catch_up)
-        self.handover = LeaderHandover(self)
+        self.handover = LeaderHandover(
+            self,
+            storage,
+            self.peers,
+            application,
+            self.repair,
+            self.backlog,
+            self.snapshots,
+            self.operations,
+        )
         self._postponed: dict[str, tuple[float, float]] = {}
         """For each delayed timer (see `timeout_extension.py`): its new and its original due time.
         """
@@ -361,7 +371,7 @@ class Host(Delivery):
             self.snapshots.transfers.on_frame(src, kind, payload)
             self.wake()
         elif kind in frames.REPAIR:
-            self.repair.on_frame(src, kind, payload)
+            self.application.contents.on_repair_frame(src, kind, payload)
             self.wake()
         else:
             raise FrameError(f"a frame of kind {kind}")
@@ -400,7 +410,9 @@ class Host(Delivery):
         postponed_to_s, first_due_s = self._postponed.get(timer, (0.0, 0.0))
         if postponed_to_s != due_s:  # the node has set it again since
             first_due_s = due_s
-        if timeout_extension.should_postpone(self, timer, due_s - first_due_s):
+        if timeout_extension.should_postpone(
+            self, self.storage, self.links, timer, due_s - first_due_s
+        ):
             delay_ms = timeout_extension.POSTPONE_MS
         elif (
             timer in self.protocol.failure_timers

@@ -22,6 +22,12 @@ class HostOptions:
     """Returns the fingerprints of the clients' passwords; see `password_consistency.py`."""
     on_settled: Callable[[], None] = lambda: None
     """Called after the state was loaded or a snapshot taken, when live objects are long-lived."""
+    log_bytes: int | None = None
+    """The least growth of the log before it is compacted; None for that of a server."""
+    early_snapshots: bool = True
+    """Whether cheap snapshots may come early; false if a child process bears their unknown cost."""
+    tunes_switch_interval: bool = True
+    """Whether the member may shorten the interpreter's thread switch interval on a slow disk."""
     certificates: Certificates | None = None
     """The certificates that prove this node's identity, if its connections are encrypted."""
     recorder: StepRecorder | None = None

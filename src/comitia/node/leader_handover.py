@@ -24,18 +24,23 @@ import asyncio
 import contextlib
 import math
 from collections import deque
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from comitia.kernel import NodeId, Replica
-from comitia.node.admin.admin_requests import OperationRefused
+from comitia.node.admin.admin_requests import AdminOperations, OperationRefused
+from comitia.node.application_interface import Application
+from comitia.node.effect_queue import EffectQueue
+from comitia.node.intact_copies import IntactCopies
+from comitia.node.local_node import LocalNode
+from comitia.node.peers import Peers
 from comitia.node.preferred_leader import PreferredLeader
+from comitia.node.snapshots import Snapshots
+from comitia.node.state_repair import StateRepair
+from comitia.node.storage.durable_state import Storage
 from comitia.node.transport.peer_status import PeerReport
 from comitia.quorums.rules import can_serve, system_in
 from comitia.system.logging import Logger
 from comitia.system.periodic import aligned_delay
-
-if TYPE_CHECKING:
-    from comitia.node.delivery import Delivery
 
 CHECK_S = 1.0
 FULL_CHECKS = 3
@@ -60,23 +65,54 @@ PIN_TIMEOUT_S = 1.0
 log = Logger("comitia.host")
 
 
+class LeaderHealth(LocalNode, Protocol):
+    """The node, with the figures by which `LeaderHandover` compares it with its peers."""
+
+    @property
+    def is_halted(self) -> bool:
+        """Whether the node takes no steps any more."""
+
+    @property
+    def sync_ms(self) -> float:
+        """The latency of this member's disk."""
+
+    @property
+    def copies(self) -> IntactCopies:
+        """Which members have each service intact."""
+
+    def now_ms(self) -> int:
+        """Return cluster time."""
+
+
 class LeaderHandover:
     """Monitors the leader's disk and services, and transfers leadership to a better peer."""
 
-    def __init__(self, host: Delivery) -> None:
-        self._host = host
+    def __init__(
+        self,
+        local: LeaderHealth,
+        storage: Storage,
+        peers: Peers,
+        application: Application,
+        repair: StateRepair,
+        backlog: EffectQueue,
+        snapshots: Snapshots,
+        operations: AdminOperations,
+    ) -> None:
+        self._local, self._id, self._storage, self._peers = local, local.id, storage, peers
+        self._application, self._repair, self._backlog = application, repair, backlog
+        self._snapshots, self._operations = snapshots, operations
         self._task: asyncio.Task[None] | None = None
         self._full_checks = self._slow_checks = 0  # checks in a row
         self._healthier_checks: dict[NodeId, int] = {}  # the same, for each voter that serves more
         self._sync_count = 0
         self._recent_commits: deque[int] = deque([0], maxlen=3)  # the results of the last checks
-        self._preferred = PreferredLeader(host.id)
+        self._preferred = PreferredLeader(local.id)
         self.count = 0
         """How often this member has handed over because of its disk or its services."""
 
     def start(self) -> None:
         """Start the periodic check of the leader's disk, if the protocol has a leader."""
-        if isinstance(self._host.node, Replica):
+        if isinstance(self._local.node, Replica):
             self._task = asyncio.create_task(self._watch())
 
     async def close(self) -> None:
@@ -90,45 +126,41 @@ class LeaderHandover:
 
         Call this at the start of a shutdown, while clients are still served.
         """
-        host = self._host
-        if self._task is None or host.view.leader != host.id or host.storage.stuck is not None:
+        leads = self._task is not None and self._local.view.leader == self._id
+        if not leads or self._storage.stuck is not None:
             return
-        if host.failure.done() or host.restart_needed.is_set():
-            return  # the node takes no steps any more
-        if not (candidates := self._candidate_sync_ms()):
+        if self._local.is_halted or not (candidates := self._candidate_sync_ms()):
             return
         to = self._best_candidate(candidates)
         with contextlib.suppress(OperationRefused, TimeoutError):
             async with asyncio.timeout(LEAVE_TIMEOUT_S):
-                await host.operations.transfer(to)
-                while host.view.leader in (None, host.id) and to in host.links.connected:
+                await self._operations.transfer(to)
+                while self._local.view.leader in (None, self._id) and to in self._peers.connected:
                     await asyncio.sleep(LEAVE_POLL_S)
 
     def is_last_resort(self, id: NodeId) -> bool:
         """Return whether voter `id` has priority 0, while this member has a higher one."""
-        placements = self._host.application.placement.current
-        return placements.of(id).priority == 0 and placements.of(self._host.id).priority > 0
+        placements = self._application.placement.current
+        return placements.of(id).priority == 0 and placements.of(self._id).priority > 0
 
     async def transfer(self, to: NodeId) -> None:
         """Transfer leadership for an operator, and pin it there.  Raises OperationRefused."""
-        host, view = self._host, self._host.view
-        if view.leader == host.id and to in view.voters:  # otherwise the protocol refuses
+        view = self._local.view
+        if view.leader == self._id and to in view.voters:  # otherwise the protocol refuses
             if self.is_last_resort(to):
                 raise OperationRefused(
                     f"n{to} has priority 0, so it leads only while no other member can: "
                     f"comitia members set n{to} --priority 1"
                 )
-            if host.application.placement.current.outranking(to, view.voters):
+            if self._application.placement.current.outranking(to, view.voters):
                 await self._pin(to)
-        await host.operations.transfer(to)
+        await self._operations.transfer(to)
 
     async def _pin(self, id: NodeId) -> None:
-        until_ms = self._host.now_ms() + PIN_MS
+        until_ms = self._local.now_ms() + PIN_MS
         try:
             async with asyncio.timeout(PIN_TIMEOUT_S):
-                await self._host.application.placement.change(
-                    lambda old: old.with_pin(id, until_ms)
-                )
+                await self._application.placement.change(lambda old: old.with_pin(id, until_ms))
         except TimeoutError:  # a leader that cannot write must still be able to hand over
             log.warning(
                 "priorities may undo this transfer", to=id, reason="the log does not advance"
@@ -138,9 +170,9 @@ class LeaderHandover:
         behind = True
         while True:
             await asyncio.sleep(aligned_delay(CHECK_S))
-            if behind and self._host.peers.caught_up:
+            if behind and self._peers.caught_up:
                 behind = False
-                log.info("caught up", node=self._host.id, applied=self._host.applied)
+                log.info("caught up", node=self._id, applied=self._local.applied)
             if (handover := self.check()) is not None:
                 await self._hand_over(*handover)
             if (preferred := self.check_priorities()) is not None:
@@ -156,7 +188,7 @@ class LeaderHandover:
     async def _try_transfer(self, to: NodeId) -> bool:
         try:
             async with asyncio.timeout(TRANSFER_TIMEOUT_S):
-                await self._host.operations.transfer(to)
+                await self._operations.transfer(to)
         except (OperationRefused, TimeoutError) as error:
             log.warning("not handed over", to=to, reason=str(error) or "no answer in time")
             return False
@@ -164,13 +196,9 @@ class LeaderHandover:
 
     def check_priorities(self) -> NodeId | None:
         """Return the voter that should take over now because of its priority, if there is one."""
-        host, view, placements = (
-            self._host,
-            self._host.view,
-            self._host.application.placement.current,
-        )
-        leads = view.leader == host.id and host.storage.stuck is None
-        self._preferred.observe(host.links.reports, leads=leads)
+        view, placements = self._local.view, self._application.placement.current
+        leads = view.leader == self._id and self._storage.stuck is None
+        self._preferred.observe(self._peers.reports, leads=leads)
         if not leads or not placements.members:
             return None
         candidates = [] if self.pinned_ms else self._equally_healthy()
@@ -179,44 +207,42 @@ class LeaderHandover:
     @property
     def pinned_ms(self) -> int:
         """How much longer an operator's transfer to this member overrides the priorities."""
-        host, placements = self._host, self._host.application.placement.current
-        now_ms = host.now_ms()
-        if self._priority(host.id) > 0 and placements.is_pinned(host.id, now_ms):
+        placements = self._application.placement.current
+        now_ms = self._local.now_ms()
+        if self._priority(self._id) > 0 and placements.is_pinned(self._id, now_ms):
             return placements.pinned_until_ms - now_ms
         return 0
 
     def _equally_healthy(self) -> list[NodeId]:
         """Return the candidates that serve what this member does, except those with slow disks."""
-        host = self._host
         candidates = {
             id: sync_ms
             for id, sync_ms in self._candidate_sync_ms().items()
-            if set(host.peers.unavailable_at(id)).issubset(host.application.unavailable)
+            if set(self._peers.unavailable_at(id)).issubset(self._application.unavailable)
         }
-        disks = candidates | {host.id: host.sync_ms}
+        disks = candidates | {self._id: self._local.sync_ms}
         rivals_ms = [sync_ms for id, sync_ms in disks.items() if sync_ms and self._priority(id)]
         fastest_ms = min(rivals_ms, default=math.inf)
         return [id for id, sync_ms in candidates.items() if not _is_slow(sync_ms, fastest_ms)]
 
     def _priority(self, id: NodeId) -> int:
-        return self._host.application.placement.current.of(id).priority
+        return self._application.placement.current.of(id).priority
 
     def check(self) -> tuple[NodeId, str] | None:
         """Check whether this member should give up leadership.
 
         Return (the member that should take over, the reason), or None if no transfer is called for.
         """
-        host = self._host
-        storage, view = host.storage, host.view
+        storage, view = self._storage, self._local.view
         self._recent_commits.append(view.committed)
         previous_syncs, self._sync_count = self._sync_count, storage.syncs.count
         healthier, self._healthier_checks = self._healthier_checks, {}
-        if view.leader != host.id or storage.stuck is not None:  # a stuck node cannot transfer
+        if view.leader != self._id or storage.stuck is not None:  # a stuck node cannot transfer
             self._full_checks = self._slow_checks = 0
             return None
         candidates = self._candidate_sync_ms()
-        if host.repair.damaged and (
-            sounder := host.copies.less_damaged_than(host.id) & {*candidates}
+        if self._repair.damaged and (
+            sounder := self._local.copies.less_damaged_than(self._id) & {*candidates}
         ):
             return self._best_candidate(
                 {id: candidates[id] for id in sounder}
@@ -224,8 +250,8 @@ class LeaderHandover:
         self._full_checks = self._full_checks + 1 if storage.space_warning is not None else 0
         if storage.space_warning is not None and self._full_checks >= FULL_CHECKS and candidates:
             return self._best_candidate(candidates), storage.space_warning
-        unavailable_here = math.inf if host.backlog.stuck else len(host.application.unavailable)
-        unavailable = {id: len(host.peers.unavailable_at(id)) for id in candidates}
+        unavailable_here = math.inf if self._backlog.stuck else len(self._application.unavailable)
+        unavailable = {id: len(self._peers.unavailable_at(id)) for id in candidates}
         self._healthier_checks = {
             id: healthier.get(id, 0) + 1 for id in candidates if unavailable[id] < unavailable_here
         }
@@ -235,18 +261,20 @@ class LeaderHandover:
             if checks >= IMPAIRED_CHECKS
         }:
             self._healthier_checks = {}
-            services = "the log" if host.backlog.stuck else ", ".join(host.application.unavailable)
+            services = (
+                "the log" if self._backlog.stuck else ", ".join(self._application.unavailable)
+            )
             return self._best_candidate(ready), f"it does not apply the commands of {services}"
         candidates = {
             id: sync_ms
             for id, sync_ms in candidates.items()
             if sync_ms and unavailable[id] <= unavailable_here and not self.is_last_resort(id)
         }
-        own_ms = host.sync_ms
-        to = min(candidates, key=lambda id: (candidates[id], id), default=host.id)
+        own_ms = self._local.sync_ms
+        to = min(candidates, key=lambda id: (candidates[id], id), default=self._id)
         fastest_ms = candidates.get(to, own_ms)
         slow = _is_slow(own_ms, fastest_ms)
-        if not slow or previous_syncs == self._sync_count or host.snapshots.running:
+        if not slow or previous_syncs == self._sync_count or self._snapshots.running:
             self._slow_checks = 0
             return None
         self._slow_checks += 1
@@ -258,7 +286,7 @@ class LeaderHandover:
         return min(
             candidates,
             key=lambda id: (
-                len(self._host.peers.unavailable_at(id)),
+                len(self._peers.unavailable_at(id)),
                 -self._priority(id),
                 candidates[id],
                 id,
@@ -269,20 +297,20 @@ class LeaderHandover:
         """Return the fsync latency in ms of each voter that could take over: it is connected,
         accepts writes, has kept up with the log, and has no damage that this member has not.
         """
-        host, view = self._host, self._host.view
+        view = self._local.view
         if view.rule or view.joint:
             # A leader can commit with too few members to elect another, and must then stay.
-            reachable = {host.id, *host.links.connected}
+            reachable = {self._id, *self._peers.connected}
             if not can_serve(system_in(view), reachable):
                 return {}
         return {
             id: report.sync_ms
-            for id, report in host.links.reports.items()
+            for id, report in self._peers.reports.items()
             if id in view.voters
-            and id in host.links.connected
+            and id in self._peers.connected
             and report.disk is None
             and not report.stuck
-            and all(service in host.repair.damaged for service in report.damaged)
+            and all(service in self._repair.damaged for service in report.damaged)
             and self.kept_up(report)
         }
 

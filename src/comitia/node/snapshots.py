@@ -15,6 +15,7 @@ from typing import Protocol
 
 from comitia.kernel import Compact, DecodeError, Message, NodeId, Replica, Slot
 from comitia.node.application_interface import Application
+from comitia.node.host_options import HostOptions
 from comitia.node.intact_copies import IntactCopies
 from comitia.node.local_node import NodeControl
 from comitia.node.peers import Peers
@@ -63,11 +64,14 @@ class Snapshots:
         application: Application,
         repair: StateRepair,
         data_directory: Path,
-        on_stored: Callable[[], None],
+        options: HostOptions,
     ) -> None:
-        """`on_stored` is called after each snapshot that this member has taken."""
         self._owner, self._peers, self._application = owner, peers, application
-        self._repair, self._on_stored, self._codec = repair, on_stored, owner.protocol.codec
+        self._repair, self._on_stored, self._codec = (
+            repair,
+            options.on_settled,
+            owner.protocol.codec,
+        )
         self._directory = data_directory / datadir.SNAPSHOTS
         self.transfers = SnapshotTransfers(
             links,
@@ -78,7 +82,9 @@ class Snapshots:
             self._on_declined,
             self._describes_slot,
         )
-        self.compaction = Compaction(owner, storage, application, repair, self._directory, self)
+        self.compaction = Compaction(
+            owner, storage, application, repair, self._directory, self, options
+        )
         self._files = FileSnapshots(
             owner, peers, application, repair, self.compaction, self.transfers
         )

@@ -64,12 +64,6 @@ class StateRepair:
         self._loop = asyncio.get_running_loop()
         self.record = self._saved = DamageRecord()
         self.io_thread = IOThread("damage record")
-        self.on_change: Callable[[], None] = lambda: None
-        """Called when a service becomes damaged, or is repaired without a restart."""
-        self.on_install: Callable[[], None] = lambda: None
-        """Called before the snapshot of a single peer replaces the state."""
-        self.on_frame: Callable[[NodeId, int, bytes], None] = lambda src, kind, payload: None
-        """Receives the frames of the kinds `frames.REPAIR`."""
         self.replay: list[tuple[Slot, bytes]] | None = None
         """The values applied since a repair began, if the host cannot restart to replay them."""
         self.installs = 0
@@ -156,7 +150,7 @@ class StateRepair:
                 # Intact files no longer speak for these data, and `where` may name the users.
                 outvoted = replace(known, reason=reason, where=where, finding=finding)
                 self.update(damaged={**self.damaged, service: outvoted})
-                self.on_change()
+                self._application.contents.on_damage()
             return
         self.examined.discard(service)
         log.error("data damaged", service=service, finding=finding, reason=reason)
@@ -166,7 +160,7 @@ class StateRepair:
         self.update(damaged={**self.damaged, service: damage})
         self._stop_sending()
         self.has_news.set()
-        self.on_change()
+        self._application.contents.on_damage()
 
     def _note_unreadable(self, service: str, reason: str) -> None:
         self._intact_files.discard(service)
@@ -194,7 +188,7 @@ class StateRepair:
                 repaired=ended[-KEPT_COPIES:],
             )
             self.io_thread.submit(partial(self._remove_copies, ended[:-KEPT_COPIES]))
-            self.on_change()
+            self._application.contents.on_damage()
 
     # -- the record and the repair --
 
@@ -265,14 +259,14 @@ class StateRepair:
         self.installs += 1
         if self._local.protocol.byzantine is None:  # otherwise a quorum has signed the snapshot
             self.update(source=src, replacement=slot if self.damaged else 0)
-            self.on_install()
+            self._application.contents.on_install()
 
     def finish_in_place(self) -> None:
         """End the damage in a host that cannot restart; its state must have been replaced."""
         record = self._quarantine(self.record)
         self.record = record
         self.update()
-        self.on_change()
+        self._application.contents.on_damage()
 
 
 _UNKNOWN = DamageRecord(replacement=-1)

@@ -22,12 +22,12 @@ and a peer that stops in the middle of one, or whose disk hangs, times out like 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from comitia.kernel import Replica
-
-if TYPE_CHECKING:
-    from comitia.node.node_state import NodeState
+from comitia.node.local_node import LocalNode
+from comitia.node.storage.durable_state import Storage
+from comitia.node.transport.links import PeerLinks
 
 POSTPONE_MS: Final = 50, 150
 """The delay until a postponed timer is due again; random, so that members rarely time out together.
@@ -39,24 +39,26 @@ MAX_RETRY_DELAY_S: Final = 3.0
 """The longest that a retransmission timer is postponed."""
 
 
-def should_postpone(host: NodeState, timer: str, late_s: float = 0.0) -> bool:
+def should_postpone(
+    local: LocalNode, storage: Storage, links: PeerLinks, timer: str, late_s: float = 0.0
+) -> bool:
     """Return whether to postpone the expired `timer` instead of firing it.
 
     A failure-detection timer is postponed while this node's disk is slow, or while a peer is busy
     but alive.  `late_s` is the number of seconds since the timer first expired.
     """
-    node, links = host.node, host.links
-    if timer not in host.protocol.failure_timers or not isinstance(node, Replica):
+    node = local.node
+    if timer not in local.protocol.failure_timers or not isinstance(node, Replica):
         return False
-    if timer in host.protocol.retry_timers and late_s > MAX_RETRY_DELAY_S:
+    if timer in local.protocol.retry_timers and late_s > MAX_RETRY_DELAY_S:
         return False
-    if host.storage.in_long_write:
+    if storage.in_long_write:
         return True  # messages of others wait as well
     if links.byzantine:
         return False  # a peer that sends byte by byte would never time out
-    if node.leader not in (None, host.id):
+    if node.leader not in (None, local.id):
         return links.peer_is_sending(node.leader) or links.peer_is_busy(node.leader)
     return any(
         links.peer_is_sending(peer) or links.peer_is_receiving(peer) or links.peer_is_busy(peer)
-        for peer in host.view.voters
+        for peer in local.view.voters
     )

@@ -47,6 +47,9 @@ class StallHost(StateHost, Protocol):
     def reclaim_space(self) -> None:
         """Free the disk space of data that were deleted."""
 
+    def restores_in_loop(self, size: int) -> bool:
+        """Return whether a snapshot of `size` bytes is small enough for the event loop."""
+
     def report(self) -> PeerReport:
         """Return the status that this member reports to its peers."""
 

@@ -58,12 +58,6 @@ class MemberKind:
     """
     segment_bytes: int = SEGMENT_BYTES
     """The size of each file of the log."""
-    log_bytes: int | None = None
-    """The least growth of the log before it is compacted; None for that of a server."""
-    early_snapshots: bool = True
-    """Whether cheap snapshots may come early; false if a child process bears their unknown cost."""
-    tunes_switch_interval: bool = True
-    """Whether the member may shorten the interpreter's thread switch interval on a slow disk."""
 
 
 class ClusterMember:
@@ -96,7 +90,7 @@ class ClusterMember:
         self,
         listen: socket.socket,
         frontends: Mapping[str, str] | None = None,
-        admits: Callable[[str, str, str], bool] | None = None,
+        admits: Callable[[str, str, str], bool] = lambda user, password, source: True,
         events: EventLog | None = None,
     ) -> None:
         """Serve the HTTP API for operators (status, metrics and commands) on the socket `listen`.
@@ -112,13 +106,7 @@ class ClusterMember:
         )
 
         build_id()  # now, before an upgrade replaces the files
-        addresses = dict(frontends or {})
-        api = (
-            AdminApi(self.host, addresses)
-            if admits is None
-            else AdminApi(self.host, addresses, admits)
-        )
-        api.events = events
+        api = AdminApi(self.host, dict(frontends or {}), admits, events)
         certificates = self.host.options.certificates
         tls = None if certificates is None else certificates.clients
         self._http = HttpServer(api, listen, tls, self.config.tls_optional)
@@ -219,10 +207,6 @@ def _build_host(
         dataclasses.replace(kind.host, certificates=certificates, recorder=recorder),
     )
     record_object(config)
-    host.storage.tunes_switch_interval = kind.tunes_switch_interval
-    host.snapshots.compaction.allows_early = kind.early_snapshots
-    if kind.log_bytes is not None:
-        host.snapshots.compaction.log_bytes = kind.log_bytes
     if not kind.fixed_members:
         announce(host.links.book, addresses[-1], wall_ms())
     return host

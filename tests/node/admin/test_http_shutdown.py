@@ -53,7 +53,7 @@ def test_a_backup_that_the_node_gives_up_is_cut_off_without_a_traceback(
 ) -> None:
     given_up = asyncio.Event()
 
-    async def stream(host, confirm, without):
+    async def stream(*arguments):
         yield b"head"
         await given_up.wait()
         raise SnapshotBusy("the copy differs")

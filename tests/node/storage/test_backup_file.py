@@ -17,6 +17,7 @@ from comitia.cli import main
 from comitia.kernel import Compact, View
 from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.machines.redis import Redis
+from comitia.node.host_options import HostOptions
 from comitia.node.storage import compaction
 from comitia.node.storage.backup_file import Backup, BackupError, stream
 from comitia.node.storage.compaction import Compaction, SnapshotBusy
@@ -44,7 +45,7 @@ class Copied:
         )
         observer = SimpleNamespace(on_snapshot_begun=lambda with_files: None)
         self.compaction = Compaction(
-            self, self.storage, self.application, self.repair, directory, observer
+            self, self.storage, self.application, self.repair, directory, observer, HostOptions()
         )
         self.snapshots = SimpleNamespace(copy=self.compaction.copy)
 

@@ -82,7 +82,7 @@ class Certification:
         self._host = host
         self._backups: dict[bytes, _Backup] = {}
         self._thread = IOThread("certified backups")
-        host.on_marker = self._on_marker
+        host.on_marker.append(self._on_marker)
 
     async def prepare(self, request: CertifyRequest) -> None:
         """Reserve the state for a copy, so that no snapshot is reading it at the marker."""

@@ -70,7 +70,7 @@ class EventLog:
     def start(self) -> None:
         """Log that the node has started, and begin to poll the node's state for changes to log."""
         self._record("start", f"started, version {full_version(__version__, build_id())}")
-        self._host.file_checks.on_event = partial(self._record, "files")
+        self._host.file_checks.on_event.append(partial(self._record, "files"))
         self._timer.start()
         self._check()
 

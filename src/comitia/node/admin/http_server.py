@@ -151,6 +151,7 @@ class AdminApi:
         host: Host,
         addresses: dict[str, str],
         is_operator: Callable[[str, str, str], bool] = lambda user, password, source: True,
+        events: EventLog | None = None,
     ) -> None:
         """Create the admin API of the node `host`.
 
@@ -164,7 +165,7 @@ class AdminApi:
         self._profiling = False
         self.verifications = Verifications(host)
         self.certification = Certification(host)
-        self.events: EventLog | None = None
+        self.events = events
         """The recorded events of the node, if there are any."""
 
     def app(self, on_loopback: bool) -> Starlette:
@@ -397,7 +398,7 @@ class AdminApi:
         """
 
         async def perform(body: bytes) -> None:
-            assign_node_id(self._host, msgspec.json.decode(body, type=NodeIdChange).number)
+            assign_node_id(self._host.links, msgspec.json.decode(body, type=NodeIdChange).number)
 
         return await self._run_operation(request, perform)
 
@@ -443,7 +444,8 @@ class AdminApi:
             await asyncio.wait_for(self._host.operations.catch_up(), OPERATION_S)
             compares = request.query_params.get("compare") != "false"
             confirm = await self.verifications.confirm_backup(without) if compares else None
-            pieces = backup_file.stream(self._host, confirm, without)
+            host, copy = self._host, self._host.snapshots.copy(without)
+            pieces = backup_file.stream(copy, host, host.links, host.now_ms, confirm)
             head = await anext(pieces)
         except SnapshotBusy as error:
             is_final = self._host.snapshots.compaction.copy_refusal(without) is not None

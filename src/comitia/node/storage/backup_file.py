@@ -12,10 +12,9 @@ from __future__ import annotations
 
 import io
 import os
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from contextlib import aclosing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import google_crc32c
 import msgspec
@@ -23,11 +22,10 @@ import msgspec
 from comitia import __version__
 from comitia.kernel import QuorumRule, Slot
 from comitia.kernel.message import Record
+from comitia.node.local_node import LocalNode
 from comitia.node.storage.snapshots import FrameFileReader, SnapshotError, extend, framed
+from comitia.node.transport.links import PeerLinks
 from comitia.system.fsync import sync
-
-if TYPE_CHECKING:
-    from comitia.node.host import Host
 
 MAGIC = b"CBACKUP"
 FORMAT = 1
@@ -108,29 +106,33 @@ def open_private(path: str, flags: int) -> int:
 
 
 async def stream(
-    host: Host, confirm: Callable[[], Awaitable[None]] | None = None, without: Collection[str] = ()
+    copy: AsyncGenerator[tuple[Slot, bytes]],
+    local: LocalNode,
+    links: PeerLinks,
+    now_ms: Callable[[], int],
+    confirm: Callable[[], Awaitable[None]] | None = None,
 ) -> AsyncGenerator[bytes]:
-    """Yield the bytes of a backup of the state of `host`: the header first, and without the final
-    `Seal` record.  The backup is complete only if `confirm` returns after the copy.  The services
-    in `without` are left out.
+    """Yield the bytes of a backup of `copy`, which comes from `Snapshots.copy`: the header first,
+    and without the final `Seal` record.  The backup is complete only if `confirm` returns after the
+    copy.  `now_ms` returns cluster time.
 
     Raises SnapshotBusy, possibly after some bytes have been yielded.
     """
     encoder = BackupEncoder()
-    async with aclosing(host.snapshots.copy(without)) as copy:
+    async with aclosing(copy):
         header_sent = False
         async for slot, chunk in copy:
             if not header_sent:
-                header_sent, view, gate = True, host.view, host.links.gate
+                header_sent, view, gate = True, local.view, links.gate
                 header = BackupHeader(
-                    cluster=host.links.identity.cluster,
-                    protocol=host.protocol.name,
+                    cluster=links.identity.cluster,
+                    protocol=local.protocol.name,
                     version=__version__,
-                    node=host.id,
+                    node=local.id,
                     slot=slot,
                     epoch=view.epoch,
                     voters=view.voters,
-                    taken_ms=host.now_ms(),
+                    taken_ms=now_ms(),
                     cluster_id=b"" if gate is None else gate.admission.identity.cluster,
                     rule=view.rule,
                 )

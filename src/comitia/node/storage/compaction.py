@@ -26,6 +26,7 @@ from typing import Protocol, TypeVar
 from comitia.kernel import Compact, Replica, Slot
 from comitia.kernel.lagging_members import LaggingMembers
 from comitia.node.application_interface import Application
+from comitia.node.host_options import HostOptions
 from comitia.node.local_node import NodeControl
 from comitia.node.state_repair import StateRepair
 from comitia.node.storage import snapshots
@@ -185,17 +186,15 @@ class Compaction:
         repair: StateRepair,
         directory: Path,
         observer: CompactionObserver,
+        options: HostOptions,
     ) -> None:
         self._local, self._storage, self._application = local, storage, application
         self._repair, self._directory, self._observer = repair, directory, observer
-        self.log_bytes = LOG_BYTES
+        self.log_bytes = options.log_bytes or LOG_BYTES
         """The least growth of the log before it is compacted, however much a snapshot costs."""
         self.memory_budget = capacity(memory_limit())
         """The memory that the log may take."""
-        self.allows_early = True
-        """Whether cheap snapshots may come early; false if a child process bears their unknown
-        cost.
-        """
+        self._allows_early = options.early_snapshots
         self.required_slot: Slot = 0
         """A slot that no restart may replay, or 0.  The log is cut behind it as soon as possible,
         even if a lagging member then needs the snapshot.
@@ -315,7 +314,7 @@ class Compaction:
         elif local.node.keeps or (not self.required_slot and self._laggard_needs_log()):
             return  # the node decides when, or does not want it yet
         elif local.applied > local.snapshot_slot and time.monotonic() >= self._not_before_s:
-            self.begin(prioritized=early or (self.allows_early and not self.snapshot_count))
+            self.begin(prioritized=early or (self._allows_early and not self.snapshot_count))
 
     def cut_now(self) -> None:
         """Keep no log before the newest snapshot: a lagging member cannot use the older one."""
@@ -485,7 +484,7 @@ class Compaction:
         self._early_bytes = written_bytes + max(
             EARLY_BYTES, self._snapshot_bytes * EARLY_FRACTION
         ) * (1 + jitter / 4)
-        may_come_early = self.allows_early and self._snapshot_bytes >= EARLY_BYTES
+        may_come_early = self._allows_early and self._snapshot_bytes >= EARLY_BYTES
         self._early_s = began_s + cost_s / MAX_COST_FRACTION if may_come_early else math.inf
 
     @property

@@ -124,6 +124,7 @@ class Storage:
         identity: Identity,
         codec: StableCodec,
         segment_bytes: int = SEGMENT_BYTES,
+        tunes_switch_interval: bool = True,
     ) -> None:
         """Lock `directory`, but read nothing yet.  Raises DirectoryLocked."""
         directory.mkdir(0o750, parents=True, exist_ok=True)
@@ -164,7 +165,7 @@ class Storage:
         self._spare_errno: int | None = None
         self.space_warning: str | None = None
         """Why the log should not grow: no further segment fits, or a file is gone; else None."""
-        self.tunes_switch_interval = True
+        self.tunes_switch_interval = tunes_switch_interval
         """Whether to shorten the interpreter's thread switch interval while the disk is `slow`."""
         self.syncs = Durations()
         self.written_bytes = 0

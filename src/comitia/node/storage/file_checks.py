@@ -55,7 +55,7 @@ class FileChecks:
         self.report = FileReport(random.token_hex(8))
         self.unrepaired: dict[str, FileFinding] = {}
         """The damage of the node's own files, with which it could not start again."""
-        self.on_event: Callable[[str], None] = lambda text: None
+        self.on_event: list[Callable[[str], None]] = []
         self._requested = asyncio.Event()
         self._in_requested_pass = False
         self._waiters: list[asyncio.Future[FileReport]] = []
@@ -155,7 +155,8 @@ class FileChecks:
         """Record the damage of one of the node's own files, and report it once."""
         if finding.owner not in self.unrepaired:
             log.error("a file is damaged", reason=finding.reason)
-            self.on_event(f"the {finding.owner} is damaged: {finding.reason}")
+            for listener in self.on_event:
+                listener(f"the {finding.owner} is damaged: {finding.reason}")
         self.unrepaired[finding.owner] = finding
 
     async def _repair(
@@ -172,7 +173,8 @@ class FileChecks:
         del self.unrepaired[finding.owner]
         self.report.repairs += 1
         log.warning("repaired from memory", file=finding.owner)
-        self.on_event(f"the {finding.owner} was written again from memory")
+        for listener in self.on_event:
+            listener(f"the {finding.owner} was written again from memory")
         return replace(finding, repaired=True)
 
 

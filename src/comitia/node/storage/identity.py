@@ -169,7 +169,7 @@ class AdmissionGate:
         """Set once this node may take part."""
         self.renumbered = asyncio.Event()
         """Set once this node has another number, under which it must start again."""
-        self.on_change: Callable[[], None] = lambda: None
+        self.on_change: list[Callable[[], None]] = []
         """Called when this node's introduction changes."""
         self._on_outdated: Callable[[str], None] = lambda reason: None
         # Addresses, by member, that named a successor.
@@ -284,7 +284,7 @@ class AdmissionGate:
             self.save_later()
         self._admit_if_ready()
         if _announced_fields(admission.introduction()) != _announced_fields(before):
-            self.on_change()
+            self._introduction_changed()
         return None
 
     def _note_peer_restart(self, peer: NodeId, disk: Disk) -> None:
@@ -405,7 +405,7 @@ class AdmissionGate:
         if self.save() is None:
             admission.asks = False
             self._witnesses.clear()
-            self.on_change()
+            self._introduction_changed()
             self._admit_if_ready()
 
     def _note_earlier_disk(self, peer: NodeId, disk: bytes) -> None:
@@ -424,7 +424,11 @@ class AdmissionGate:
             self.admission.identity = replace(identity, after=(*identity.after, disk))
             if self.save() is None:
                 self._late_witnesses.add(peer)
-                self.on_change()
+                self._introduction_changed()
+
+    def _introduction_changed(self) -> None:
+        for listener in self.on_change:
+            listener()
 
     def renumber(self, new_id: NodeId) -> None:
         """Give this node a new disk identity with the node id `new_id`, and signal that it must

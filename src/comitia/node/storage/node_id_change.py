@@ -15,10 +15,10 @@ from pathlib import Path
 from comitia.kernel import NodeId
 from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.config import Config
-from comitia.node.host import Host
 from comitia.node.storage import datadir
 from comitia.node.storage.identity import read
 from comitia.node.storage.wal import identity_in
+from comitia.node.transport.links import PeerLinks
 
 
 def renumbered(config: Config) -> Config:
@@ -33,22 +33,22 @@ def renumbered(config: Config) -> Config:
     return dataclasses.replace(config, node=disk_identity.number, advertise=address)
 
 
-def assign_node_id(host: Host, new_id: NodeId) -> None:
-    """Give the node of `host` the new id `new_id`, and make it restart.
+def assign_node_id(links: PeerLinks, new_id: NodeId) -> None:
+    """Give the node that owns `links` the new id `new_id`, and make it restart.
 
     Raises OperationRefused if the node is part of a cluster or may have voted; raises OSError.
     """
-    gate = host.links.gate
+    gate, old_id = links.gate, links.identity.node
     assert gate is not None, "a node that is asked over HTTP has an admission gate"
     disk_identity, members = gate.admission.identity, gate.admission.members
     if disk_identity.cluster:
-        raise OperationRefused(f"n{host.id} has data of its cluster: its number stays")
+        raise OperationRefused(f"n{old_id} has data of its cluster: its number stays")
     if disk_identity.founders:
         raise OperationRefused(
-            f"n{host.id} is about to bootstrap a cluster with others: its number stays"
+            f"n{old_id} is about to bootstrap a cluster with others: its number stays"
         )
-    if not host.links.refusals:
-        raise OperationRefused(f"nobody refuses n{host.id}: its number may stay")
+    if not links.refusals:
+        raise OperationRefused(f"nobody refuses n{old_id}: its number may stay")
     if new_id < 1 or new_id in members:
         raise OperationRefused(
             f"n{new_id} is the number of an initial member: choose one that nobody had"

@@ -121,7 +121,7 @@ class Keyring:
         self.own = directory / f"{name_of(id)}.pem"
         """The path of the file with this node's private key."""
         self._members_path = directory / MEMBERS
-        self.on_change: Callable[[Collection[NodeId]], None] = lambda ids: None
+        self.on_change: list[Callable[[Collection[NodeId]], None]] = []
         """Called when certificates were added or replaced, with the ids of the replaced ones."""
         self.seed = _read_seed(self.own)
         _signing_key(self.seed)  # fails now if PyNaCl is missing, and not at the first message
@@ -174,7 +174,8 @@ class Keyring:
         self.certificates = {**self.certificates, **new}
         self._ids = {certificate: id for id, certificate in self.certificates.items()}
         log.info("keys learnt", of=", ".join(map(name_of, sorted(new))))
-        self.on_change(replaced)
+        for listener in self.on_change:
+            listener(replaced)
 
     def renew(self) -> None:
         """Reload `members.pem`, the file with all trusted certificates, if it has changed

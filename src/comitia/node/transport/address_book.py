@@ -57,7 +57,7 @@ class AddressBook:
         self._own_entry = {entry.id: entry for entry in configured if entry.http is not None}
         """This node's own entry, the only configured one that has an HTTP address."""
         self._entries: dict[NodeId, AddressEntry] = {}
-        self.on_change: Callable[[], None] = lambda: None
+        self.on_change: list[Callable[[], None]] = []
         self.io_thread = IOThread("address book")
         self._stored = path.read_bytes() if path.exists() else None
         if self._stored is not None:
@@ -139,7 +139,8 @@ class AddressBook:
                 changed = True
         if changed:
             self._save()
-            self.on_change()
+            for listener in self.on_change:
+                listener()
 
     def _save(self) -> None:
         entries = self.entries

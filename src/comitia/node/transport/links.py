@@ -124,7 +124,7 @@ class PeerLinks:
         """
         self.identity, self.book, self.gate, self.keyring = identity, book, gate, keyring
         if isinstance(keyring, Keyring):
-            keyring.on_change = self._on_keyring_change
+            keyring.on_change.append(self._on_keyring_change)
         self.byzantine = keyring is not None and keyring.byzantine
         """Whether peers may be Byzantine, so that their reports about other nodes are ignored."""
         self._queue_bytes = min(QUEUE_BYTES, memory_limit() // QUEUE_MEMORY_DIVISOR)
@@ -193,9 +193,9 @@ class PeerLinks:
         Clients call this instead of `start`, because nodes never dial a client.
         """
         self._receiver = receiver
-        self.book.on_change = self._book_changed
+        self.book.on_change.append(self._book_changed)
         if self.gate is not None:
-            self.gate.on_change = self.send_report
+            self.gate.on_change.append(self.send_report)
         self._ping_timer.start()
         self._dial_everyone()
 
@@ -266,6 +266,8 @@ class PeerLinks:
 
     async def close(self) -> None:
         """Close every connection and stop listening."""
+        if isinstance(self.keyring, Keyring) and not self.closed:  # a client's outlives its links
+            self.keyring.on_change.remove(self._on_keyring_change)
         self.closed = True
         self._ping_timer.stop()
         tasks = list(self._dial_tasks.values())

@@ -140,7 +140,8 @@ class LogRecovery(Bootstrap):
             while host.snapshots.running:
                 await self._pause()
             with path.open("wb") as file:
-                async for piece in backup_file.stream(host, without=self._without):
+                copy = host.snapshots.copy(self._without)
+                async for piece in backup_file.stream(copy, host, host.links, host.now_ms):
                     extend(file, piece)
                 file.flush()
                 sync(file.fileno())

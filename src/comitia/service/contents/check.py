@@ -73,17 +73,13 @@ class ContentCheck(Contents):
         routes.entries.add(messages.MARKER_TAG, self._on_marker)
         routes.messages.add(messages.TAG, self._on_message)
         gate.hold_while(self.awaits_confirmation)
-        host.repair.on_frame = self._repair.transfers.on_frame
-        host.repair.on_change = self._on_damage
-        host.repair.on_install = self._on_install
-        self._on_damage()
-        self._on_install()
+        self.on_damage()
+        self.on_install()
 
     async def close(self) -> None:
         """Stop all work.  Damage still closes the gate."""
         self._closed = True
         self._timer.stop()
-        self._host.repair.on_frame = lambda src, kind, payload: None
         await self._tasks.close()
         await self._repair.transfers.close()
         self._repair.transfers.verify_thread.drain()
@@ -121,7 +117,7 @@ class ContentCheck(Contents):
             witnesses &= {*host.peers.reachable}
         return bool(witnesses) and host.view.leader not in outdated_members
 
-    def _on_install(self) -> None:
+    def on_install(self) -> None:
         """Begin to confirm a state from a peer's snapshot, unless comparisons are off."""
         is_unconfirmed = self._host.repair.record.source != messages.NO_NODE
         if is_unconfirmed and self._interval_s and not self._closed:
@@ -152,7 +148,7 @@ class ContentCheck(Contents):
         """Whether some data of this member are damaged or disputed."""
         return self._host.repair.copy_refusal is not None
 
-    def _on_damage(self) -> None:
+    def on_damage(self) -> None:
         """Refuse the clients of the damaged services, and begin a repair unless one is running."""
         damaged = self._host.repair.damaged
         reason = "this member's data of {} are damaged and await repair; ask another member"
@@ -161,6 +157,10 @@ class ContentCheck(Contents):
         is_repairing = self._repair_task is not None and not self._repair_task.done()
         if damaged and not self._closed and not is_repairing:
             self._repair_task = self._tasks.start(self._repair.run())
+
+    def on_repair_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
+        if not self._closed:
+            self._repair.transfers.on_frame(src, kind, payload)
 
     def _on_marker(self, slot: Slot, value: bytes) -> None:
         if not self._closed and (marker := messages.decode_marker(value)) is not None:

@@ -16,7 +16,6 @@ from comitia.kernel import Slot
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.cluster_state import SharedState
 from comitia.machines.file_owner import FileError, FileOwner
-from comitia.node import delivery
 from comitia.node.stall_report import Stall
 from comitia.node.storage import datadir, snapshots
 from comitia.node.storage.compaction import CpuTimer
@@ -318,7 +317,7 @@ class StalledService:
         elif backlog.directory is None and self._host.snapshots.durable_slot < base:
             raise _Interrupted  # after a crash, the older checkpoint would need the replaced files
         opens_files = isinstance(self._machine, FileOwner) and not self._machine.files_survive
-        if opens_files or size > delivery.RESTORED_BYTES:
+        if opens_files or not self._host.restores_in_loop(size):
             await self._thread.run_async(partial(self._cpu_timer.measure, replay.restore, backlog))
         else:
             self._cpu_timer.measure(replay.restore, backlog)
