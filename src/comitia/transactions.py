@@ -45,7 +45,6 @@ from typing import Any, Protocol
 from comitia import kernel
 from comitia.errors import Error
 from comitia.kernel import Request
-from comitia.node.application_interface import Application
 from comitia.node.config import Config, ConfigError
 from comitia.node.listen_addresses import listening_socket
 from comitia.protocols.commit import CONSUS, TRANSACTIONS
@@ -61,6 +60,7 @@ from comitia.protocols.commit.messages import (
     Willing,
 )
 from comitia.service.member import ClusterMember, MemberKind
+from comitia.service.member_application import MemberApplication
 from comitia.system.logging import Logger
 
 PART_BYTES = 16 << 20
@@ -122,7 +122,7 @@ def _checked(name: str, value: Any) -> Any:
     raise ValueError(f"{name}: want whole milliseconds above 0, or (least, most), not {value!r}")
 
 
-class TransactionProcess(Application):
+class TransactionProcess(MemberApplication):
     """Runs one node of a commit `protocol`, and lets coroutines await its answers."""
 
     def __init__(

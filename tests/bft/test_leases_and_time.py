@@ -27,7 +27,6 @@ from comitia.protocols.pbft import PROTOCOL, Symbolic
 from comitia.protocols.pbft.keys import signed
 from comitia.protocols.pbft.messages import ClientRequest
 from comitia.protocols.pbft.state import permit_all
-from comitia.service.lease_expiry import LeaseExpiry
 from comitia.service.outcome import NotExecuted, Unknown
 
 MEMBERS = (1, 2, 3, 4)
@@ -60,7 +59,7 @@ class Replica(Out):
         machine = AgreedTimeMultiplexer(Redis(LEVEL, timed=False), {b"application": Clock})
         self.service = ReplicaService(machine)
         self.service.attach(self)
-        self.leases = LeaseExpiry(self.service, machine)
+        self.leases = self.service.leases
         self.leases.start()
         later(0, self.turn, self.node.on_start)
 

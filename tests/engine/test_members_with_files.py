@@ -212,7 +212,7 @@ def test_a_slow_command_holds_writes_back_and_then_pauses_delivery(
             await eventually(lambda: host.backlog.paused)
 
             applied, replies = host.applied, []
-            engine.backend.service.write([[b"SET", b"k", b"v"]], 10, replies.extend)
+            host.application.write([[b"SET", b"k", b"v"]], 10, replies.extend)
             await eventually(lambda: host.view.committed > applied)
             with monkeypatch.context() as patched:
                 patched.setattr(engine.backend.intake, "deadline_ms", 0)

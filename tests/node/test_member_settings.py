@@ -12,12 +12,12 @@ from timeouts import wait
 
 from comitia import protocols
 from comitia.node.admin.status import status
-from comitia.node.application_interface import Application
 from comitia.node.config import Config, ConfigError
 from comitia.ops.cluster_health import assess_health
 from comitia.ops.local_cluster import COMITIA, LocalCluster, Ports
 from comitia.ops.setting_differences import describe_differences
 from comitia.service.member import ClusterMember, MemberKind
+from comitia.service.member_application import MemberApplication
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 
@@ -31,7 +31,9 @@ async def running(directory, protocol, ports, options):
         for id, own in enumerate(options, 1):
             data = str(directory / f"n{id}")
             config = Config(node=id, protocol=protocol, data=data, members=addresses, options=own)
-            member = ClusterMember(config, protocols.load(protocol), Application(), MemberKind())
+            member = ClusterMember(
+                config, protocols.load(protocol), MemberApplication(), MemberKind()
+            )
             listener = stack.enter_context(socket.create_server(("127.0.0.1", ports[id].peer)))
             stack.push_async_callback(member.close)
             stack.callback(asyncio.create_task(member.start(listener)).cancel)

@@ -60,9 +60,10 @@ class Led(Bootstrap):
             assert request == Propose(b"mark")
             self.asked.append(id)
 
-        self._hosts[id] = SimpleNamespace(
+        host = SimpleNamespace(
             view=view, applied=7, application=BootstrapApplication(b"mark"), request=ask
         )
+        self._members[id] = SimpleNamespace(host=host)
 
     async def decide(self) -> None:
         await self._decide(b"mark")

@@ -1,7 +1,8 @@
-"""Conventions that ruff cannot check: protocol layout, translated pages, unique test names."""
+"""Conventions that no linter checks: protocol layout, translated pages, names."""
 
 from __future__ import annotations
 
+import ast
 import re
 from pathlib import Path
 
@@ -32,6 +33,22 @@ def test_a_chinese_page_has_the_headings_and_the_code_of_the_english_one(chinese
     )
     assert levels[0] == levels[1]
     assert code[0] == code[1]
+
+
+def front_ends_named_in(source: str) -> set[str]:
+    """Return the front ends that occur in the names and strings of `source`, except docstrings."""
+    tree = ast.parse(source)
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            node.value.value = ""
+    return set(re.findall("(?<![a-z])(redis|zookeeper|etcd|sql|couch)", ast.unparse(tree).lower()))
+
+
+@pytest.mark.heavy
+def test_the_service_layer_names_no_front_end_even_in_a_string() -> None:
+    assert front_ends_named_in('"""Redis."""\nsql_queries = b"etcd"') == {"sql", "etcd"}
+    for path in (ROOT / "src/comitia/service").rglob("*.py"):
+        assert not front_ends_named_in(path.read_text("utf-8")), path
 
 
 def test_test_modules_have_different_names() -> None:

@@ -12,7 +12,6 @@ from fake_cluster import Client, Cluster
 
 from comitia.machines.redis import Redis
 from comitia.service.lease_deadlines import LeaseDeadlines
-from comitia.service.lease_recovery import LeaseRecovery
 
 OPEN, CLOSE = "COORDINATION.DO OPEN a 8000 -", "COORDINATION.DO CLOSE a"
 
@@ -23,10 +22,9 @@ class Members(Cluster):
     def __init__(self) -> None:
         super().__init__(partial(Redis, 1))
         self.deadlines = {id: LeaseDeadlines(0) for id in self.hosts}
-        self.recalls = {
-            id: LeaseRecovery(host.service, partial(self.present, id))
-            for id, host in self.hosts.items()
-        }
+        self.recalls = {id: host.service._lease_recovery for id, host in self.hosts.items()}
+        for id, recovery in self.recalls.items():
+            recovery._current_deadlines = partial(self.present, id)
         self.running_ms = dict.fromkeys(self.hosts, 0)
         for id in (1, 2):
             self.recalls[id].start()

@@ -28,7 +28,9 @@ def test_writes_wait_for_the_last_member_to_be_upgraded(monkeypatch: pytest.Monk
         cluster, told = Cluster(lambda: Multiplexer(Redis(), {b"LOCKS": LockMachine})), []
         cluster.knows[3] = 0
         service = cluster.hosts[1].service
-        behind = MachineBackend(service, b"LOCKS", needs=LEVEL, guard=Authenticator())
+        behind = MachineBackend(
+            service, service.local, service.gate, b"LOCKS", needs=LEVEL, guard=Authenticator()
+        )
         behind.write([OPEN], 1, told.append)
         await asyncio.sleep(0)
         assert told == [[OUTDATED]]

@@ -5,6 +5,26 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from comitia.service.cluster_info import ClusterInfo
+
+
+class ReleasedServerMembers:
+    """Forwarders for an exported subclass of `comitia.service.server.Server`."""
+
+    async def open(self: Any, host: Any, listen: Any) -> None:
+        """Use `serve`."""
+        await self.serve(host, ClusterInfo(host), listen)
+
+
+class ReleasedListenerMembers:
+    """Forwarders for an exported subclass of `comitia.service.listener.Listener`."""
+
+    async def open(self: Any, host: Any, listen: Any) -> None:
+        """Use `join` and `serve`."""
+        if self._cluster is None:
+            self.join(ClusterInfo(host))
+        await self.serve(listen)
+
 
 class ReleasedServiceMembers:
     """Forwarders for an exported subclass of `comitia.service.replicated.ReplicatedService`."""

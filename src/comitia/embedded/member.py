@@ -46,8 +46,6 @@ from comitia.protocols.raft.raft import Raft
 from comitia.service import outcome
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.group_commit import CallerRounds
-from comitia.service.lease_expiry import LeaseExpiry
-from comitia.service.lease_recovery import LeaseRecovery
 from comitia.service.member import ClusterMember, MemberKind
 from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Logger
@@ -151,10 +149,7 @@ class EmbeddedMember:
         machine.alone = not config.members
         machine.mutation_check = MutationCheck(machine)
         self._service = ObjectService(machine, self._on_upgrade)
-        self._service.settings = config
         self._service.gate.on_change.append(self._on_gate)
-        self._leases = LeaseExpiry(self._service, machine)
-        self._lease_recovery = LeaseRecovery(self._service, self._leases.current_deadlines)
         self._config, self._operated = config, operated
         self._queries: deque[PendingCall] = deque()
         self._commands: deque[PendingCall] = deque()
@@ -314,8 +309,7 @@ class EmbeddedMember:
                 if task is not None:
                     task.cancel()
             await asyncio.wait({starting})
-            self._lease_recovery.stop()
-            self._leases.stop()
+            self._service.stop_timers()
             if self._ipc_server is not None:
                 self._ipc_server.close()
 
@@ -345,9 +339,9 @@ class EmbeddedMember:
     async def _start(self, member: ClusterMember, listen: socket.socket | None) -> None:
         await member.start(listen)
         self._service.attach(member.host)
-        self._leases.start()
+        self._service.start_timers()
         if self._config.members:
-            self._service.sync(lambda _: self._lease_recovery.start())
+            self._service.sync(lambda _: self._service.on_caught_up())
         self._service.intake.on_room(self._submit_queued)
         self._serving = True
         self._submit_queued()

@@ -35,8 +35,10 @@ class FrontendSpec(NamedTuple):
     """The factories for one front end, such as etcd: for its state machine and for its listener."""
 
     machine: Callable[[], StateMachine]
-    listener: Callable[[MachineBackend, Any], Listener[Any]]
-    """Makes the listener from the backend for its commands and from the state machine."""
+    listener: Callable[[MachineBackend, Any], Listener[Any]] | None
+    """Makes the listener from the backend for its commands and from the state machine; None for the
+    primary front end, whose commands need no prefix and so go to the service directly.
+    """
     needs: int
     """The feature level that introduced the state machine: older members do not have it."""
     port_offset: int | None = None
@@ -47,10 +49,9 @@ class FrontendSpec(NamedTuple):
     """Replaces `listener` if the port is off, and makes only what every member must run."""
 
 
-def _redis_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
-    machine.disk_of = lambda host: RocksDisk(host, backend.settings.cache_mb << 20)
-    # Its commands need no prefix, so it writes to the service directly and saves a call.
-    return redis_listener(backend.service, backend.guard, backend.quotas)
+def _primary_listener(service: ReplicatedService, server: Server, machine: Any) -> Listener[Any]:
+    machine.disk_of = lambda host: RocksDisk(host, service.settings.cache_mb << 20)
+    return redis_listener(service, server.auth, server.quotas)
 
 
 def _imported(name: str) -> Callable[..., Any]:
@@ -59,7 +60,7 @@ def _imported(name: str) -> Callable[..., Any]:
 
 
 FRONTENDS: dict[str, FrontendSpec] = {
-    "redis": FrontendSpec(StoredRedis, _redis_listener, needs=0),
+    "redis": FrontendSpec(StoredRedis, None, needs=0),
     "zookeeper": FrontendSpec(
         _imported("machines.zookeeper.machine:ZooKeeper"),
         _imported("frontends.zookeeper.listener:ZooKeeperListener"),
@@ -180,10 +181,16 @@ def _multiplexed_server(reads: Reads, timeout_ms: int, served: Collection[str]) 
     server = Server(service)
     server.auth.services = tuple(FRONTENDS)
     for name, spec in FRONTENDS.items():
-        prefix = b"" if name == PRIMARY else name.encode()
-        backend = MachineBackend(service, prefix, spec.needs, server.auth, server.quotas)
-        make = spec.listener if name in served else spec.background or spec.listener
-        server.listeners[name] = make(backend, multiplexer.machine(prefix))
+        if spec.listener is None:
+            listener = _primary_listener(service, server, multiplexer.machine(b""))
+        else:
+            prefix = name.encode()
+            backend = MachineBackend(
+                service, service.local, service.gate, prefix, spec.needs, server.auth, server.quotas
+            )
+            make = spec.listener if name in served else spec.background or spec.listener
+            listener = make(backend, multiplexer.machine(prefix))
+        server.listeners[name] = listener
     service.stats.naming = MultiplexedNaming(service.stats.naming, multiplexer.secondaries)
     return server
 

@@ -54,8 +54,6 @@ class Application:
     An application with a replicated state overrides `apply`, `snapshot` and `restore`.
     """
 
-    memory: MemoryReport | None = None
-    """The memory limit and the quotas that this node reports to its peers."""
     reporters: Mapping[str, Reporter] = MappingProxyType({})
     """The services that operators see, by name, while clients are served."""
     compared_settings: Mapping[str, str] = MappingProxyType({})
@@ -97,6 +95,11 @@ class Application:
         Peers that support only a lower level are refused.
         """
         return 0
+
+    @property
+    def memory(self) -> MemoryReport | None:
+        """The memory limit and the quotas that this node reports to its peers."""
+        return None
 
     @property
     def unavailable(self) -> Mapping[str, str]:

@@ -17,8 +17,6 @@ from comitia.errors import Error
 from comitia.kernel import Compact, Node, NodeId, Propose, Protocol, Request, Slot, Table
 from comitia.kernel.admission import Disk, DiskIdentity, SourceCluster, cluster_id
 from comitia.kernel.stable_state import StableCodec, Values
-from comitia.node.application_interface import Application
-from comitia.node.assembly import assemble
 from comitia.node.host import Host
 from comitia.node.listen_addresses import listening_socket
 from comitia.node.storage import datadir
@@ -27,6 +25,8 @@ from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.snapshots import SnapshotWriter
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport.address_book import AddressEntry
+from comitia.service.member import Member, temporary_member
+from comitia.service.member_application import MemberApplication
 from comitia.system import random
 from comitia.system.addresses import Address
 
@@ -41,7 +41,7 @@ class BootstrapError(Error):
     """The bootstrap has failed; the files that it has written are unusable."""
 
 
-class BootstrapApplication(Application):
+class BootstrapApplication(MemberApplication):
     """The application of a member during bootstrap: it only waits until the *marker*, the one log
     entry that the bootstrap proposes, is committed.
     """
@@ -88,7 +88,11 @@ class Bootstrap:
         """
         self._protocol, self._cluster = protocol, cluster
         self._ids, self._directory = ids, directory
-        self._hosts: dict[NodeId, Host] = {}
+        self._members: dict[NodeId, Member] = {}
+
+    @property
+    def _hosts(self) -> dict[NodeId, Host]:
+        return {id: member.host for id, member in self._members.items()}
 
     async def run(
         self,
@@ -124,8 +128,8 @@ class Bootstrap:
         write_identities(self._directory, self._cluster, self._ids, origins)
 
     async def _close(self) -> None:
-        for id, host in self._hosts.items():
-            await host.close()
+        for id, member in self._members.items():
+            await member.close()
             for spare in (self._directory / f"n{id}" / datadir.WAL).glob(f"{datadir.SPARE}*"):
                 spare.unlink()  # 32 MiB of zeros, which the operator would have to copy
             (self._directory / f"n{id}" / datadir.CLOCK).unlink(missing_ok=True)  # machine-specific
@@ -140,20 +144,25 @@ class Bootstrap:
                 for id, sock in sockets.items()
             ]
             for id in self._ids:
-                host = self._hosts[id] = self._host(id, places, mark)
-                await host.start(sockets[id])
+                member = self._members[id] = temporary_member(
+                    self._node(id),
+                    self._protocol,
+                    self._cluster,
+                    self._directory / f"n{id}",
+                    places,
+                    self._application(id, mark),
+                )
+                await member.start(sockets[id])
                 del sockets[id]  # the host owns the socket now
         finally:
             for sock in sockets.values():
                 sock.close()
 
-    def _host(self, id: NodeId, places: list[AddressEntry], mark: bytes) -> Host:
-        node = self._protocol.make(id, self._ids)
-        return self._assemble(node, places, BootstrapApplication(mark))
+    def _node(self, id: NodeId) -> Node:
+        return self._protocol.make(id, self._ids)
 
-    def _assemble(self, node: Node, places: list[AddressEntry], application: Application) -> Host:
-        directory = self._directory / f"n{node.id}"
-        return assemble(node, self._protocol, self._cluster, directory, places, application)
+    def _application(self, id: NodeId, mark: bytes) -> BootstrapApplication:
+        return BootstrapApplication(mark)
 
     async def _decide(self, mark: bytes) -> None:
         """Propose `mark`, the one log entry that a bootstrap needs, and wait until every member has

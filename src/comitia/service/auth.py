@@ -16,7 +16,6 @@ from hmac import compare_digest
 from typing import Final, Protocol, runtime_checkable
 
 from comitia.node.config import Config, ConfigError, invisible_in, passwords_in
-from comitia.service.database_rights import DatabaseRight
 from comitia.system.logging import Logger
 from comitia.system.login_throttle import LoginThrottle, scoped
 from comitia.system.periodic import aligned_delay
@@ -35,6 +34,15 @@ class AccessLevel(IntEnum):
     """Use the service, as far as the service's own permissions allow."""
     OPERATOR = 2
     """Do everything, at all services and at the HTTP routes for operators."""
+
+
+class DatabaseRight(IntEnum):
+    """A user's right to one database."""
+
+    NONE = 0
+    READ = 1
+    WRITE = 2
+    """This includes changing the schema, replacing the database, and removing it."""
 
 
 class UserSource(Protocol):
@@ -59,7 +67,7 @@ class UserSource(Protocol):
 
 @runtime_checkable
 class DatabaseRightSource(Protocol):
-    """A `UserSource` whose users can have different rights to different SQL databases."""
+    """A `UserSource` whose users can have different rights to different databases."""
 
     def database_right(self, user: str, database: str | None) -> DatabaseRight: ...
 
@@ -135,11 +143,11 @@ class Authenticator:
         """
         return self._source.right(service, user)
 
-    def database_right(self, user: str, database: str | None) -> DatabaseRight:
-        """Return what `user` may do with a SQL database; for None, at most with any of them."""
+    def database_right(self, service: str, user: str, database: str | None) -> DatabaseRight:
+        """Return the right of `user` to a database of `service`; for None, the highest to any."""
         if self._rights is not None:
             return self._rights.database_right(user, database)
-        return DatabaseRight.WRITE if self.right("sql", user) else DatabaseRight.NONE
+        return DatabaseRight.WRITE if self.right(service, user) else DatabaseRight.NONE
 
     def verifies(self, user: str, password: str, source: str = "", service: str = "") -> bool:
         """Return whether `user` has this password.

@@ -14,17 +14,19 @@ from comitia._deprecated.members import old_attributes
 from comitia.machines.reply import Reply
 from comitia.machines.safe_points import SafePoints
 from comitia.machines.state_machine import Command
-from comitia.node.application_interface import Application, HostAPI
+from comitia.node.application_interface import HostAPI
 from comitia.node.config import TIMEOUT_MS, Config
 from comitia.node.flow_control import FlowControl
 from comitia.service.absent_features import NoContentCheck
 from comitia.service.availability import ServiceGate
 from comitia.service.batching.polling import ClientPolling
 from comitia.service.command_stats import CommandStats
+from comitia.service.member_application import MemberApplication
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
 
 if TYPE_CHECKING:
     from comitia.service.contents.check import ContentCheck
+    from comitia.service.quota import QuotaManager
 
 DEFAULT_SETTINGS = Config()
 """The value of each setting that an operator has not set."""
@@ -38,12 +40,6 @@ NO_MEMBER = NotExecuted(
     Reason.NOT_A_MEMBER,
     "this node is not a member of its cluster: it was removed, or not added yet; ask another",
 )
-
-
-def is_member(host: HostAPI) -> bool:
-    """Return whether the node on `host` is a voter or a learner in its own view of the cluster."""
-    view = host.view
-    return host.node.id in (*view.voters, *view.learners)
 
 
 class Backend(Protocol):
@@ -114,7 +110,7 @@ class RefusingBackend:
 
 
 @old_attributes("measures")
-class BaseService(Application):
+class BaseService(MemberApplication):
     """The base class of services that execute clients' commands.  It connects two sides: the host
     drives it as an `Application`, and front ends call it as a `Backend`.
     """
@@ -129,18 +125,34 @@ class BaseService(Application):
         self.intake.expire_overdue = lambda: self.tick(self.host.now_ms())
         self.polling = ClientPolling(self.intake)
         self.settings = Config()
-        """The node's settings; the defaults until the member sets them, before it starts."""
+        """The node's settings; the defaults until `adopt_settings`."""
         self.stats = CommandStats()
         """Counts the clients' commands and measures their durations."""
         self.gate = gate or ServiceGate()
         self.idle: Callable[[], None] = lambda: None
         """Called after each turn of the host, even an empty one, to free a little memory."""
 
+    def adopt_settings(self, settings: Config) -> None:
+        self.settings = settings
+
+    def build_quotas(self) -> QuotaManager | None:
+        """Limit the data of each service, and return the limits; that needs a log."""
+        return None
+
     def attach(self, host: HostAPI) -> None:
         """Connect this service to `host`, which runs the consensus node.  Call this before serving
         clients; until then the service only applies log entries.
         """
         self.host = host
+
+    def start_timers(self) -> None:
+        """Begin to expire leases and to check quotas, after `attach`."""
+
+    def on_caught_up(self) -> None:
+        """Called when this member has applied the log that was decided before its start."""
+
+    def stop_timers(self) -> None:
+        """End the work that the two methods above have begun."""
 
     def detach(self) -> None:
         """Stop all timers; called when the member no longer serves clients."""

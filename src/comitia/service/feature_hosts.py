@@ -29,6 +29,9 @@ class StateHost(HostAPI, Protocol):
     def restart_needed(self) -> asyncio.Event:
         """Set once the member waits to be started again."""
 
+    def restores_in_loop(self, size: int) -> bool:
+        """Return whether a snapshot of `size` bytes is small enough for the event loop."""
+
     def fail(self, error: BaseException) -> None:
         """Stop the member because of `error`."""
 
@@ -46,9 +49,6 @@ class StallHost(StateHost, Protocol):
 
     def reclaim_space(self) -> None:
         """Free the disk space of data that were deleted."""
-
-    def restores_in_loop(self, size: int) -> bool:
-        """Return whether a snapshot of `size` bytes is small enough for the event loop."""
 
     def report(self) -> PeerReport:
         """Return the status that this member reports to its peers."""

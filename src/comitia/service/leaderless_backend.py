@@ -18,7 +18,8 @@ from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.node.application_interface import HostAPI
 from comitia.node.config import TIMEOUT_MS
-from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
+from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies
+from comitia.service.local_member import is_member
 from comitia.service.outcome import (
     FailedOutcomes,
     NotExecuted,

@@ -16,13 +16,14 @@ from __future__ import annotations
 
 import asyncio
 import math
+from typing import Protocol
 
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.multiplexer import Multiplexer
-from comitia.machines.state_machine import LeaseOwner
+from comitia.machines.state_machine import Command, LeaseOwner
 from comitia.node.clocks import elapsed_ms
 from comitia.service.lease_deadlines import LeaseDeadlines
-from comitia.service.replicated import ReplicatedService
+from comitia.service.outcome import ReplyCallback
 from comitia.system.periodic import aligned_delay
 
 CHECK_S = 0.25
@@ -34,13 +35,31 @@ MAX_EXPIRING = 500
 VISITS_PER_NEW_LEASE = 2
 
 
+class LeaseLog(Protocol):
+    """The log, as far as it concerns leases; `ReplicatedService` documents these members."""
+
+    @property
+    def level(self) -> int: ...
+
+    @property
+    def supported_level(self) -> int: ...
+
+    @property
+    def takes_writes(self) -> bool: ...
+
+    @property
+    def disturbances(self) -> int: ...
+
+    def expire_lease(self, command: Command, done: ReplyCallback) -> bool: ...
+
+
 class LeaseExpiry:
-    """Tracks the time to live of the leases in the state machine that `service` replicates, and
-    expires the leases that are not renewed in time.
+    """Tracks the time to live of the leases in `machine`, and expires through `log` those that are
+    not renewed in time.
     """
 
-    def __init__(self, service: ReplicatedService, machine: LeaseOwner) -> None:
-        self._service, self._machine = service, machine
+    def __init__(self, log: LeaseLog, machine: LeaseOwner) -> None:
+        self._log, self._machine = log, machine
         self._deadlines = LeaseDeadlines(elapsed_ms())
         self._timer: asyncio.TimerHandle | None = None
         self._checked_ms = 0
@@ -48,7 +67,6 @@ class LeaseExpiry:
         self._is_writable = True  # whether clients could write at the last check
         self._disturbances = 0
         self._expiries_in_flight = 0  # expiry commands in flight
-        service.leases = self
 
     def start(self) -> None:
         """Start checking for expired leases.  Call this from the event loop that runs the
@@ -89,15 +107,15 @@ class LeaseExpiry:
         deadlines = self._deadlines
         self._checked_ms = elapsed_ms()
         self._awaits_change = True
-        service = self._service
+        log = self._log
         previous_count = len(deadlines)
-        deadlines.upgrading = service.level < service.supported_level
-        was_writable, self._is_writable = self._is_writable, service.takes_writes
+        deadlines.upgrading = log.level < log.supported_level
+        was_writable, self._is_writable = self._is_writable, log.takes_writes
         deadlines.renew(
             self._machine.renewed(), self._checked_ms, was_writable and self._is_writable
         )
-        if self._disturbances != service.disturbances:
-            self._disturbances = service.disturbances
+        if self._disturbances != log.disturbances:
+            self._disturbances = log.disturbances
             if previous_count:
                 deadlines.disturbed()
         new_leases = len(deadlines) - previous_count
@@ -110,7 +128,7 @@ class LeaseExpiry:
                 deadlines.restart(name)
             elif (command := self._machine.expire(name, renewal)) is None:
                 deadlines.forget(name)
-            elif self._is_writable and service.expire_lease(command, self._on_expiry_reply):
+            elif self._is_writable and log.expire_lease(command, self._on_expiry_reply):
                 mark("lease.expired")
                 self._expiries_in_flight += 1
         if deadlines:

@@ -19,13 +19,16 @@ from typing import Final
 import msgspec
 
 from comitia.service.lease_deadlines import KnownLeases, LeaseDeadlines, RemainingTime
-from comitia.service.replicated import ReplicatedService
+from comitia.service.local_member import LocalMember
+from comitia.service.peer_queries import PeerQueries
+from comitia.service.routes import Routes
 
 MAX_ATTEMPTS, RETRY_S = 10, 0.5
 """The query is repeated, because the others may lag, be unconnected, or run an older version."""
 MAX_LEASES: Final = 20_000
 """An answer lists at most this many leases, preferring those that expire soon."""
 SLOT_BYTES: Final = 8
+QUERY_TAG, ANSWER_TAG = b"L", b"T"
 NO_ANSWER: Final = b""
 
 _decode: Final = msgspec.msgpack.Decoder(list[RemainingTime]).decode
@@ -37,10 +40,16 @@ class LeaseRecovery:
     """
 
     def __init__(
-        self, service: ReplicatedService, current_deadlines: Callable[[], LeaseDeadlines]
+        self,
+        member: LocalMember,
+        routes: Routes,
+        current_deadlines: Callable[[], LeaseDeadlines],
+        is_doubtful: Callable[[], bool],
     ) -> None:
-        """`current_deadlines` is a callback that returns this member's current lease deadlines."""
-        self._service, self._current_deadlines = service, current_deadlines
+        """`is_doubtful` returns whether some data of this member are damaged or disputed."""
+        self._member, self._current_deadlines = member, current_deadlines
+        self._is_doubtful = is_doubtful
+        self._queries = PeerQueries(member, routes, QUERY_TAG, ANSWER_TAG, self._answer)
         self._running = False
 
     def start(self) -> None:
@@ -48,7 +57,6 @@ class LeaseRecovery:
         question from them.  Call this once this member has caught up with the log.
         """
         self._running = True
-        self._service.lease_queries.answer = self._answer
         self._ask(MAX_ATTEMPTS)
 
     def stop(self) -> None:
@@ -60,15 +68,15 @@ class LeaseRecovery:
         if not self._running or not attempts_left:
             return
         if table_at_query := self._current_deadlines().copy_table():
-            required_slot = self._service.host.applied.to_bytes(SLOT_BYTES)
+            required_slot = self._member.applied.to_bytes(SLOT_BYTES)
             on_answers = partial(self._on_answers, table_at_query, attempts_left)
-            self._service.lease_queries.ask(required_slot, on_answers)
+            self._queries.ask(required_slot, on_answers)
 
     def _answer(self, required_slot: bytes) -> bytes:
         """Return the remaining times, if this member has applied the log up to `required_slot`."""
-        if not self._running or self._service.host.applied < int.from_bytes(required_slot):
+        if not self._running or self._member.applied < int.from_bytes(required_slot):
             return NO_ANSWER
-        if self._service.contents.doubtful:
+        if self._is_doubtful():
             return NO_ANSWER  # a wrong time to live would end a lease early at a sound member
         return msgspec.msgpack.encode(self._current_deadlines().remaining_times(MAX_LEASES))
 

@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping
 from itertools import chain
 from typing import Generic, TypeVar
 
-from comitia.node.application_interface import HostAPI
 from comitia.node.flow_control import FlowControl
 from comitia.node.tls.listener import TlsListener
 from comitia.service.client_budget import ClientBudget
@@ -95,7 +94,7 @@ class Listener(Reporter, Generic[C]):
         """Hook for subclasses: handle clients that connect to the socket `listen` while the member
         is still starting.
 
-        By default this does nothing, and the clients wait in the socket's backlog until `open` is
+        By default this does nothing, and the clients wait in the socket's backlog until `serve` is
         called.
         """
 
@@ -130,12 +129,6 @@ class Listener(Reporter, Generic[C]):
 
         Every member does this, even if the port is off, because it may become the leader.
         """
-
-    async def open(self, host: HostAPI, listen: socket.socket) -> None:
-        """Start serving clients on the socket `listen`; `host` must be running."""
-        if self._cluster is None:
-            self.join(ClusterInfo(host))
-        await self.serve(listen)
 
     async def serve(self, listen: socket.socket) -> None:
         """Begin to accept clients on the socket `listen`.  A subclass may override this to do its

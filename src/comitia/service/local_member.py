@@ -1,13 +1,18 @@
-"""What the path of commands may know about its own member, and ask of it."""
+"""The interface through which the parts of the service see their own member."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
-
-from comitia.kernel import NodeId, Replica, Slot
+from comitia.kernel import NodeId, Replica, Slot, View
 from comitia.node.application_interface import HostAPI
 from comitia.node.flow_control import FlowControl
-from comitia.service.backend import is_member
+from comitia.node.peers import Peers
+from comitia.system import time
+
+
+def is_member(host: HostAPI) -> bool:
+    """Return whether the node on `host` is a voter or a learner in its own view of the cluster."""
+    view = host.view
+    return host.node.id in (*view.voters, *view.learners)
 
 
 class LocalMember:
@@ -57,7 +62,18 @@ class LocalMember:
             return None
         return self.id if self._node.relays else self._node.leader
 
+    @property
+    def is_synced(self) -> bool:
+        """Whether the leader's lease proves that this member has applied every decided value."""
+        index = self._node.leased_read_index(time.since_boot_ns() // 1000)
+        return index is not None and index <= self._host.applied
+
     # -- see `HostAPI` --
+
+    @property
+    def view(self) -> View:
+        """The role, the leader and the members, as this member's node sees them."""
+        return self._host.view
 
     @property
     def applied(self) -> Slot:
@@ -65,9 +81,9 @@ class LocalMember:
         return self._host.applied
 
     @property
-    def reachable(self) -> Collection[NodeId]:
-        """The connected peers."""
-        return self._host.peers.reachable
+    def peers(self) -> Peers:
+        """This member's knowledge of the others."""
+        return self._host.peers
 
     @property
     def has_reserve(self) -> bool:

@@ -7,19 +7,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from typing import Protocol
 
 from comitia._deprecated.members import old_members
 from comitia.extension import USED, native
-from comitia.kernel import Replica
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.node.config import Config
 from comitia.node.flow_control import FlowControl
 from comitia.service.auth import Authenticator
+from comitia.service.availability import ServiceGate
+from comitia.service.backend import Backend
+from comitia.service.local_member import LocalMember
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
+from comitia.service.peer_queries import PeerQueries
 from comitia.service.quota import Quota, QuotaManager
-from comitia.service.replicated import ReplicatedService
-from comitia.system import operator_statistics, time
+from comitia.system import operator_statistics
 
 OUTDATED = NotExecuted(
     Reason.OUTDATED,
@@ -33,6 +36,23 @@ VERSIONS_UNKNOWN = NotExecuted(
 )
 
 
+class SharedLog(Backend, Protocol):
+    """The log that several state machines share; `ReplicatedService` documents these members."""
+
+    @property
+    def settings(self) -> Config: ...
+
+    def read_local(self, command: Command) -> Reply: ...
+
+    def lease_left_ms(self, name: bytes) -> int | None: ...
+
+    def channel(self, query_tag: bytes, answer_tag: bytes) -> PeerQueries: ...
+
+    def reply_failed(
+        self, commands: Sequence[Command], error: Exception, done: ReplyCallback
+    ) -> None: ...
+
+
 @old_members("glance")
 class MachineBackend:
     """The `Backend` through which a front end executes commands on its own state machine, when
@@ -41,7 +61,9 @@ class MachineBackend:
 
     def __init__(
         self,
-        service: ReplicatedService,
+        log: SharedLog,
+        member: LocalMember,
+        gate: ServiceGate,
         name: bytes,
         needs: int,
         guard: Authenticator,
@@ -55,14 +77,14 @@ class MachineBackend:
         a rolling upgrade.  Even reads are refused, because a read goes through the log when another
         state machine has expired keys that must be removed first.
         """
-        self.service = service
-        """The service that replicates all state machines of the log."""
+        self._log, self._gate = log, gate
+        self.member = member
+        """This member's ID, cluster time, and its knowledge of the others."""
         self._name, self._required_level = name, needs
         self._prefix = [name] if name else []
         self._level_confirmed = False  # the log says that all members have the state machine
         self.guard = guard
         """Authenticates the clients of the front end."""
-        self.quotas = quotas
         self.quota = (quotas and quotas.by_name.get(name.decode())) or Quota(name.decode())
         """The size of this state machine's data, and its limit."""
         self.when_full: Callable[[Sequence[Command], int, ReplyCallback], None] = self.write_anyway
@@ -77,19 +99,19 @@ class MachineBackend:
         if self.quota.full:
             self.when_full(commands, size, done)
         elif self._level_confirmed or self._check_level(commands, done):
-            self.service.write(self._prefixed(commands), size, done)
+            self._log.write(self._prefixed(commands), size, done)
 
     def write_anyway(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Replicate and execute `commands` like `write`, but even if the memory quota is used
         up.
         """
         if self._level_confirmed or self._check_level(commands, done):
-            self.service.write(self._prefixed(commands), size, done)
+            self._log.write(self._prefixed(commands), size, done)
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands`, all of which only read."""
         if self._level_confirmed or self._check_level(commands, done):
-            self.service.read(self._prefixed(commands), size, done)
+            self._log.read(self._prefixed(commands), size, done)
 
     def _prefixed(self, commands: Sequence[Command]) -> Sequence[Command]:
         """Return `commands`, each prefixed with the name of the state machine."""
@@ -100,7 +122,7 @@ class MachineBackend:
         """Return whether all members run a version that has this state machine.  If not, also
         answer `commands` with an error through `done`.
         """
-        self._level_confirmed = self.service.level >= self._required_level
+        self._level_confirmed = self._log.level >= self._required_level
         if not self.outdated:
             return True
         refusal = self.refusal
@@ -116,9 +138,7 @@ class MachineBackend:
         A member that has started without a majority has not replayed its log, and so does not know
         the cluster's feature level.  Its clients must get an error after which they try again.
         """
-        is_certain = self.service.member and self.service.host.peers.reports_below(
-            self._required_level
-        )
+        is_certain = self.member.id and self.member.peers.reports_below(self._required_level)
         return OUTDATED if is_certain else VERSIONS_UNKNOWN
 
     @property
@@ -126,7 +146,7 @@ class MachineBackend:
         """Whether this state machine's commands are refused, because some member may still run an
         older software version that does not have this state machine.
         """
-        return self.service.usable < self._required_level
+        return self._log.usable < self._required_level
 
     def unready(self) -> str | None:
         """Return why the commands are refused, if this backend is `outdated`."""
@@ -154,31 +174,34 @@ class MachineBackend:
 
         Do not call this during a batch, and so not from callbacks for replies or changes.
         """
-        return self.service.read_local([*self._prefix, *command])
+        return self._log.read_local([*self._prefix, *command])
 
     def left_ms(self, lease: bytes) -> int | None:
         """Return the remaining time to live of `lease` at this member; None if it is unknown."""
-        leases = self.service.leases
-        return None if leases is None else leases.left_ms(b"%b\0%b" % (self._name, lease))
+        return self._log.lease_left_ms(b"%b\0%b" % (self._name, lease))
+
+    def channel(self, query_tag: bytes, answer_tag: bytes) -> PeerQueries:
+        """Return the channel for queries between members that has these tags."""
+        return self._log.channel(query_tag, answer_tag)
 
     @property
     def settings(self) -> Config:
         """The node's settings; they are final once the member starts."""
-        return self.service.settings
+        return self._log.settings
 
     @property
     def leads(self) -> bool:
         """Whether this member is the leader.  Only the leader proposes time-driven commands, such
         as the expiry of a lease.
         """
-        return self.service.leads
+        return self.member.leader == self.member.id
 
     def sync(self, done: ReplyCallback) -> None:
         """Call `done` once this member's reads reflect every command decided before this call.
 
         This is a read barrier; `done` gets no replies.
         """
-        self.service.sync(partial(self._synced, done))
+        self._log.sync(partial(self._synced, done))
 
     def _synced(self, done: ReplyCallback, outcomes: Sequence[Reply] | FailedOutcomes) -> None:
         """Pass on the outcome of a read barrier; if `done` raises, stall the service."""
@@ -186,45 +209,41 @@ class MachineBackend:
         try:
             done(outcomes if refusal is None else FailedOutcomes((), refusal))
         except Exception as error:  # noqa: BLE001 - it stalls the service, or is raised again
-            self.service.stalls.reply_failed([[self._name]], error, done)
+            self._log.reply_failed([[self._name]], error, done)
 
     @property
     def unavailable(self) -> NotExecuted | None:
         """Why the state machine must not be read now: its state is old or wrong."""
-        gate = self.service.gate
-        return gate.refusal([[self._name]]) if gate.closed else None
+        return self._gate.refusal([[self._name]]) if self._gate.closed else None
 
     @property
     def is_synced(self) -> bool:
         """Whether the leader's lease makes `sync` unnecessary now.  Do not ask during a batch."""
-        host = self.service.host
-        assert isinstance(host.node, Replica)
-        index = host.node.leased_read_index(time.since_boot_ns() // 1000)
-        return index is not None and index <= host.applied and self.unavailable is None
+        return self.member.is_synced and self.unavailable is None
 
     @property
     def level(self) -> int:
         """The feature level (version of the command set) that read commands may use."""
-        return self.service.level
+        return self._log.level
 
     @property
     def usable(self) -> int:
         """The feature level (version of the command set) that write commands may use."""
-        return self.service.usable
+        return self._log.usable
 
     @property
     def intake(self) -> FlowControl:
         """The member's flow control, which counts the commands in flight from all front ends."""
-        return self.service.intake
+        return self._log.intake
 
     def facts(self) -> Mapping[str, str | int]:
         """Return status values of the replicated service by name, such as the leader's ID and the
         bytes in flight.
         """
-        return self.service.facts()
+        return self._log.facts()
 
     def stored(self) -> Mapping[str, str]:
         """Return a short text for each database, by name, that says how much data this member holds
         in it.  The result covers all state machines that share the log.
         """
-        return self.service.stored()
+        return self._log.stored()

@@ -68,14 +68,24 @@ class MachineFiles(ApplicationFiles):
         self.pausing: set[str] = set()
         """The services that have asked for a pause."""
         self._paused = False
-        self.on_failure: Callable[[str, BaseException], None] | None = None
-        """Stalls a service; without it, the failure of one stops the host."""
-        self.on_pause: Callable[[str], None] = lambda service: None
-        """Called, from any thread, when a service joins or leaves `pausing`."""
-        self.delays_others: Callable[[str], bool] = lambda service: False
-        """See `FileHost.delays_others`."""
+        self._on_failure: Callable[[str, BaseException], None] | None = None
+        self._on_pause: Callable[[str], None] = lambda service: None
+        self._delays_others: Callable[[str], bool] = lambda service: False
         self._holders: set[str] = set()
         self._lock = threading.Lock()
+
+    def isolate_failures(
+        self,
+        on_failure: Callable[[str, BaseException], None],
+        on_pause: Callable[[str], None],
+        delays_others: Callable[[str], bool],
+    ) -> None:
+        """Pass the failure of a service to `on_failure`, instead of stopping the host.
+
+        Any thread calls `on_pause` when a service joins or leaves `pausing`.  For `delays_others`,
+        see `FileHost`.  Call this before `open`.
+        """
+        self._on_failure, self._on_pause, self._delays_others = on_failure, on_pause, delays_others
 
     def open(self, data: Path, controls: HostControls) -> None:
         self.data, self._controls = data.absolute(), controls
@@ -89,7 +99,7 @@ class MachineFiles(ApplicationFiles):
                 report_busy=partial(self._report_busy, service),
                 report_damage=partial(self._report_damage, service),
                 suggest_checkpoint=controls.suggest_checkpoint,
-                delays_others=partial(self.delays_others, service),
+                delays_others=partial(self._delays_others, service),
             )
             owner.open_files(files)
 
@@ -99,10 +109,10 @@ class MachineFiles(ApplicationFiles):
 
     def _fail(self, service: str, error: BaseException) -> None:
         """Stall the service.  A member that cannot stops, unless a repair may help."""
-        if self.on_failure is not None:
+        if self._on_failure is not None:
             if isinstance(error, FileUnreadable):
                 self._controls.report_unreadable(service, str(error))
-            self.on_failure(service, error)
+            self._on_failure(service, error)
         elif isinstance(error, FileUnreadable):
             self._report_damage(service, str(error))
         else:
@@ -114,8 +124,8 @@ class MachineFiles(ApplicationFiles):
             self._controls.fail(FileError(reason))
         else:
             self._controls.report_damage(service, reason)
-            if self.on_failure is not None:
-                self.on_failure(service, FileDamaged(reason))
+            if self._on_failure is not None:
+                self._on_failure(service, FileDamaged(reason))
 
     def _pause(self, service: str, paused: bool) -> None:
         """Pause the delivery of the log for as long as any state machine asks for it."""
@@ -123,7 +133,7 @@ class MachineFiles(ApplicationFiles):
             if paused != (service in self.pausing):
                 self.pausing ^= {service}
                 self._update_pause()
-                self.on_pause(service)
+                self._on_pause(service)
 
     def hold(self, holder: str, holds: bool) -> None:
         """Begin or end a pause of the delivery whose length `holder` limits by itself."""

@@ -1,5 +1,5 @@
-"""Starts and stops a member of a cluster.  Servers, members embedded in a program, and members that
-serve transactions all use this module.
+"""Builds, starts and closes every kind of member: servers, members embedded in a program, those
+that serve transactions, and the temporary members of a bootstrap or a rescue.
 """
 
 from __future__ import annotations
@@ -7,14 +7,13 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import socket
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from comitia.build_id import build_id
-from comitia.kernel import Protocol, replace
+from comitia.kernel import Node, Protocol, replace
 from comitia.kernel.placement import Placement
-from comitia.node.application_interface import Application
 from comitia.node.assembly import assemble
 from comitia.node.clocks import wall_ms
 from comitia.node.config import Config, ConfigError
@@ -30,9 +29,10 @@ from comitia.node.storage.object_record import check_object, record_object
 from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import keyring
+from comitia.node.transport.address_book import AddressEntry
 from comitia.options import OptionError, parse_options
 from comitia.service import placement
-from comitia.service.replicated import ReplicatedService
+from comitia.service.member_application import MemberApplication
 from comitia.service.state_format import state_format
 from comitia.system.logging import Logger
 from comitia.system.tasks import Tasks
@@ -60,13 +60,49 @@ class MemberKind:
     """The size of each file of the log."""
 
 
-class ClusterMember:
+class Member:
+    """A host and its application's features, which start in order and close in reverse."""
+
+    def __init__(self, host: Host, application: MemberApplication) -> None:
+        self.host, self._application = host, application
+
+    async def start(self, peers: socket.socket | None) -> None:
+        """Restore the state and join the cluster; other members connect to the socket `peers`.
+
+        Raises what `Host.start` raises.
+        """
+        self._application.build_features(self.host)
+        await self.host.start(peers)
+        self._application.start_features(self.host)
+
+    async def close(self) -> None:
+        """Stop the features, and then the node."""
+        await self._application.close_features()
+        await self.host.close()
+
+
+def temporary_member(
+    node: Node,
+    protocol: Protocol,
+    cluster: str,
+    directory: Path,
+    addresses: Collection[AddressEntry],
+    application: MemberApplication,
+) -> Member:
+    """Build a member whose peers all run in this process, to write or to read their directories.
+
+    It has no settings, keys or disk identity, and leaves none in `directory`.
+    """
+    return Member(assemble(node, protocol, cluster, directory, addresses, application), application)
+
+
+class ClusterMember(Member):
     """One running member of a cluster.  It combines the `Host`, which runs the consensus node for
     an application, with the member's keys, certificates and HTTP API for operators.
     """
 
     def __init__(
-        self, config: Config, protocol: Protocol, application: Application, kind: MemberKind
+        self, config: Config, protocol: Protocol, application: MemberApplication, kind: MemberKind
     ) -> None:
         """Lock the data directory and build the `Host` that runs the node; nothing runs before
         `start`.
@@ -74,8 +110,9 @@ class ClusterMember:
         Raises DirectoryLocked, AddressBookError, SnapshotError, KeysError, CertificateError,
         ConfigError and OSError.
         """
+        application.adopt_settings(config)
+        super().__init__(_build_host(config, protocol, application, kind), application)
         self.config = config
-        self.host = _build_host(config, protocol, application, kind)
         self._http: HttpServer | None = None
         self._renewals: list[asyncio.Task[None]] = []
         self._registration = Tasks(self.host.fail)
@@ -112,18 +149,11 @@ class ClusterMember:
         self._http = HttpServer(api, listen, tls, self.config.tls_optional)
 
     async def start(self, peers: socket.socket | None) -> None:
-        """Restore the state and join the cluster; other members connect to the socket `peers`.
-
-        From now on, renewed keys and certificates are loaded.  Raises what `Host.start` raises.
-        """
+        """Start like any member; from now on, renewed keys and certificates are loaded."""
         rings = self.host.links.keyring, self.host.options.certificates
         credentials = {id(ring): ring for ring in rings}
         self._renewals = [asyncio.create_task(r.keep_renewed()) for r in credentials.values() if r]
-        if isinstance(service := self.host.application, ReplicatedService):
-            service.build_features(self.host)
-        await self.host.start(peers)
-        if isinstance(service, ReplicatedService):
-            service.start_features(self.host)
+        await super().start(peers)
         if (settings := self.host.links.settings) is not None:  # a single voter meets no peer
             settings.record(self.host.links.book.io_thread)
         self._register_placement()
@@ -151,15 +181,13 @@ class ClusterMember:
             await self._registration.close()
             if self._http is not None:
                 await self._http.close()
-            if isinstance(service := self.host.application, ReplicatedService):
-                await service.close_features()
-            await self.host.close()
+            await super().close()
 
 
 def _build_host(
     config: Config,
     protocol: Protocol,
-    application: Application,
+    application: MemberApplication,
     kind: MemberKind,
 ) -> Host:
     """Create the protocol's node, with its keys and addresses, and the host that runs it."""

@@ -22,6 +22,7 @@ from comitia.node.storage import datadir
 from comitia.node.storage.file_modes import create_privately
 from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.service.auth import PasswordFile
+from comitia.service.cluster_info import ClusterInfo
 from comitia.service.heartbeat_watchdog import HeartbeatWatchdog
 from comitia.service.member import ClusterMember, MemberKind
 from comitia.service.server import Server
@@ -56,7 +57,6 @@ class ServerMember:
         """
         self.config, self.protocol = config, protocol
         self.server = make_server()
-        self.server.application.settings = config
         doors = config.addresses_to_open(self.server.listeners)
         self.doors = {name: str(address) for name, address in doors.items()}
         self.sockets = {
@@ -97,7 +97,7 @@ class ServerMember:
         self._events.start()
         with contextlib.suppress(TimeoutError):  # without the others, only stale reads are served
             await asyncio.wait_for(self.host.clocks.known.wait(), CLOCK_WAIT_S)
-        await self.server.open(self.host, self.sockets)
+        await self.server.serve(self.host, ClusterInfo(self.host), self.sockets)
         self.serves = True
         log.info("extension in C", node=self.host.id, state=extension.described())
         log.info("serving", node=self.host.id, http=self.config.http, **self.doors)

@@ -23,7 +23,12 @@ class PeerQueries:
     """
 
     def __init__(
-        self, member: LocalMember, routes: Routes, query_tag: bytes, answer_tag: bytes
+        self,
+        member: LocalMember,
+        routes: Routes,
+        query_tag: bytes,
+        answer_tag: bytes,
+        answer: Callable[[bytes], bytes] = lambda question: b"",
     ) -> None:
         """Questions begin with the byte `query_tag`, and answers with `answer_tag`.
 
@@ -32,7 +37,7 @@ class PeerQueries:
         self._member, self._query_tag, self._answer_tag = member, query_tag, answer_tag
         routes.messages.add(query_tag, self.on_message)
         routes.messages.add(answer_tag, self.on_message)
-        self.answer: Callable[[bytes], bytes] = lambda question: b""
+        self.answer = answer
         """Returns the answer to another member's question; that member may run a newer version."""
         self._token = 0
         # By token: the peers that have yet to answer, the answers so far, and the callback.
@@ -43,7 +48,7 @@ class PeerQueries:
         if not self._member.id:  # this member is still starting
             asyncio.get_running_loop().call_soon(done, [])
             return
-        peers = set(self._member.reachable)
+        peers = set(self._member.peers.reachable)
         self._token += 1
         token = self._token.to_bytes(_TOKEN_BYTES)
         self._in_flight[token] = (peers, [], done)

@@ -21,8 +21,8 @@ from comitia.machines.state_machine import Command
 from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.application_interface import HostAPI
 from comitia.node.features import MemberPlacement
-from comitia.service.backend import ignore_replies, is_member
-from comitia.service.local_member import LocalMember
+from comitia.service.backend import ignore_replies
+from comitia.service.local_member import LocalMember, is_member
 from comitia.service.outcome import ReplyCallback
 from comitia.service.proposals import ProposalQueue
 from comitia.service.writes import FeatureLevels

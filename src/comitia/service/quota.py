@@ -16,18 +16,20 @@ from collections.abc import Callable, Sequence, Set
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from comitia.machines import quota_baseline
 from comitia.machines.file_owner import FileOwner
 from comitia.machines.multiplexer import Multiplexer, find_machine, services_of
 from comitia.machines.quota_baseline import QuotaBaseline
 from comitia.machines.reply import Reply
-from comitia.machines.state_machine import MemoryReporter
+from comitia.machines.state_machine import Command, MemoryReporter, StateMachine
+from comitia.node.config import Config
 from comitia.node.transport.peer_status import MemoryReport
 from comitia.quorums.survival import could_have_committed
-from comitia.service.outcome import FailedOutcomes
-from comitia.service.replicated import ReplicatedService
+from comitia.service.availability import ServiceGate
+from comitia.service.local_member import LocalMember
+from comitia.service.outcome import FailedOutcomes, ReplyCallback
 from comitia.system import disk
 from comitia.system.io_thread import IOJob, IOThread
 from comitia.system.logging import Logger
@@ -166,12 +168,30 @@ class DiskQuota(Quota):
         return "the disks of too many members are nearly full" if self.quorum_low else self.excess
 
 
+class QuotaLog(Protocol):
+    """The log, in which quotas record baselines; `ReplicatedService` documents these members."""
+
+    @property
+    def settings(self) -> Config: ...
+
+    @property
+    def level(self) -> int: ...
+
+    def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None: ...
+
+    def sync(self, done: ReplyCallback) -> None: ...
+
+
 class QuotaManager:
     """Computes and checks the quotas of all services that share one member's log."""
 
-    def __init__(self, service: ReplicatedService) -> None:
-        self._service = service
-        machine = service.machine
+    def __init__(
+        self, machine: StateMachine, member: LocalMember, gate: ServiceGate, replicated: QuotaLog
+    ) -> None:
+        self._member, self._gate, self._log = member, gate, replicated
+        self.report: MemoryReport | None = None
+        """This member's memory limit and quota settings, for its peers; None until `announce`."""
+        self._started = False
         multiplexer = machine if isinstance(machine, Multiplexer) else None
         self._multiplexer = multiplexer
         # The memory quotas, by the name of the secondary state machine.
@@ -214,7 +234,7 @@ class QuotaManager:
         """Return a report of this member's memory limit and quota settings.  From now on, the
         status messages that this member sends also include the report.
         """
-        settings = self._service.settings
+        settings = self._log.settings
         configured = {name: getattr(settings, f"{name}_quota_bytes", 0) for name in self.by_name}
         served = tuple(name for name in settings.service_addresses() if name in self.by_name)
         report = MemoryReport(
@@ -224,14 +244,14 @@ class QuotaManager:
             self._disk_bytes,
             tuple(name for name, quota in self.on_disk.items() if quota.is_low()),
         )
-        self._service.memory = report
+        self.report = report
         return report
 
     def start(self) -> None:
         """Start to check the quotas, after each change and once a second."""
-        self._service.on_change = self._changed
+        self._started = True
         with suppress(FileNotFoundError):  # a service without settings
-            self._disk_bytes = disk.total_bytes(Path(self._service.settings.data))
+            self._disk_bytes = disk.total_bytes(Path(self._log.settings.data))
         for quota in self.on_disk.values():
             quota.owner.watch_usage(partial(self._usage_changed, quota))
         self._check_timer.start()
@@ -247,7 +267,7 @@ class QuotaManager:
         """
         used, baselines = self._used_machines, self._baseline.held
         self._counts_at_check = len(used), len(baselines)
-        members = [self.announce(), *self._service.host.peers.memory_reports]
+        members = [self.announce(), *self._member.peers.memory_reports]
         self.memory = min(member.limit for member in members)
         served = {name.encode() for member in members for name in member.served}
         service_count = max(len(self._quotas.keys() & (served | used)), 1)
@@ -285,10 +305,12 @@ class QuotaManager:
         smallest_disk = min((each.disk_bytes for each in members if each.disk_bytes), default=0)
         usable_bytes = smallest_disk - disk.reserve_of(smallest_disk)
         default_bytes = usable_bytes // (service_count + SPARE_COPIES)
-        host = self._service.host
+        member = self._member
         for name, quota in self.on_disk.items():
-            low_voters = host.peers.voters_with_low_disk(name)
-            quota.quorum_low = bool(low_voters) and not could_have_committed(host.view, low_voters)
+            low_voters = member.peers.voters_with_low_disk(name)
+            quota.quorum_low = bool(low_voters) and not could_have_committed(
+                member.view, low_voters
+            )
             self._set_limit(quota, members, default_bytes, name in used)
             self._usage_changed(quota)
         if used:
@@ -299,7 +321,7 @@ class QuotaManager:
         if (probe := self._probe) is None or probe.wait(0):
             if probe is not None and probe.error is None:  # the log reports a missing directory
                 self._disk_bytes = probe.result()
-            data = Path(self._service.settings.data)
+            data = Path(self._log.settings.data)
             self._probe = self._prober.submit(partial(disk.total_bytes, data))
 
     def _usage_changed(self, quota: DiskQuota) -> None:
@@ -307,9 +329,7 @@ class QuotaManager:
         quota.check()
         lacks_baseline = self._has_baseline and quota.name.encode() not in self._baseline.held
         needs_baseline = (
-            lacks_baseline
-            and quota.owner.uses_files
-            and quota.name not in self._service.gate.closed
+            lacks_baseline and quota.owner.uses_files and quota.name not in self._gate.closed
         )
         if needs_baseline and quota.owner.live_bytes is not None:
             self._record_baseline(quota)
@@ -327,8 +347,10 @@ class QuotaManager:
         margin = max(MARGIN, self.memory // MARGIN_DIVISOR)
         return memory_left(self.memory - self.child_bytes) - margin - min(reserved, MAX_RESERVED)
 
-    def _changed(self) -> None:
+    def changed(self) -> None:
         """Check the memory quotas after a write; recompute them after a new service or baseline."""
+        if not self._started:
+            return
         used, baselines = self._used_machines, self._baseline.held
         if self._counts_at_check != (len(used), len(baselines)):
             self.check()
@@ -345,10 +367,10 @@ class QuotaManager:
         The baseline is the size that the service's data had when the cluster was upgraded to a
         version with quotas.  It is not recorded until all members support the log command for it.
         """
-        service = self._service
-        if service.leads and service.level >= quota.level and not self._recording:
+        leads = self._member.leader == self._member.id
+        if leads and self._log.level >= quota.level and not self._recording:
             self._recording = True
-            service.sync(partial(self._record_size, quota))  # a new leader may be behind
+            self._log.sync(partial(self._record_size, quota))  # a new leader may be behind
 
     def _record_size(self, quota: Quota, synced: Sequence[Reply] | FailedOutcomes) -> None:
         """Write the present size to the log as the baseline, unless the read barrier has failed."""
@@ -356,7 +378,7 @@ class QuotaManager:
             self._recorded(synced)
         else:
             command = [quota_baseline.NAME, b"HELD", quota.name.encode(), b"%d" % quota.size]
-            self._service.write([command], BASELINE_COMMAND_BYTES, self._recorded)
+            self._log.write([command], BASELINE_COMMAND_BYTES, self._recorded)
 
     def _recorded(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         self._recording = False  # after a failure, the next change tries again

@@ -9,6 +9,7 @@
 | `replies` | answer the clients of a batch |
 | `availability` | know every reason to refuse or to hold a command |
 | `routes` | find the handler of a peer's message, or of an entry that is no batch |
+| `lease_expiry`, `lease_recovery`, `quota` | time the leases, and limit the data of each service |
 
 A follower forwards its batch to the leader, and answers its own clients when it applies that batch
 itself.
@@ -16,9 +17,9 @@ itself.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Literal, Protocol
+from typing import Literal
 
 from comitia._deprecated.members import adapt, old_attributes, old_members
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
@@ -26,10 +27,11 @@ from comitia.machines.exactly_once import Batch, BatchStatus, SessionTable
 from comitia.machines.multiplexer import Multiplexer, services_of
 from comitia.machines.reply import Reply
 from comitia.machines.safe_points import safe_points_of
-from comitia.machines.state_machine import Command, StateMachine
+from comitia.machines.state_machine import Command, LeaseOwner, StateMachine
 from comitia.node.application_interface import HostAPI, PartialCopies
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.flow_control import INITIAL_IN_FLIGHT_BYTES
+from comitia.node.transport.peer_status import MemoryReport
 from comitia.service import placement
 from comitia.service.absent_features import NoStalls
 from comitia.service.availability import ServiceGate
@@ -39,32 +41,21 @@ from comitia.service.command_stats import TimedBatch
 from comitia.service.contents.check import ContentCheck
 from comitia.service.feature_hosts import FeatureHost
 from comitia.service.key_expiry import KeyExpiry
+from comitia.service.lease_expiry import LeaseExpiry
+from comitia.service.lease_recovery import LeaseRecovery
 from comitia.service.local_member import LocalMember
 from comitia.service.machine_files import MachineFiles
 from comitia.service.outcome import ReplyCallback
 from comitia.service.partial_copies import ServiceOmission
 from comitia.service.peer_queries import PeerQueries
 from comitia.service.proposals import ProposalQueue
+from comitia.service.quota import QuotaManager
 from comitia.service.reads import Reads
 from comitia.service.replies import NO_ANSWER, NO_LEADER, Replies
 from comitia.service.routes import Routes
 from comitia.service.stalls.supervisor import Supervisor
 from comitia.service.writes import Writes
 from comitia.system import seams
-
-
-class LeaseTimer(Protocol):
-    """The interface through which `ReplicatedService` uses the component that expires leases.
-    `comitia.service.lease_expiry.LeaseExpiry` implements it.
-    """
-
-    def changed(self) -> None:
-        """Notify the lease timer that the state machine has changed.  Leases may have been renewed,
-        so their deadlines are checked again soon.
-        """
-
-    def left_ms(self, name: bytes) -> int | None:
-        """Return the remaining time to live of a lease; None if there is no such lease."""
 
 
 @old_members("glance")
@@ -105,7 +96,7 @@ class ReplicatedService(BaseService):
         self.intake.limit = INITIAL_IN_FLIGHT_BYTES
 
         gate, intake = self.gate, self.intake
-        member = self._local = LocalMember(intake)
+        member = self.local = LocalMember(intake)
         self.routes = Routes()
         self.routes.entries.add(placement.PLACEMENT_TAG, self._apply_placements)
         self.replies = Replies(gate, intake, self.stats)
@@ -123,12 +114,15 @@ class ReplicatedService(BaseService):
         self._channels: dict[tuple[bytes, bytes], PeerQueries] = {}
         self.peer_queries = self.channel(b"Q", b"A")
         """The channel on which front ends query other members, for example about subscribers."""
-        self.lease_queries = self.channel(b"L", b"T")
-        """The channel of `comitia.service.lease_recovery`."""
-        self.leases: LeaseTimer | None = None
+        self.leases: LeaseExpiry | None = None
         """Times the leases of the state machine, if it has any."""
-        self.on_change: Callable[[], None] = lambda: None
-        """Called after each turn that has changed the state machine."""
+        self._lease_recovery: LeaseRecovery | None = None
+        if isinstance(machine, LeaseOwner):
+            self.leases = LeaseExpiry(self, machine)
+            self._lease_recovery = LeaseRecovery(
+                member, self.routes, self.leases.current_deadlines, lambda: self.contents.doubtful
+            )
+        self._quotas: QuotaManager | None = None
         self._changed = True  # whether the state machine has changed since the last turn
         self._leader: NodeId | None = None
         self._leader_changes = 0
@@ -137,7 +131,22 @@ class ReplicatedService(BaseService):
         assert isinstance(host.node, Replica), "a service needs a replicated log"
         super().attach(host)
         self._node, self.member = host.node, host.node.id
-        self._local.attach(host)
+        self.local.attach(host)
+
+    def start_timers(self) -> None:
+        if self._quotas is not None:
+            self._quotas.start()
+        if self.leases is not None:
+            self.leases.start()
+
+    def on_caught_up(self) -> None:
+        if self._lease_recovery is not None:
+            self._lease_recovery.start()
+
+    def stop_timers(self) -> None:
+        for part in self._lease_recovery, self._quotas, self.leases:
+            if part is not None:
+                part.stop()
 
     def detach(self) -> None:
         self._key_expiry.stop()
@@ -148,10 +157,18 @@ class ReplicatedService(BaseService):
         it.  Raises ValueError if another part uses one of the tags.
         """
         if (tags := (query_tag, answer_tag)) not in self._channels:
-            self._channels[tags] = PeerQueries(self._local, self.routes, *tags)
+            self._channels[tags] = PeerQueries(self.local, self.routes, *tags)
         return self._channels[tags]
 
     # -- the optional features; until they are built, stand-ins take their calls --
+
+    def build_quotas(self) -> QuotaManager:
+        self._quotas = QuotaManager(self.machine, self.local, self.gate, self)
+        return self._quotas
+
+    @property
+    def memory(self) -> MemoryReport | None:
+        return None if self._quotas is None else self._quotas.report
 
     def build_features(self, host: FeatureHost) -> None:
         """Build the features that must exist while `host` loads the state, before it starts.
@@ -175,7 +192,7 @@ class ReplicatedService(BaseService):
         )
         if self.supported_level >= placement.PLACEMENT_LEVEL:
             self.placement = placement.PlacementLog(
-                self.sessions, self._local, self._proposals, self
+                self.sessions, self.local, self._proposals, self
             )
 
     def start_features(self, host: FeatureHost) -> None:
@@ -194,7 +211,6 @@ class ReplicatedService(BaseService):
         self.stalls.start()
 
     async def close_features(self) -> None:
-        """End their work; call this before the host closes."""
         await self.contents.close()
         await self.stalls.close()
 
@@ -295,6 +311,18 @@ class ReplicatedService(BaseService):
         self.write([command], sum(map(len, command)), done)
         return True
 
+    def lease_left_ms(self, name: bytes) -> int | None:
+        """Return the remaining time to live of a lease; None if there is no such lease."""
+        return None if self.leases is None else self.leases.left_ms(name)
+
+    def reply_failed(
+        self, commands: Sequence[Command], error: Exception, done: ReplyCallback
+    ) -> None:
+        """Stall the service of `commands`, whose callback `done` has raised `error`; raise it again
+        if services cannot stall.
+        """
+        self.stalls.reply_failed(commands, error, done)
+
     @property
     def disturbances(self) -> int:
         """Counts the changes of leader and the timeouts; each may have lost a client's renewal."""
@@ -354,7 +382,7 @@ class ReplicatedService(BaseService):
         if not self.member:
             return []
         proposals = self._proposals
-        proposals.follow(self._local.proposer)
+        proposals.follow(self.local.proposer)
         if self.gate.holds_commands:
             self._writes.hold()
         else:
@@ -440,8 +468,8 @@ class ReplicatedService(BaseService):
 
     def after_turn(self) -> None:
         """At the end of an event-loop turn, execute the waiting reads whose read index this member
-        has applied.  If the state machine has changed during the turn, also call the callback
-        `on_change`, and notify the components that expire keys and leases.
+        has applied.  If the state machine has changed during the turn, also notify the quotas and
+        the parts that expire keys and leases.
         """
         self.idle()
         self._writes.refuse_on_full_disk()
@@ -452,7 +480,8 @@ class ReplicatedService(BaseService):
         if self._changed:
             self._changed = False
             self._key_expiry.watch()
-            self.on_change()
+            if self._quotas is not None:
+                self._quotas.changed()
             if self.leases is not None:
                 self.leases.changed()
         if self.member:
@@ -512,8 +541,8 @@ class ReplicatedService(BaseService):
         cutoff_ms = now_ms - self.intake.deadline_ms
         refusal = NO_LEADER if self._node.leader is None else NO_ANSWER
         sent_cutoff_ms = cutoff_ms  # a batch that may be in the log always gets its full time
-        self._local.check_membership()
-        if self._local.is_outside:
+        self.local.check_membership()
+        if self.local.is_outside:
             cutoff_ms = now_ms + 1  # all others time out now, since waiting would not help
             refusal = NO_MEMBER
         self._writes.time_out(sent_cutoff_ms, cutoff_ms, refusal)

@@ -15,18 +15,13 @@ import ssl
 from collections.abc import Mapping
 from typing import Any, TypeAlias
 
-from comitia.machines.state_machine import LeaseOwner
 from comitia.node.application_interface import HostAPI
 from comitia.service.auth import Authenticator
 from comitia.service.backend import BaseService
 from comitia.service.client_budget import ClientBudget
 from comitia.service.cluster_info import ClusterInfo
-from comitia.service.lease_expiry import LeaseExpiry
-from comitia.service.lease_recovery import LeaseRecovery
 from comitia.service.listener import Listener
 from comitia.service.outcome import FailedOutcomes
-from comitia.service.quota import QuotaManager
-from comitia.service.replicated import ReplicatedService
 from comitia.system import time
 from comitia.system.memory_limit import shared_limit
 from comitia.system.operator_statistics import Reporter, Usage
@@ -46,7 +41,7 @@ ListenSockets: TypeAlias = socket.socket | Mapping[str, socket.socket]
 class Server:
     """A member's replicated service, together with the listeners of its front ends.
 
-    Give `application` to a `Host`; once that host runs, call `open` to serve clients.
+    Give `application` to a `Host`; once that host runs, call `serve` to serve clients.
     """
 
     def __init__(
@@ -57,17 +52,9 @@ class Server:
         """The listener of each front end, by name, whether its port is open or not."""
         self.auth = Authenticator()
         self.budget = ClientBudget()
-        self.leases: LeaseExpiry | None = None
-        """Expires the state machine's leases, if it has any."""
-        self.quotas: QuotaManager | None = None
+        self.quotas = application.build_quotas()
         """Limits the data of each service, if the protocol has a log."""
-        self._lease_recovery: LeaseRecovery | None = None
-        if isinstance(application, ReplicatedService):
-            self.quotas = QuotaManager(application)
-            application.gate.on_change.append(self._update_availability)
-            if isinstance(application.machine, LeaseOwner):
-                self.leases = LeaseExpiry(application, application.machine)
-                self._lease_recovery = LeaseRecovery(application, self.leases.current_deadlines)
+        application.gate.on_change.append(self._update_availability)
         self._accepts_early = False
         self._preparing: dict[str, str] = {}  # what each listener that opens late waits for
 
@@ -119,7 +106,7 @@ class Server:
 
     async def wait(self, listen: ListenSockets) -> None:
         """Let clients connect to the sockets `listen` while the member is starting; they are served
-        only after `open`.  Call this before the host starts.
+        only after `serve`.  Call this before the host starts.
         """
         self._accepts_early = True
         if self.quotas is not None:
@@ -127,26 +114,22 @@ class Server:
         for listener, sock in self._pair_with_sockets(listen):
             await listener.wait(sock)
 
-    async def open(self, host: HostAPI, listen: ListenSockets) -> None:
+    async def serve(self, host: HostAPI, cluster: ClusterInfo, listen: ListenSockets) -> None:
         """Start the background work, and serve clients on the sockets `listen`, including those
         that connected during startup.  `host` must already be running.
         """
         self.application.attach(host)
-        if self.quotas is not None:
-            self.quotas.start()
-        if self.leases is not None:
-            self.leases.start()
+        self.application.start_timers()
         if self._accepts_early:
             await self._catch_up()
-        if self._lease_recovery is not None:
-            self._lease_recovery.start()
-        cluster, sockets = ClusterInfo(host), dict(self._pair_with_sockets(listen))
+        self.application.on_caught_up()
+        sockets = dict(self._pair_with_sockets(listen))
 
         async def open_listener(listener: Listener[Any]) -> None:
             await listener.prepare()
             listener.join(cluster)
             if listener in sockets:
-                await listener.open(host, sockets[listener])
+                await listener.serve(sockets[listener])
 
         delayed = {
             name: reason for name, each in self.listeners.items() if (reason := each.awaited)
@@ -208,11 +191,6 @@ class Server:
     async def close(self) -> None:
         """Stop all background work, and disconnect every client."""
         self.application.reporters, self.application.budget_usage = {}, dict
-        if self._lease_recovery is not None:
-            self._lease_recovery.stop()
-        if self.quotas is not None:
-            self.quotas.stop()
-        if self.leases is not None:
-            self.leases.stop()
+        self.application.stop_timers()
         await asyncio.gather(*(each.close() for each in self.listeners.values()))  # opened or not
         self.application.detach()

@@ -26,6 +26,7 @@ from comitia.node.listen_addresses import listening_socket
 from comitia.node.storage import datadir
 from comitia.node.storage.durable_state import DirectoryLocked
 from comitia.protocols.raft import PROTOCOL
+from comitia.service.cluster_info import ClusterInfo
 from comitia.service.member import ClusterMember, MemberKind
 from comitia.service.member_process import stop_signal_event
 from comitia.sqlite.embedded import LOCKED, SETTINGS_VARIABLE, MemberSettings
@@ -45,7 +46,6 @@ async def serve(settings: MemberSettings) -> None:
         PROTOCOL, config.reads, config.timeout_ms, served=["sql"]
     )
     server = make_server()
-    server.application.settings = config
     kind = MemberKind(HostOptions(can_restart=True), operated=settings.operated)
     member = ClusterMember(config, protocol, server.application, kind)
     host, stopped = member.host, stop_signal_event()
@@ -58,7 +58,7 @@ async def serve(settings: MemberSettings) -> None:
     async def start() -> None:
         await server.wait(sockets)
         await member.start(peers)
-        await server.open(host, sockets)
+        await server.serve(host, ClusterInfo(host), sockets)
         await asyncio.shield(host.failure)
 
     running = asyncio.create_task(start())

@@ -197,10 +197,10 @@ def test_data_from_before_the_upgrade_may_double_and_no_more(tmp_path, memory, m
 def test_the_least_memory_and_the_least_setting_of_any_member_count(tmp_path):
     with Stage(tmp_path, 3) as stage:
         small = stage.members[3].server
-        small.quotas.announce = lambda: small.application.memory  # or it reports the truth again
-        small.application.memory = MemoryReport(LEAST_PART * QUOTA, {}, ())
+        small.quotas.announce = lambda: small.quotas.report  # or it reports the truth again
+        small.quotas.report = MemoryReport(LEAST_PART * QUOTA, {}, ())
         until(lambda: quota_of(stage).limit == QUOTA, "the quota of the smallest member")
-        small.application.memory = MemoryReport(1 << 40, {"etcd": QUOTA // 2}, ())
+        small.quotas.report = MemoryReport(1 << 40, {"etcd": QUOTA // 2}, ())
         until(lambda: quota_of(stage).limit == QUOTA // 2, "the setting of another member")
         fill(stage.client())
         assert stage.client(2).refusal("Put", key=b"a") == NO_SPACE

@@ -14,7 +14,8 @@ from sql_members import PATIENT
 
 import comitia.sqlite
 from comitia.clients.sql import channel
-from comitia.service.database_rights import DatabaseRight, right_to
+from comitia.frontends.redis.database_rules import right_to
+from comitia.service.auth import DatabaseRight
 
 pytestmark = pytest.mark.anyio
 anyio_backend, members, cluster = shared_cluster(1, in_process=True)

@@ -47,7 +47,6 @@ class Copied:
         self.compaction = Compaction(
             self, self.storage, self.application, self.repair, directory, observer, HostOptions()
         )
-        self.snapshots = SimpleNamespace(copy=self.compaction.copy)
 
     async def settled(self) -> None:
         """Nothing is executed before it is decided."""
@@ -56,7 +55,7 @@ class Copied:
         return 1_700_000_000_000
 
     def stream(self) -> AsyncGenerator[bytes]:
-        return stream(self)  # type: ignore[arg-type]
+        return stream(self.compaction.copy(), self, self.links, self.now_ms)
 
     async def all(self) -> bytes:
         return b"".join([piece async for piece in self.stream()])

@@ -29,7 +29,7 @@ class CouchBackground(Listener[C]):
         if (alarm := self.machine.alarms.get(NO_JAVASCRIPT)) is None:
             return None
         others = {*self.cluster.members}.intersection(self.cluster.connected)
-        lacking = self.backend.service.host.peers.members_without("quickjs-ng")
+        lacking = self.backend.member.peers.members_without("quickjs-ng")
         return alarm if others.difference(lacking) else None
 
     def summary(self) -> Summary:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal
 
+from comitia._deprecated.service_members import ReleasedServerMembers
+from comitia.frontends.redis.database_rules import right_to
 from comitia.frontends.redis.listener import RedisListener
 from comitia.frontends.redis.local_replica_access import databases_of
 from comitia.frontends.redis.maxmemory import MemoryLimiter
@@ -12,9 +14,8 @@ from comitia.frontends.redis.permissions import AccessControl
 from comitia.machines.redis import Redis, lazy_free
 from comitia.machines.redis.acl import Users
 from comitia.machines.redis.databases import COUNT
-from comitia.service.auth import AccessLevel, Authenticator
+from comitia.service.auth import AccessLevel, Authenticator, DatabaseRight
 from comitia.service.backend import DEFAULT_SETTINGS
-from comitia.service.database_rights import DatabaseRight, right_to
 from comitia.service.leaderless_backend import LeaderlessBackend, RegisterAdapter
 from comitia.service.quota import QuotaManager
 from comitia.service.replicated import ReplicatedService
@@ -81,7 +82,7 @@ class AclUsers:
         return self._access.sasl_keys(user.encode())
 
 
-class RedisFrontend(Server):
+class RedisFrontend(Server, ReleasedServerMembers):
     """A cluster member's `Server` that speaks only the Redis protocol to clients."""
 
     def __init__(self, application: ReplicatedService | LeaderlessBackend) -> None:

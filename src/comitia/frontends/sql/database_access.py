@@ -43,7 +43,7 @@ class DatabaseAccess:
 
     def now_ms(self) -> int:
         """Return the cluster's time."""
-        return self.backend.service.host.now_ms()
+        return self.backend.member.now_ms()
 
     async def sync(self) -> None:
         """Wait until requests to the engine see every write that was acknowledged so far."""

@@ -12,7 +12,7 @@ from comitia.engine.sql.machine import Sql
 from comitia.frontends.sql.background import SqlBackground
 from comitia.frontends.sql.connection import Session, SqlConnection
 from comitia.frontends.sql.peer_channel import sqlite_version
-from comitia.service.database_rights import DatabaseRight
+from comitia.service.auth import DatabaseRight
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.login_throttle import TooManyAttempts
 from comitia.system.operator_statistics import Summary
@@ -107,13 +107,13 @@ class SqlListener(SqlBackground[SqlConnection]):
 
     def may_use(self, user: str) -> bool:
         """Return whether `user` exists and has access to SQL."""
-        return self.backend.guard.database_right(user, None) > DatabaseRight.NONE
+        return self.backend.guard.database_right(SERVICE, user, None) > DatabaseRight.NONE
 
     def _right(self, user: str, database: str) -> DatabaseRight:
         guard, user = self.backend.guard, user or "default"
         if user == "default" and not guard.protected and not self.may_use(user):
             return DatabaseRight.WRITE  # without a password, only a rule for SQL restricts it
-        return guard.database_right(user, database)
+        return guard.database_right(SERVICE, user, database)
 
     def _review_users(self) -> None:
         for connection in self.connections.values():

@@ -20,7 +20,7 @@ SQLITE: Final = b"sqlite"
 
 def peer_channel(backend: MachineBackend) -> PeerQueries:
     """Return the channel of the member that `backend` belongs to."""
-    return backend.service.channel(QUERY_TAG, ANSWER_TAG)
+    return backend.channel(QUERY_TAG, ANSWER_TAG)
 
 
 class FreeSpace(NamedTuple):

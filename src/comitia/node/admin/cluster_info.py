@@ -10,11 +10,10 @@ import asyncio
 import contextlib
 import ssl
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from comitia.kernel import NodeId, Replica, Slot, View
 from comitia.node.admin import admin_requests, fault_tolerance
-from comitia.node.application_interface import HostAPI
 from comitia.system.addresses import Address
 
 if TYPE_CHECKING:
@@ -27,8 +26,8 @@ class ClusterInfo:
     answers come from this member's local state; no other member is asked.
     """
 
-    def __init__(self, host: HostAPI) -> None:
-        self._host = host = cast("Host", host)  # like all of `admin`, it reads the whole host
+    def __init__(self, host: Host) -> None:
+        self._host = host
         self._metrics: Metrics | None = None
         self.id: NodeId = host.id
         """The ID of this member."""

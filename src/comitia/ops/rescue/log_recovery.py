@@ -21,13 +21,12 @@ from comitia.kernel.leases import LeasingReplica
 from comitia.kernel.stable_state import StableCodec
 from comitia.machines.file_owner import FileError, FileOwner
 from comitia.machines.multiplexer import services_of
-from comitia.node.application_interface import Application, PartialCopies
+from comitia.node.application_interface import PartialCopies
 from comitia.node.host import Host
 from comitia.node.intact_copies import without_options
 from comitia.node.storage import backup_file, datadir
 from comitia.node.storage.compaction import SnapshotBusy
 from comitia.node.storage.snapshots import extend
-from comitia.node.transport.address_book import AddressEntry
 from comitia.ops.bootstrap import (
     TIMEOUT_S,
     Bootstrap,
@@ -35,7 +34,8 @@ from comitia.ops.bootstrap import (
     BootstrapError,
     write_stable_state,
 )
-from comitia.service.replicated import ReplicatedService
+from comitia.service.feature_hosts import FeatureHost
+from comitia.service.member_application import MemberApplication
 from comitia.service.stalls.supervisor import Supervisor
 from comitia.system.fsync import sync
 
@@ -45,9 +45,26 @@ class SurvivorApplication(BootstrapApplication):
     lost cluster is being rescued.
     """
 
-    def __init__(self, mark: bytes, service: Application) -> None:
+    def __init__(self, mark: bytes, service: MemberApplication) -> None:
         super().__init__(mark)
         self._service, self.files = service, service.files
+
+    @property
+    def supervisor(self) -> Supervisor | None:
+        """Stalls single services, if there are several: the log may hold a failing command."""
+        stalls = self._service.stalls
+        return stalls if isinstance(stalls, Supervisor) else None
+
+    def build_features(self, host: FeatureHost) -> None:
+        self._service.build_features(host)
+
+    def start_features(self, host: FeatureHost) -> None:
+        """Let stalled services catch up, but compare no contents: the stand-ins have none."""
+        if self.supervisor is not None:
+            self.supervisor.start()
+
+    async def close_features(self) -> None:
+        await self._service.close_features()
 
     def apply(self, slot: Slot, value: bytes) -> None:
         """Apply `value` to the service if it belongs to the log being recovered.
@@ -100,7 +117,7 @@ class LogRecovery(Bootstrap):
         survivor: Node,
         stand_ins: tuple[NodeId, ...],
         directory: Path,
-        service: Callable[[], Application],
+        service: Callable[[], MemberApplication],
         without: Collection[str] = (),
     ) -> None:
         """Prepare to recover the log of the node `survivor`.
@@ -113,7 +130,6 @@ class LogRecovery(Bootstrap):
         self._initial_members, self._survivor = initial_members, survivor
         self._stand_ins, self._service = stand_ins, service
         self._without = without
-        self._stalls: Supervisor | None = None
 
     async def write_backup(self, path: Path, mark: bytes) -> None:
         """Commit and apply the surviving node's log, and write the resulting state to `path` as a
@@ -127,8 +143,6 @@ class LogRecovery(Bootstrap):
         await self._write_nodes()
         try:
             await self._start(mark)
-            if self._stalls is not None:
-                self._stalls.start()
             async with asyncio.timeout(TIMEOUT_S):
                 await self._decide(mark)
                 host = next(host for host in self._hosts.values() if self._has_recovered(host))
@@ -160,8 +174,6 @@ class LogRecovery(Bootstrap):
                 ) from error
             raise
         finally:
-            if self._stalls is not None:
-                await self._stalls.close()
             await self._close()
 
     def _check_damage(self, host: Host) -> None:
@@ -175,7 +187,9 @@ class LogRecovery(Bootstrap):
 
     async def _settle_services(self) -> None:
         """Wait until each service has executed the whole log, or has failed to catch up with it."""
-        if (stalls := self._stalls) is None:
+        application = self._hosts[self._survivor.id].application
+        assert isinstance(application, SurvivorApplication)
+        if (stalls := application.supervisor) is None:
             return
         for name, machine in services_of(stalls.multiplexer).items():
             attempts = None
@@ -228,14 +242,10 @@ class LogRecovery(Bootstrap):
         decided = any(each.marked for each in self._applications())
         return application.marked or (removed and caught_up and decided)
 
-    def _host(self, id: NodeId, places: list[AddressEntry], mark: bytes) -> Host:
-        node = self._protocol.make(id, self._initial_members)
-        if id != self._survivor.id:
-            return self._assemble(node, places, BootstrapApplication(mark))
-        service = self._service()
-        host = self._assemble(node, places, SurvivorApplication(mark, service))
-        if isinstance(service, ReplicatedService):  # the log may hold a failing command, or a skip
-            service.build_features(host)
-            if isinstance(service.stalls, Supervisor):
-                self._stalls = service.stalls
-        return host
+    def _node(self, id: NodeId) -> Node:
+        return self._protocol.make(id, self._initial_members)
+
+    def _application(self, id: NodeId, mark: bytes) -> BootstrapApplication:
+        if id == self._survivor.id:
+            return SurvivorApplication(mark, self._service())
+        return BootstrapApplication(mark)

@@ -119,10 +119,10 @@ class Supervisor(Supervision, Stalls):
         gate.admit_deletions(
             lambda command: host.accepts_deletions and self.multiplexer.serves_deletion(command)
         )
-        self.files.on_failure = self.stall_soon
-        self.files.delays_others = self._delays_others
-        self.files.on_pause = lambda service: self._call_soon(
-            lambda: self._restart_pause_timer(service)
+        files.isolate_failures(
+            self.stall_soon,
+            lambda service: self._call_soon(partial(self._restart_pause_timer, service)),
+            self._delays_others,
         )
 
     def start(self) -> None:

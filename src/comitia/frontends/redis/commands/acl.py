@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from comitia.frontends.redis import database_rules
 from comitia.frontends.redis.actions import Action, BackendCommand
 from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.permissions import AccessControl
@@ -21,7 +22,6 @@ from comitia.machines.redis.acl import (
 from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import TOO_NEW, Command, CommandTable, text_of
 from comitia.machines.reply import OK, Failure, Reply
-from comitia.service import database_rights
 from comitia.service.replicated import ReplicatedService
 from comitia.system import random, time
 from comitia.wire.zookeeper.sasl import keys_of
@@ -105,7 +105,7 @@ def _check(table: CommandTable, services: Sequence[str], rule: bytes, said: byte
         raise CommandError(
             Failure(f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Syntax error")
         )
-    if rule[:1] not in (b"+", b"-") or database_rights.RULE.fullmatch(rule.lower()):
+    if rule[:1] not in (b"+", b"-") or database_rules.RULE.fullmatch(rule.lower()):
         return
     name = rule[1:].lower()
     known = (

@@ -86,7 +86,7 @@ class Claim:
 
         A mistake costs that member its open transaction, but no commit: entries name their claim.
         """
-        owner, host = self._locks.holder(self.database), self._engine.backend.service.host
+        owner, local = self._locks.holder(self.database), self._engine.backend.member
         if owner is None or not self.queued:
             return
         if owner != self._suspect:
@@ -94,8 +94,8 @@ class Claim:
         if self._now() < self._watched_s + EVICT_S + 2 * self._round_s:
             return
         member = self._locks.claims(self.database)[owner].origin
-        deposed = owner.startswith(_BY_LEADER) and host.view.leader not in (member, None)
-        if deposed or member not in host.peers.reachable:
+        deposed = owner.startswith(_BY_LEADER) and local.view.leader not in (member, None)
+        if deposed or member not in local.peers.reachable:
             mark("sql.holder-evicted")
             self._watched_s = self._now()
             command = [b"unlock", self.database.encode(), owner]

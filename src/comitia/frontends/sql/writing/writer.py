@@ -230,7 +230,7 @@ class Writer:
         if urgent or any(each is not None and each.since_s < limit_s for each in oldest):
             self._progress_s = self._loop.time()
             self._claim = Claim(self._databases.engine, self._locks, self._database, self.changed)
-        elif queue and self._forwarder.target() not in (None, backend.service.member):
+        elif queue and self._forwarder.target() not in (None, backend.member.id):
             while queue:
                 self._forwarder.send(self._take_single_writes())
 

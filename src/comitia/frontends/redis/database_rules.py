@@ -4,20 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from enum import IntEnum
 from fnmatch import fnmatchcase
 from typing import Final
 
+from comitia.service.auth import DatabaseRight
+
 RULE: Final = re.compile(rb"[+-]@sql(?::(?P<databases>[a-z0-9_*-]{1,63})(?P<read>:read)?)?")
-
-
-class DatabaseRight(IntEnum):
-    """What a user may do with one database."""
-
-    NONE = 0
-    READ = 1
-    WRITE = 2
-    """This includes changing the schema, replacing the database, and removing it."""
 
 
 def right_to(database: str | None, rules: Iterable[bytes]) -> DatabaseRight:
