@@ -1,4 +1,4 @@
-"""Released members of exported services, whose work the services' parts now do."""
+"""Released members of exported services and servers, whose work other parts now do."""
 
 from __future__ import annotations
 

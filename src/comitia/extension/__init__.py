@@ -3,8 +3,8 @@
 It parses a Redis client's commands into their log encoding (`Packed`), executes them from that
 encoding, and encodes their replies.  `Packed` is also an ordinary sequence of commands, so all
 other code handles it like a list, only more slowly.  For ZooKeeper and etcd, it executes simple
-reads and writes of one node or key.  Every unusual case falls back to the Python code, which alone
-defines the behaviour.
+reads and writes of one node or key.  For SQL, it finds the changed bytes of a page.  Every unusual
+case falls back to the Python code, which alone defines the behaviour.
 
 `hatch_build.py` compiles it during the installation, if there is a compiler.
 `COMITIA_EXTENSION=off` disables it.  See docs/extension.md.

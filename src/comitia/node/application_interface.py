@@ -247,7 +247,7 @@ class HostAPI(Protocol):
 
     @property
     def peers(self) -> Peers:
-        """What this member knows of the other members."""
+        """This member's knowledge of the other members."""
 
     @property
     def cluster_name(self) -> str:

@@ -25,7 +25,7 @@ log = Logger("comitia.host")
 
 
 class AdmissionOwner(NodeControl, Protocol):
-    """What `DiskAdmission` needs from the host."""
+    """The host, as `DiskAdmission` sees it."""
 
     @property
     def started(self) -> bool:

@@ -1,4 +1,4 @@
-"""What the host and operators may ask of an application's optional features.
+"""The interfaces through which the host and operators use an application's optional features.
 
 Each class is an interface, and also stands in for its feature where that does not apply.
 `comitia.service` has the implementations.

@@ -1,4 +1,4 @@
-"""What differs between the hosts of different kinds of member."""
+"""The options in which the hosts of different kinds of member differ."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a member knows of the other members, from their connections and their status reports."""
+"""A member's knowledge of the other members, from their connections and their status reports."""
 
 from __future__ import annotations
 

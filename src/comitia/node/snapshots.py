@@ -39,7 +39,7 @@ log = Logger("comitia.host")
 
 
 class SnapshotOwner(NodeControl, Protocol):
-    """What `Snapshots` needs from the host."""
+    """The host, as `Snapshots` sees it."""
 
     @property
     def copies(self) -> IntactCopies:

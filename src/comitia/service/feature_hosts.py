@@ -1,4 +1,4 @@
-"""What the optional features need of the host, beyond the `HostAPI` of every application."""
+"""The interfaces through which optional features see the host; each extends `HostAPI`."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ def apply_entry(current: Placements, value: bytes) -> Placements:
 
 
 class LevelRaiser(FeatureLevels, Protocol):
-    """What a `PlacementLog` needs to raise the feature level; `ReplicatedService` documents it."""
+    """The log, for raising the feature level; `ReplicatedService` documents these members."""
 
     @property
     def level(self) -> int: ...

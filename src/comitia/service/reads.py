@@ -33,7 +33,7 @@ SLOW_DISK = NotExecuted(Reason.NO_ANSWER, "this member's disk did not answer in 
 
 
 class WriteQueue(Protocol):
-    """What reads need of `comitia.service.writes.Writes`, to have expired keys removed."""
+    """The queue of `comitia.service.writes.Writes`, through which reads remove expired keys."""
 
     @property
     def in_flight(self) -> int: ...

@@ -41,7 +41,7 @@ of the timeout.  A batch that fails together with an older one thus loses at mos
 
 
 class FeatureLevels(Protocol):
-    """What writes need to raise the feature level; `ReplicatedService` documents it."""
+    """The cluster's feature level; `ReplicatedService` documents these members."""
 
     @property
     def usable(self) -> int: ...

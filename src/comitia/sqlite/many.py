@@ -49,13 +49,13 @@ _NOT_ABOUT_A_ROW: Final = frozenset(
 
 
 class Backlog:
-    """What the driver has taken from an iterator, and has not executed yet."""
+    """The rows that the driver has taken from an iterator, and has not executed yet."""
 
     def __init__(self, iterator: Iterator[Parameters], sql: str) -> None:
         self.rows: deque[tuple[list[Value], int]] = deque()
         """The values of each row, and their size."""
         self.end: Exception | None = None
-        """What to raise after those rows."""
+        """The exception to raise after those rows."""
         self.by_name = False
         """Whether the rows were mappings."""
         self._sql, self._description = sql, getattr(iterator, "description", None)

@@ -1,3 +1,3 @@
-"""Helpers for the process and the operating system: logging, memory, signals, ports, forks,
-fsync.
+"""Helpers for the process and the operating system: clocks, random numbers, logging, memory,
+signals, ports, threads, child processes and fsync; and the store on RocksDB.
 """

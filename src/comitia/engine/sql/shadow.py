@@ -38,7 +38,7 @@ class Shadow:
         self._connection: Connection | None = None
         self._ended = False  # it has missed a statement of the transaction
         self.earlier_reads: ReadSet | None = None
-        """What the transaction has read before it took the lock; the shadow must read the same."""
+        """The transaction's reads before it took the lock; the shadow must read the same."""
 
     def confirms(
         self, request: SessionRequest, reply: Reply, checks: int, pooled: bool, overtakes: bool

@@ -5,7 +5,7 @@
 `commands` implements the commands, in the form that `command_spec.py` defines.  `scripts` runs Lua,
 and `rdb` reads and writes the format of DUMP and of saved files.
 
-The reference for replies and errors is redis-server 7.0.
+The reference for replies and errors is redis-server 7.0; some commands of later versions exist too.
 """
 
 from comitia.machines.redis.commands import DATA

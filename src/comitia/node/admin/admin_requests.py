@@ -56,7 +56,7 @@ def _refuse_endangered(copies: IntactCopies, services: list[str], without: Colle
 
 
 class AdminHost(typing.Protocol):
-    """What `AdminOperations` needs from the `Host` that owns it."""
+    """The host, as `AdminOperations` sees it."""
 
     id: NodeId
     protocol: Protocol

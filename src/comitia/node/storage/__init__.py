@@ -1,1 +1,1 @@
-"""A node's data directory: the write-ahead log, snapshots, and the disk's identity."""
+"""A node's data directory: the write-ahead log, snapshots, backups, and the disk's identity."""

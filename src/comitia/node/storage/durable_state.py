@@ -103,7 +103,7 @@ def _raise(error: BaseException) -> None:
 
 
 class StorageEvents(NamedTuple):
-    """What a `Storage` tells its owner."""
+    """The callbacks through which a `Storage` informs its owner."""
 
     on_writability_change: Callable[[], None] = lambda: None
     """Called when the disk becomes full or stuck, and when it recovers."""

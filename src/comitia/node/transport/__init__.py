@@ -1,1 +1,1 @@
-"""The connections between nodes: addresses, handshakes, frames and snapshot transfers."""
+"""The connections between nodes: addresses, handshakes, frames, reports and snapshot transfers."""

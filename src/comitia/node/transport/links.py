@@ -77,7 +77,7 @@ class Receiver(Protocol):
 
 
 class LinkOwner:
-    """What the links ask of their own node.  A client, which stores nothing, keeps the defaults."""
+    """The node that owns the links.  A client, which stores nothing, keeps the defaults."""
 
     def report(self) -> PeerReport:
         """Return this node's status report."""

@@ -1,1 +1,1 @@
-"""Imports, compares and exports data of Redis, etcd and ZooKeeper; CouchDB's have no export."""
+"""Moves data between a cluster and Redis, etcd, ZooKeeper or SQLite, and imports CouchDB's."""

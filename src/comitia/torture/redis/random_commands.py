@@ -328,7 +328,7 @@ LATER_CALLS = {
         ZRANK KEY NAME WITHSCORE | ZREVRANK z NAME VALUE
     """,
 }
-"""What came after Redis 7.0, and needs feature level 5."""
+"""The commands that came after Redis 7.0, and need feature level 5."""
 
 ALL = """
     DEL KEY | COPY KEY KEY | RENAME KEY KEY | TYPE KEY | OBJECT ENCODING KEY | SET text VALUE

@@ -22,7 +22,7 @@ _SEAT: Final = "SELECT coalesce((SELECT taken FROM changes ORDER BY rowid DESC L
 
 
 class Observation(NamedTuple):
-    """What a transaction has read, and the changes between which it must take effect."""
+    """A transaction's reads, and the changes between which it must take effect."""
 
     taken: int
     acknowledged: int

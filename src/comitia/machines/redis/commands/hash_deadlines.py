@@ -26,7 +26,7 @@ commands = CommandTable()
 Args = Sequence[bytes]
 
 NO_FIELD, NO_DEADLINE, UNCHANGED, CHANGED, REMOVED = -2, -1, 0, 1, 2
-"""What a reply says about each field."""
+"""The codes that a reply gives for each field."""
 
 _BAD_COUNT = Failure("ERR invalid number of fields")
 _BAD_NUMFIELDS = Failure("ERR Parameter `numFields` should be greater than 0")

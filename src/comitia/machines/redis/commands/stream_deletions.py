@@ -15,7 +15,7 @@ commands = CommandTable()
 Args = Sequence[bytes]
 
 NOT_FOUND, DELETED, KEPT = -1, 1, 2
-"""What a reply says about each ID."""
+"""The codes that a reply gives for each ID."""
 
 _NO_COUNT = Failure("ERR Number of IDs must be a positive integer")
 _FEWER_IDS = Failure("ERR The `numids` parameter must match the number of arguments")

@@ -26,7 +26,7 @@ NEVER = -1
 """The time of the last delivery to a consumer that has had none."""
 
 KEEPREF, DELREF, ACKED = POLICIES = b"KEEPREF", b"DELREF", b"ACKED"
-"""What a deletion does about consumer groups: leave the entry pending, acknowledge it in all of
+"""A deletion's policies for consumer groups: leave the entry pending, acknowledge it in all of
 them, or skip an entry that one of them has not acknowledged yet.
 """
 
