@@ -1,4 +1,4 @@
-"""What the SQL state machine asks of a database's files.
+"""The commands that the SQL state machine gives to a database's files.
 
 The checksum of a database's position covers the encoded commands, so they must never change.
 """
