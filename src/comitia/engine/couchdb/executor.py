@@ -71,8 +71,10 @@ class CouchExecutor(Executor):
                 self._unvalidated.discard(db)
 
     def alarms(self) -> dict[str, str]:
+        if not self._unvalidated:
+            return {}
         advice = f"writes that validate_doc_update must check are refused: {install_hint('js')}"
-        return {NO_JAVASCRIPT: advice} if self._unvalidated else {}
+        return {NO_JAVASCRIPT: advice}
 
     @classmethod
     def max_resident_bytes(cls) -> int:
