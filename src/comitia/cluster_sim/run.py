@@ -20,6 +20,7 @@ from random import Random
 from typing import NoReturn
 
 from comitia.bft.attacks import ATTACKS, Attacker
+from comitia.build_id import build_id
 from comitia.cluster_sim import sqlite_vfs
 from comitia.cluster_sim.aiming import hurry_at_marks
 from comitia.cluster_sim.application_faults import PREFIX
@@ -178,6 +179,7 @@ def _import_everything(protocol: Protocol, workload: str | None) -> None:
         _imported.add((protocol.name, workload))
         for name in LAZY_IMPORTS if workload is None else (*LAZY_IMPORTS, workload):
             import_module(name)
+        build_id()
         server_factory(protocol)[1]()
         check_node(protocol.make(1, (1, 2, 3)))  # it reads the code of the class only once
         if protocol.byzantine is not None:
@@ -233,8 +235,8 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     workload = None if plan.service is None else _workload(protocol, plan, cluster)
     clients = world.running
     if scenario is not None:
+        replace_clocks_and_randomness(world)  # first: each of its calls of `id` is an audit event
         guard_scenario(world)
-        replace_clocks_and_randomness(world)
     world.run(_main(plan, cluster, workload, scenario), plan.seconds + LIMIT_S)
     if scenario is not None and (error := clients.unnoticed_error()) is not None:
         world.fail("scenario", f"a task was never awaited: {describe(error)}")
