@@ -62,6 +62,7 @@ def shrink(
     best = Counterexample(plan._replace(clients=tuple(n for n, _ in result.clients)), result)
     if invariant == "determinism":
         return best
+    rejected: list[Plan] = []  # a plan gives the same run each time
     for part in ("faults", "thresholds", "drawn_settings", "clients", "faults"):
         size, attempts = len(getattr(best.plan, part)), ATTEMPTS
         while size and attempts:
@@ -69,10 +70,11 @@ def shrink(
             while start < len(items := getattr(best.plan, part)) and attempts:
                 attempts -= 1
                 smaller = best.plan._replace(**{part: items[:start] + items[start + size :]})
-                found = run(protocol, smaller, scenario)
-                if found.violation is not None and found.violation.invariant == invariant:
+                found = None if smaller in rejected else run(protocol, smaller, scenario)
+                if found and found.violation and found.violation.invariant == invariant:
                     best = Counterexample(smaller, found)
                 else:
+                    rejected.append(smaller)
                     start += size
             size = min(size // 2, len(items))
     return best
