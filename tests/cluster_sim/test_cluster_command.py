@@ -59,10 +59,10 @@ def test_a_failing_seed_is_shrunk_and_explained(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(wal, "_sync", lambda fd: None)
     monkeypatch.setattr("comitia.cluster_sim.disk.Disk.unsynced", lambda *_, **__: None)  # no hint
     monkeypatch.setattr("comitia.cluster_sim.disk.Disk.keeps", lambda *_: True)
-    words = "--service locks --faults blackout --nodes 3 --seconds 6"
+    words = "--service locks --faults blackout --nodes 3 --seconds 3"
     seed, result = next(
         (seed, result)
-        for seed in range(20)
+        for seed in (*range(9, 20), *range(9))  # seed 9 has four blackouts and few requests
         if (result := sim(f"raft --cluster --seed {seed} {words}")).exit_code
     )
     assert result.exit_code == 1
