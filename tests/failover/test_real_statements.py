@@ -73,10 +73,10 @@ class Pair:
             return False
         return True
 
-    def committing(self):
+    def committing(self, words=("commit", "semi")):
         rows = self.sessions["db1"].sessions()
         states = {row["Id"]: (row["State"] or "").lower() for row in rows if row["User"] == "app"}
-        return sorted(id for id, state in states.items() if "commit" in state or "semi" in state)
+        return sorted(id for id, state in states.items() if any(each in state for each in words))
 
     def waiting_writes(self, count=20):
         """Fence the replica, and return the futures of writes that wait in several groups."""
@@ -147,11 +147,19 @@ def test_turning_the_wait_off_acknowledges_every_waiting_commit(pair):
 
 
 def test_killing_the_leader_of_a_group_commit_acknowledges_the_group_only_on_mariadb(pair):
+    def kill_leaders():
+        """A write that came late leads a further group, which waits for the replica again."""
+        for id in pair.committing(["semi"]):
+            with contextlib.suppress(ServerError):  # the last round has ended it by now
+                pair.sql("db1", f"KILL CONNECTION {id}")
+        return all(each.done() for each in writes)
+
     writes, before = pair.waiting_writes(), pair.see("db1").bypassed
-    pair.sql("db1", *(f"KILL CONNECTION {id}" for id in pair.committing()[:3]))
     if pair.mariadb:
+        wait(kill_leaders, "the end of the writes", PATIENCE_S)
         assert acknowledged(writes) and pair.see("db1").bypassed > before
     else:
+        pair.sql("db1", *(f"KILL CONNECTION {id}" for id in pair.committing()[:3]))
         pair.do(Demote("db1", force=True))
         assert not acknowledged(writes)
 
