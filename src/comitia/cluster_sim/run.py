@@ -43,6 +43,7 @@ from comitia.cluster_sim.world import START_S, LogLine, Violation, World
 from comitia.frontends.registry import keeps_log, server_factory
 from comitia.kernel import Protocol
 from comitia.kernel.node_contract import check_node
+from comitia.service.http import REQUEST_FAILED
 from comitia.sim.run import Failure, Outcome, Settings
 from comitia.system.logging import Facts, Logger
 from comitia.torture.modelling.clients import ChasingReader, MemberReader, ModelWriter
@@ -384,7 +385,7 @@ def _capture_logs(world: World) -> None:
         facts = " ".join(f"{name}={value}" for name, value in values.items())
         if world.running.alive and what not in ("extension in C", "serving"):
             world.note(world.running.machine.name, f"{what}  {facts}".rstrip())
-            if what == "an HTTP request has failed":
+            if what == REQUEST_FAILED:
                 world.fail("exception", f"in {world.running.machine.name}: {facts}")
 
     Logger.to_logging, Logger.level, Logger.write = False, "info", capture

@@ -27,6 +27,9 @@ GATHERED_BYTES: Final = 64 << 10
 
 Chunks: TypeAlias = AsyncGenerator[bytes, None]
 
+REQUEST_FAILED = "an HTTP request has failed"
+"""The event in the log for a handler's exception; the cluster simulator fails its run on it."""
+
 log = Logger("comitia")
 
 
@@ -294,7 +297,7 @@ class HttpResponder:
             connection.close()
         except Exception as error:  # noqa: BLE001 - a bug in one request must not stop the member
             if not self.is_refusal(error):
-                log.error("an HTTP request has failed", path=request.path, error=repr(error))
+                log.error(REQUEST_FAILED, path=request.path, error=repr(error))
             elif connection.connected:  # a client may go at any time, as when it has all bytes
                 log.info("an HTTP response was cut off", path=request.path, reason=str(error))
             connection.abort()
