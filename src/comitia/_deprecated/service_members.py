@@ -15,6 +15,11 @@ class ReleasedServerMembers:
         """Use `serve`."""
         await self.serve(host, ClusterInfo(host), listen)
 
+    @property
+    def leases(self: Any) -> Any:
+        """Use `application.leases`; a service without a log has none."""
+        return getattr(self.application, "leases", None)
+
 
 class ReleasedListenerMembers:
     """Forwarders for an exported subclass of `comitia.service.listener.Listener`."""
@@ -28,6 +33,17 @@ class ReleasedListenerMembers:
 
 class ReleasedServiceMembers:
     """Forwarders for an exported subclass of `comitia.service.replicated.ReplicatedService`."""
+
+    @property
+    def sql_queries(self: Any) -> Any:
+        """Use `channel`."""
+        return self.channel(b"V", b"W")
+
+    @property
+    def lease_queries(self: Any) -> Any:
+        """The recovery of leases has this channel now."""
+        recovery = self._lease_recovery
+        return self.channel(b"L", b"T") if recovery is None else recovery._queries
 
     def content_report(self: Any) -> Any:
         """Use `contents.report`."""

@@ -140,6 +140,14 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         self._voter: ReplicaVoter | None = None
         self._certifier: LevelCertifier | None = None
         self.contents = _DiagnosedContents(self.diagnosis)
+        self.on_change: Callable[[], None] = lambda: None
+        """A program's callback, after each turn that has changed the state machine."""
+
+    def after_turn(self) -> None:
+        has_changed = self._changed
+        super().after_turn()
+        if has_changed:
+            self.on_change()
 
     def diagnosis(self) -> str:
         """Return the fault of the user's state machine that makes replicas differ, if known."""
