@@ -57,6 +57,7 @@ def _store(request: pytest.FixtureRequest) -> Iterator[None]:
         patch.setattr(process, "DatabaseProcess", LocalDatabase)
         if store == "uncached":
             patch.setattr(value_cache, "INLINE_BYTES", 20)
+            patch.setattr(value_cache, "EXCESS_BYTES", 0)  # it also evicts within a command
             patch.setattr(stored_machine, "TRIM_EVERY", 1)
         yield
     for close in closers:
