@@ -41,7 +41,7 @@ def run_alone(simulated, main) -> None:
     simulated(scenario, seeds=1, nodes=1)
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_the_tutorial_finds_the_bug_and_fixes_it(simulated) -> None:
     page = (Path(__file__).parents[2] / "docs/tutorial-application.md").read_text()
     program, test, fix = re.findall(r"(?s)```python\n(.*?)```", page)

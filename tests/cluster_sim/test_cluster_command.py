@@ -35,7 +35,7 @@ def sim(words: str):
     return CliRunner().invoke(main, ["sim", *words.split()])
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_a_seed_sends_the_same_bytes_with_other_hash_seeds_and_without_the_extension() -> None:
     def fingerprints(**variables: str) -> list[bytes]:
         command = [sys.executable, "-c", FINGERPRINTS]
