@@ -14,6 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from weakref import WeakSet
 
@@ -248,9 +249,8 @@ class MemberAccess:
             with contextlib.suppress(OSError):  # no member runs, or not yet
                 return IPCClient(directory, self._enqueue)
             try:
-                return EmbeddedMember(
-                    self.options.machine(), self.options.config, self.options.operated
-                )
+                options, restart = self.options, partial(self._enqueue, ())
+                return EmbeddedMember(options.machine(), options.config, options.operated, restart)
             except DirectoryLocked:
                 if time.monotonic() > until_s:
                     raise

@@ -136,12 +136,19 @@ class ObjectService(ReplicatedService):
 class EmbeddedMember:
     """Runs the cluster member of a replicated object in a thread, until it is closed."""
 
-    def __init__(self, machine: ObjectMachine, config: Config, operated: bool) -> None:
+    def __init__(
+        self,
+        machine: ObjectMachine,
+        config: Config,
+        operated: bool,
+        restart: Callable[[], None] = lambda: None,
+    ) -> None:
         """Start the cluster member in a new thread, and wait until it has restored the object.
 
         This does not wait for the other members.  If `operated` is true, tools such as `comitia
-        status` can reach the member.  Raises an exception if the data directory is locked or
-        damaged, or if a port is in use.
+        status` can reach the member.  If an operator gives the member a new ID, it stops and calls
+        `restart`, which must start another.  Raises an exception if the data directory is locked
+        or damaged, or if a port is in use.
         """
         Logger.to_logging = True
         self.machine = machine
@@ -151,6 +158,7 @@ class EmbeddedMember:
         self._service = ObjectService(machine, self._on_upgrade)
         self._service.gate.on_change.append(self._on_gate)
         self._config, self._operated = config, operated
+        self._restart, self._must_restart = restart, False
         self._queries: deque[PendingCall] = deque()
         self._commands: deque[PendingCall] = deque()
         self._rounds = CallerRounds(self._submit_queued, self._service.is_distant)
@@ -243,6 +251,9 @@ class EmbeddedMember:
                 self._ready.set_exception(error)
             elif error is not self._failure:  # otherwise the host has reported it
                 log.error("the member stops", error=repr(error))
+        else:
+            if self._must_restart:
+                self._restart()
 
     @property
     def _failure(self) -> BaseException | None:
@@ -281,31 +292,33 @@ class EmbeddedMember:
             await self._serve(member, listen)
 
     async def _serve(self, member: ClusterMember, listen: socket.socket | None) -> None:
-        """Start the cluster `member`, and keep running until it fails or is closed."""
+        """Start the cluster `member`, and run until it fails, is closed or must restart."""
         host = member.host
         starting = asyncio.ensure_future(self._start(member, listen))
         loaded = asyncio.ensure_future(self._restored.wait())
         closing = asyncio.ensure_future(self._closing.wait())
+        restarts = [asyncio.ensure_future(event.wait()) for event in member.restart_requests]
         maintaining: asyncio.Task[None] | None = None
         try:
             await asyncio.wait({starting, loaded}, return_when=asyncio.FIRST_COMPLETED)
             if starting.done():
                 starting.result()
             await self._start_serving()  # other members may come later
-            await asyncio.wait({starting, closing}, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait({starting, closing, *restarts}, return_when=asyncio.FIRST_COMPLETED)
             if starting.done():
                 starting.result()
             maintaining = asyncio.ensure_future(self._maintain(host))
-            ends: set[asyncio.Future[Any]] = {host.failure, closing, maintaining}
+            ends: set[asyncio.Future[Any]] = {host.failure, closing, maintaining, *restarts}
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
             if host.failure.done():
                 host.failure.result()
             if maintaining.done():
                 maintaining.result()
+            self._must_restart = not closing.done()
             await self._final_snapshot(host)
             await self._drain()
         finally:
-            for task in (starting, loaded, closing, maintaining):
+            for task in (starting, loaded, closing, maintaining, *restarts):
                 if task is not None:
                     task.cancel()
             await asyncio.wait({starting})
@@ -573,7 +586,9 @@ class EmbeddedMember:
         """Fail all pending calls, and disconnect the other processes."""
         why = self._failure
         kind = server.MemberClosed if why is None else NotExecuted
-        message = "it was closed"
+        message = (
+            "the member starts again under a new ID" if self._must_restart else "it was closed"
+        )
         if why is not None:
             message = f"the member stopped: {why if isinstance(why, Error) else repr(why)}"
         self._ended = kind, message

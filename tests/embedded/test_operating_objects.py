@@ -1,0 +1,68 @@
+"""The operators' commands on replicated objects."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+
+import pytest
+from stock import Stock
+
+import comitia
+from comitia.ops.local_cluster import Ports
+
+pytestmark = pytest.mark.slow
+
+
+class Members:
+    """Three members in this process, each with an HTTP port."""
+
+    def __init__(self, data):
+        self.data, self.ports, self.opened = data, Ports.free(3), {}
+        self.members = {id: f"127.0.0.1:{at.peer}" for id, at in self.ports.items()}
+
+    def http(self, node):
+        return f"127.0.0.1:{self.ports[node].http}"
+
+    def open(self, node, kind=Stock):
+        self.opened[node] = comitia.open(
+            kind, self.data / f"n{node}", members=self.members, node=node, http=self.http(node)
+        )
+        return self.opened[node]
+
+    def close(self, *nodes):
+        for node in nodes or list(self.opened):
+            comitia.close(self.opened.pop(node))
+
+
+@pytest.fixture
+def members(tmp_path):
+    made = Members(tmp_path)
+    with comitia.within(60):
+        yield made
+    made.close()
+
+
+def operate(*words, status=0, cwd=None):
+    """Run a subcommand of `comitia`, and return all that it has printed."""
+    done = subprocess.run(
+        [sys.executable, "-m", "comitia", *map(str, words)],
+        cwd=cwd, capture_output=True, text=True, timeout=120, check=False,
+    )  # fmt: skip
+    said = done.stdout + done.stderr
+    assert done.returncode == status, said
+    assert "Traceback" not in said
+    return said
+
+
+def test_a_member_that_lost_its_disk_is_replaced_without_a_restart_of_its_program(members):
+    one, *_ = [members.open(node) for node in (1, 2, 3)]
+    assert one.put("chair", 7) == 7
+    members.close(2)
+    shutil.rmtree(members.data / "n2")
+    emptied = members.open(2)
+    said = operate("members", "replace", "n2", "--yes", "--node", members.http(1))
+    assert "n4 has taken the place of n2" in said
+    members.close(3)
+    assert emptied.put("chair") == 8
