@@ -17,6 +17,7 @@ from comitia.node.transport.peer_status import PeerReport
 from comitia.quorums import ExpressedSystem
 from comitia.quorums.rules import can_serve
 from comitia.quorums.survival import failures_tolerated
+from comitia.system.remedy import ASK_STATUS, Remedy, Step, remedy
 
 
 class MemberCopies(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -140,9 +141,14 @@ class IntactCopies(msgspec.Struct, frozen=True):
         """Return the answer to a change after which too few members would have these services."""
         return (
             f"too few intact copies would remain: {'; '.join(map(self.describe, endangered))}; "
-            "first start, repair or replace the members that lack it, or accept the risk with "
-            f"{without_options(endangered)}; nothing was changed"
+            "first start, repair or replace the members that lack it; nothing was changed"
         )
+
+
+def risk_remedies(endangered: Iterable[str]) -> tuple[Remedy, ...]:
+    """Return the remedies for `IntactCopies.refusal`."""
+    repeat = Step("repeat", without=tuple(sorted(endangered)))
+    return ASK_STATUS, remedy("to accept the risk", repeat)
 
 
 def without_options(services: Iterable[str]) -> str:

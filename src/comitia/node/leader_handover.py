@@ -41,6 +41,7 @@ from comitia.node.transport.peer_status import PeerReport
 from comitia.quorums.rules import can_serve, system_in
 from comitia.system.logging import Logger
 from comitia.system.periodic import aligned_delay
+from comitia.system.remedy import Step, remedy
 
 CHECK_S = 1.0
 FULL_CHECKS = 3
@@ -149,8 +150,8 @@ class LeaderHandover:
         if view.leader == self._id and to in view.voters:  # otherwise the protocol refuses
             if self.is_last_resort(to):
                 raise OperationRefused(
-                    f"n{to} has priority 0, so it leads only while no other member can: "
-                    f"comitia members set n{to} --priority 1"
+                    f"n{to} has priority 0, so it leads only while no other member can",
+                    remedy("", Step("members set", to, priority=1), Step("repeat")),
                 )
             if self._application.placement.current.outranking(to, view.voters):
                 await self._pin(to)

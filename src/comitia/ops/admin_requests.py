@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
+
+import msgspec
 
 from comitia.clients.admin import TIMEOUT_S, call
 from comitia.clients.untrusted import printable
 from comitia.ops.errors import OperationError
+from comitia.system.remedy import REPEAT, Remedy
 
 
 class ChangeRejected(OperationError):
@@ -25,12 +29,14 @@ def request_change(at: str, path: str, body: object) -> None:
     try:
         code, answer = call("POST", at, path, body)
     except OSError as error:
-        raise ChangeOutcomeUnknown(
-            f"{at}: {error}; outcome unknown: see `comitia status`"
-        ) from error
+        raise ChangeOutcomeUnknown(f"{at}: {error}; outcome unknown", REPEAT) from error
+    if code == 504:
+        raise ChangeOutcomeUnknown(str(answer.get("error", code)), REPEAT)
     if code != 200:
-        failure = ChangeOutcomeUnknown if code == 504 else ChangeRejected
-        raise failure(str(answer.get("error", code)))
+        rejection = ChangeRejected(str(answer.get("error", code)))  # the text has the remedies
+        with suppress(msgspec.ValidationError):  # a later version may know more actions
+            rejection.remedies = msgspec.convert(answer.get("remedies", ()), tuple[Remedy, ...])
+        raise rejection
 
 
 def set_log_level(addresses: Mapping[int, str], id: int, level: str) -> None:

@@ -20,8 +20,10 @@ from comitia.ops.byzantine.agreed_status import (
 )
 from comitia.ops.byzantine.tolerance import tolerance_of
 from comitia.ops.quorum_report import missing_zones
+from comitia.ops.recovery_advice import RecoveryAdvice
 from comitia.quorums.rules import can_serve
 from comitia.system.operator_statistics import UNAVAILABLE
+from comitia.system.remedy import Remedy, Step, remedy
 
 SLOW_SYNC_MS = 50.0
 """A disk counts as slow if at least one sync in ten takes longer than this."""
@@ -57,6 +59,8 @@ class ClusterHealth:
     """False if fewer than f + 1 Byzantine replicas agree, so that nothing is known."""
     trust: str = ""
     """The root of trust of a Byzantine cluster's assessment."""
+    remedies: list[Remedy] = field(default_factory=list)
+    """The ways back to health, the best first."""
 
     @property
     def failed(self) -> list[int]:
@@ -113,6 +117,10 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
     reference = _reference_node(found)
     members = sorted({*reference.voters, *reference.learners})
     troubles = _troubles(reference, members, found, failed)
+    serves = _serves(reference, found)
+    advice = RecoveryAdvice(reference, found, troubles, serves)
+    if advice.needs_rescue:  # the handshake, which knows no quorums, has advised a replacement
+        troubles |= {id: f"n{id} has an empty or outdated disk" for id in advice.lost}
     copies, lost_votes = reference.copies, reference.failed_among(troubles)
     tolerates = copies.failures_tolerated(reference.system, lost_votes) if reference.voters else -1
     if reference.tolerates is not None:
@@ -138,9 +146,17 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
         *wrong_clocks(reference.clocks, reference.voters),
         *_unreached(members, troubles, failed),
     ]
-    serves = _serves(reference, found)
     return ClusterHealth(
-        reference, members, troubles, tolerates, serves, stale_nodes, notes, served, data
+        reference,
+        members,
+        troubles,
+        tolerates,
+        serves,
+        stale_nodes,
+        notes,
+        served,
+        data,
+        remedies=advice.remedies(),
     )
 
 
@@ -189,6 +205,11 @@ def _assess_replicas(replicas: ReplicaStatuses, failed: Mapping[int, str]) -> Cl
         faulty=faulty,
         confirmed=replicas.confirmed,
         trust=f"the keys {replicas.trust.source}" if replicas.trust else "",
+        remedies=[
+            remedy(f"if n{id} is down, even without its disk", Step("start", id))
+            for id in members
+            if troubles.get(id) == no_answer_message(id)
+        ],
     )
 
 
@@ -322,9 +343,8 @@ def _troubles(
             troubles[id] = reason
     for status in found.values():
         if status.instead_of in troubles:
-            troubles[status.instead_of] = (
-                f"n{status.node} is to take its place: comitia members replace n{status.instead_of}"
-            )
+            replace = Step("members replace", status.instead_of)
+            troubles[status.instead_of] = f"n{status.node} is to take its place: {replace}"
     return troubles
 
 
@@ -336,7 +356,7 @@ def _non_members(
         if status.outside is not None and id not in troubles:
             yield _line(id, status.outside)
         elif id not in members:
-            yield f"n{id} is not a member, and serves nobody: comitia members add n{id}"
+            yield f"n{id} is not a member, and serves nobody: {Step('members add', id)}"
 
 
 def _warnings(

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from comitia.errors import Error
+from comitia.system.remedy import AdvisedError
 
 OUTDATED = 3
 """The exit code of `comitia serve` if its data are an outdated copy; do not restart it."""
 
 
-class OperationError(Error):
+class OperationError(AdvisedError):
     """An operation on a cluster has failed; the message tells the operator why, and what to do."""

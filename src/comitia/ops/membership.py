@@ -19,6 +19,7 @@ from typing import NamedTuple
 from comitia.clients.untrusted import printable
 from comitia.kernel import QuorumRule
 from comitia.node.admin.status import NodeStatus
+from comitia.node.intact_copies import risk_remedies
 from comitia.ops.admin_requests import ChangeOutcomeUnknown, ChangeRejected, request_change
 from comitia.ops.byzantine.tolerance import describe_size
 from comitia.ops.byzantine.votes import shared
@@ -151,7 +152,7 @@ def _with_fewer_voters(
         system = system_of(voters, _rule_with(status, voters))
         endangered = copies.endangered_by_members(status.voters, voters, learners, system)
         if not set(endangered).issubset(without):
-            raise MembershipError(copies.refusal(endangered))
+            raise MembershipError(copies.refusal(endangered), *risk_remedies(endangered))
     unhealthy = [id for id in sorted(voters) if f"n{id}" in status.troubles]
     lines = [
         f"{len(voters)} voters remain, {tolerance}",

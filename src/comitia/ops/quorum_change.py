@@ -10,6 +10,7 @@ from functools import partial
 from comitia import protocols
 from comitia.kernel import QuorumNeeds, QuorumRule
 from comitia.node.admin.status import NodeStatus
+from comitia.node.intact_copies import risk_remedies
 from comitia.ops.admin_requests import ChangeOutcomeUnknown, request_change
 from comitia.ops.cluster_status import ClusterUnreachable, cluster_status, node_names
 from comitia.ops.errors import OperationError
@@ -93,7 +94,7 @@ def plan_quorums(
     lines = describe_change(leader, rule, Latencies(cluster_status(nodes).found))
     endangered = leader.copies.endangered_by_quorums(leader.system, system_of(leader.voters, rule))
     if not set(endangered).issubset(without):
-        raise QuorumError(leader.copies.refusal(endangered))
+        raise QuorumError(leader.copies.refusal(endangered), *risk_remedies(endangered))
     return Plan("\n  ".join(lines), partial(_execute, nodes, leader, rule, on_progress, without))
 
 

@@ -21,7 +21,7 @@ from comitia.kernel import (
     replace,
 )
 from comitia.node.clocks import wall_ms
-from comitia.node.intact_copies import IntactCopies
+from comitia.node.intact_copies import IntactCopies, risk_remedies
 from comitia.node.quorum_support import majorities_only
 from comitia.node.transport.address_book import AddressEntry
 from comitia.node.transport.peer_status import SILENT_S
@@ -31,6 +31,7 @@ from comitia.quorums.rules import can_serve, checked_rule, rule_after, system_in
 from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.system.logging import Logger
+from comitia.system.remedy import ASK_STATUS, AdvisedError
 
 if TYPE_CHECKING:
     from comitia.kernel import Protocol
@@ -46,13 +47,13 @@ REACH_S = 5.0
 """How long other nodes may take to reach a new or remaining member."""
 
 
-class OperationRefused(Exception):
+class OperationRefused(AdvisedError):
     """The node has refused an operator's request, which had no effect; the text says why."""
 
 
 def _refuse_endangered(copies: IntactCopies, services: list[str], without: Collection[str]) -> None:
     if not set(services).issubset(without):
-        raise OperationRefused(copies.refusal(services))
+        raise OperationRefused(copies.refusal(services), *risk_remedies(services))
 
 
 class AdminHost(typing.Protocol):
@@ -260,7 +261,8 @@ class AdminOperations:
         reasons = "; ".join(links.refusals.get(id, f"n{id} does not answer") for id in down)
         raise OperationRefused(
             f"the cluster would stop: of the {len(voters)} voters that it would have, {len(down)} "
-            f"would not vote: {reasons}; replace or remove them first; nothing was changed"
+            f"would not vote: {reasons}; nothing was changed",
+            ASK_STATUS,
         )
 
     async def transfer(self, to: NodeId) -> None:

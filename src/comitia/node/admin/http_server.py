@@ -520,7 +520,9 @@ class AdminApi:
         except (msgspec.MsgspecError, ValueError) as error:
             return error_response(400, str(error))
         except OperationRefused as error:
-            return error_response(409, str(error), leader=self._host.view.leader)
+            return error_response(
+                409, str(error), leader=self._host.view.leader, remedies=error.remedies
+            )
         except TimeoutError:
             return error_response(504, "outcome unknown: ask again for the status")
         except OSError as error:

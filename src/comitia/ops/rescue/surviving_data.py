@@ -51,7 +51,12 @@ from comitia.ops.rescue.byzantine_survivors import (
 from comitia.ops.rescue.log_recovery import LogRecovery
 from comitia.ops.rescue.merge_logs import count_overwritten, merge_logs
 from comitia.ops.rescue.registers import bootstrap_with_values, newest_values
-from comitia.ops.rescue.voter_sets import missing_voters, stored_system, system_option
+from comitia.ops.rescue.voter_sets import (
+    meet_every_commit_quorum,
+    missing_voters,
+    stored_system,
+    system_option,
+)
 from comitia.ops.restore import NewCluster, create_directories, restore_backup
 from comitia.protocols.pbft.pbft import PbftReplica
 from comitia.quorums.survival import could_have_committed
@@ -244,6 +249,14 @@ class SurvivingData:
         counted = sorted(voting.intersection(self.survivors).difference(self.outdated))
         # An election quorum meets every commit quorum.
         self._current_quorum = counted if self._system.is_read_quorum(set(counted)) else []
+        self._witnesses: list[NodeId] = []
+        """Survivors that have every write between them, although they may be unable to elect."""
+        if (
+            isinstance(newest, Replica)
+            and self.protocol.byzantine is None
+            and meet_every_commit_quorum(self._system, newest, counted)
+        ):
+            self._witnesses = counted
 
     async def _load_copies(self, identities: dict[int, tuple[Path, Identity]]) -> dict[int, Node]:
         """Copy each data directory, and return the nodes restored from the copies."""
@@ -400,12 +413,15 @@ class SurvivingData:
         lines += not_restored_lines(self._rule, self._placements)
         if self._agreeing.drops_batches:
             return lines
-        if self._current_quorum:
+        if self._current_quorum or self._witnesses:
             quorum = "majority" if self._rule is None else "quorum"
+            proof = f"{node_names(self._current_quorum)} are a {quorum}"
+            if not self._current_quorum:
+                proof = f"no write was committed without one of {node_names(self._witnesses)}"
             return [
                 *lines,
-                f"  {node_names(self._current_quorum)} are a {quorum}: nothing that was "
-                "acknowledged is missing, unless nodes ran on after their data were copied",
+                f"  {proof}: nothing that was acknowledged is missing, unless nodes ran on after "
+                "their data were copied",
             ]
         lost = [id for id in self.voters if id not in self.survivors or id in self.outdated]
         last = node_names([id for id in self.survivors if id not in self.outdated])

@@ -11,7 +11,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from comitia.kernel import Node, NodeId, Protocol, View
+from comitia.kernel import Node, NodeId, Protocol, Replica, View
 from comitia.kernel.inspection import started_copy
 from comitia.kernel.stable_state import StableCodec
 from comitia.node.member_settings import OPTION_PREFIX, recorded_options
@@ -21,7 +21,7 @@ from comitia.node.storage.wal_segment import Identity
 from comitia.options import parse_options
 from comitia.protocols.viewstamped import ViewstampedReplica
 from comitia.quorums import ExpressedSystem, Joint, Majority, QuorumSystem
-from comitia.quorums.rules import can_serve, system_in
+from comitia.quorums.rules import can_serve, system_in, system_of
 
 
 def stored_system(protocol: Protocol, node: Node) -> ExpressedSystem:
@@ -32,6 +32,20 @@ def stored_system(protocol: Protocol, node: Node) -> ExpressedSystem:
         if next_epoch:
             return Joint(system, Majority(next_epoch))
     return system
+
+
+def meet_every_commit_quorum(
+    system: ExpressedSystem, node: Replica, ids: Collection[NodeId]
+) -> bool:
+    """Return whether every acknowledged write has reached one of `ids`.
+
+    `system` is that of `node`.  If the latest change in its log was never committed, the others
+    may have gone on under the system before it.
+    """
+    if isinstance(system, Joint):
+        return False
+    systems = [system, *(system_of((), rule) for rule in node.previous_rules)]
+    return not any(each.is_write_quorum(set(each.members).difference(ids)) for each in systems)
 
 
 async def stored_view(

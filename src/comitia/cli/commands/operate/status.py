@@ -65,6 +65,7 @@ def command(
             "differences": setting_differences(found),
             "unreachable": {f"n{id}": reason for id, reason in sorted(failed.items())},
             "troubles": {f"n{id}": reason for id, reason in sorted(health.troubles.items())},
+            "remedies": health.remedies,
         }
         if health.byzantine is not None:
             report["tolerates_byzantine"], report["trust"] = health.byzantine, health.trust
@@ -149,6 +150,8 @@ def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int
         click.echo(line)
     for note in health.notes:
         click.echo(f"! {note}")
+    for remedy in health.remedies:
+        click.echo(f"> {remedy}")
 
 
 def _add_placements(

@@ -1,0 +1,131 @@
+"""Finds the remedies that lead a cluster back to health under its quorum system."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+
+from comitia.node.admin.fault_tolerance import no_answer_message
+from comitia.node.admin.status import NodeStatus
+from comitia.quorums.rules import can_serve, system_of
+from comitia.quorums.survival import failures_tolerated
+from comitia.system.remedy import Remedy, Step, remedy
+
+
+def has_lost_data(id: int, reason: str | None) -> bool:
+    """Return whether `reason` says that member `id` has an empty or outdated disk.
+
+    Members of every version pass on the refusals of their handshakes as text.
+    """
+    return re.search(rf"{Step('members replace', id)}\b", reason or "") is not None
+
+
+def members_at(reference: NodeStatus, node: NodeStatus) -> list[int]:
+    """Return the other members that had the peer address of `node`, the voters first."""
+    there = {peer.node for peer in reference.peers if peer.address == node.address != ""}
+    return [id for id in (*reference.voters, *reference.learners) if id in there - {node.node}]
+
+
+def predecessor_of(reference: NodeStatus, node: NodeStatus) -> int | None:
+    """Return the member in whose place `node` was started under another ID, if there is one."""
+    if node.node in reference.voters:
+        return None
+    if node.instead_of in (*reference.voters, *reference.learners):
+        return node.instead_of
+    return next(iter(members_at(reference, node)), None)
+
+
+def rescue(reason: str, survivors: Collection[int]) -> Remedy:
+    """Return the advice to make a new cluster from the data of `survivors`."""
+    return remedy(reason, Step("rescue", survivors=tuple(sorted(survivors))))
+
+
+class RecoveryAdvice:
+    """The remedies for a cluster that tolerates crashes, as the node `reference` sees it."""
+
+    def __init__(
+        self,
+        reference: NodeStatus,
+        found: Mapping[int, NodeStatus],
+        troubles: Mapping[int, str],
+        serves: bool,
+    ) -> None:
+        self._reference, self._found, self._serves = reference, found, serves
+        self._troubles = troubles
+        # During a change, the voters that leave count as well.
+        self._voters = {*reference.voters, *(reference.system.members if reference.voters else ())}
+        self._members = self._voters.union(reference.learners)
+        self._superseded = {
+            predecessor_of(reference, status) or 0 for status in found.values()
+        }.intersection(troubles)
+        self.lost = self._superseded | {id for id in troubles if has_lost_data(id, troubles[id])}
+        """The members that can never vote again."""
+        connected = {peer.node for peer in reference.peers if peer.connected}
+        silent = {id for id in troubles if troubles[id] == no_answer_message(id)}
+        self._down = (silent | (self._members - connected)) - found.keys() - self.lost
+        self._is_fixed = not reference.led and (
+            reference.protocol == "abd" or reference.rule is not None
+        )
+        self._free = max(reference.free, 1 + max([*self._members, *found]))
+
+    @property
+    def needs_rescue(self) -> bool:
+        """Whether no start of a member and no change of members brings the lost ones back."""
+        if not self.lost:
+            return False
+        return self._is_fixed or not (self._serves or self._could_serve_without(self.lost))
+
+    def remedies(self) -> list[Remedy]:
+        """Return the remedies, the best first.  A passing trouble has none."""
+        if not self._reference.voters:
+            return []
+        survivors = self._members - self.lost
+        if self.needs_rescue:
+            why = "these members cannot be changed" if self._is_fixed else "no quorum has its data"
+            return [rescue(why, survivors)]
+        remedies = [*self._replacements(), *self._starts()]
+        if self._serves and not self._is_fixed:
+            remedies += self._substitutes() if self._troubles else self._spare_votes()
+        elif self._down and (
+            self._is_fixed or not self._could_serve_without(self.lost | self._down)
+        ):
+            remedies.append(rescue("only if those cannot return", survivors))
+        return remedies
+
+    def _could_serve_without(self, ids: set[int]) -> bool:
+        return can_serve(self._reference.system, self._voters - ids)
+
+    def _replacements(self) -> Iterator[Remedy]:
+        for id in sorted(self.lost if self._serves else (), key=self._voters_first):
+            runs = id in self._found or id in self._superseded
+            start = () if runs else (Step("start empty", id),)
+            yield remedy(f"n{id} has lost its data", *start, Step("members replace", id))
+
+    def _starts(self) -> Iterator[Remedy]:
+        for id in sorted(self._down, key=self._voters_first):
+            yield remedy(f"if n{id} is down, even without its disk", Step("start", id))
+
+    def _substitutes(self) -> Iterator[Remedy]:
+        for id in sorted(self._down, key=self._voters_first):
+            steps = [Step("start new", self._free), Step("members replace", id, self._free)]
+            if id in self._reference.learners:
+                steps = [Step("members remove", id)]
+            yield remedy(f"if n{id} cannot return", *steps)
+
+    def _voters_first(self, id: int) -> tuple[bool, int]:
+        return id not in self._voters, id
+
+    def _spare_votes(self) -> Iterator[Remedy]:
+        """Yield the next step towards a cluster that tolerates a failure."""
+        reference, reason = self._reference, "to tolerate a failure"
+        if reference.joint or failures_tolerated(reference.system) > 0:
+            return
+        if failures_tolerated(system_of(reference.voters)) > 0:
+            yield remedy(reason, Step("quorums set", quorums="majority"))
+        elif reference.learners:
+            yield remedy(reason, Step("members promote", reference.learners[0]))
+        else:
+            idle = [id for id, each in self._found.items() if each.outside is None]
+            new = min(set(idle) - self._members, default=self._free)
+            start = () if new in idle else (Step("start new", new),)
+            yield remedy(reason, *start, Step("members add", new))

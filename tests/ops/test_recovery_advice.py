@@ -1,0 +1,91 @@
+"""The remedies of the status, for each way in which members are lost."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from comitia.kernel import QuorumRule
+from comitia.kernel.admission import Admission, Disk, DiskIdentity, Introduction
+from comitia.node.admin.status import NodeStatus, PeerStatus
+from comitia.ops import admin_requests
+from comitia.ops.cluster_health import assess_health
+from comitia.system.remedy import AdvisedError, Step, remedy
+
+BOTH = QuorumRule("n1*n2", "n1*n2")
+ANY_TWO = QuorumRule("choose(2, n1, n2, n3, n4)", "choose(3, n1, n2, n3, n4)")
+
+
+def refusal_of_empty(id: int) -> str:
+    identity = DiskIdentity(b"1", b"cluster", known=((id, Disk(b"old")),))
+    return Admission(1, "comitia", identity).refusal(id, Introduction(Disk(b"new"))).reason
+
+
+def health(size=3, empty=(), down=(), leader=1, **fields):
+    ids = range(1, size + 1)
+    troubles = {id: refusal_of_empty(id) for id in empty}
+    troubles |= {id: f"n{id} does not answer" for id in down}
+
+    def status(id: int) -> NodeStatus:
+        peers = [
+            PeerStatus(
+                node=other, address=f"host{other}:7101", http=None, connected=other not in troubles,
+                refused=None, rtt_ms=1, dropped=0,
+            )
+            for other in ids if other != id
+        ]  # fmt: skip
+        return NodeStatus(
+            cluster="comitia", node=id, version="", role="", epoch=1, leader=leader, last=0,
+            committed=0, applied=0, snapshot=0, voters=(*ids,), learners=(), facts={}, doors={},
+            peers=peers, sync_p50_ms=0, sync_p99_ms=0, disk=None, log_bytes=0, now_ms=0,
+            outside=troubles.get(id), troubles={f"n{n}": why for n, why in troubles.items()},
+            **{"protocol": "raft", "led": True} | fields,
+        )  # fmt: skip
+
+    return assess_health({id: status(id) for id in ids if id not in down}, {})
+
+
+def replace(id: int, successor: int = 0) -> Step:
+    return Step("members replace", id, successor)
+
+
+def rescue(*survivors: int) -> Step:
+    return Step("rescue", survivors=survivors)
+
+
+@pytest.mark.parametrize(
+    ("cluster", "steps"),
+    [
+        ({}, []),
+        ({"empty": [2]}, [[replace(2)]]),
+        ({"down": [2]}, [[Step("start", 2)], [Step("start new", 4), replace(2, 4)]]),
+        ({"empty": [2], "down": [3], "leader": None}, [[Step("start", 3)], [rescue(1, 3)]]),
+        ({"empty": [2, 3], "leader": None}, [[rescue(1)]]),
+        ({"empty": [2], "leader": None}, []),
+        ({"empty": [2], "rule": BOTH}, [[rescue(1, 3)]]),
+        ({"empty": [3], "rule": BOTH}, [[replace(3)]]),
+        ({"size": 4, "empty": [3, 4], "rule": ANY_TWO}, [[replace(3)], [replace(4)]]),
+        ({"size": 4, "empty": [3, 4], "rule": ANY_TWO, "leader": None}, [[rescue(1, 2)]]),
+        ({"empty": [2], "protocol": "abd", "led": False, "leader": None}, [[rescue(1, 3)]]),
+        ({"rule": BOTH}, [[Step("quorums set", quorums="majority")]]),
+        ({"size": 2}, [[Step("start new", 3), Step("members add", 3)]]),
+    ],
+)
+def test_the_remedies_follow_from_the_quorum_system(cluster, steps):
+    assert [list(each.steps) for each in health(**cluster).remedies] == steps
+
+
+def test_no_note_advises_a_replacement_that_cannot_work():
+    assert "members replace" not in str(health(empty=[2], rule=BOTH).notes)
+
+
+def test_a_refusal_keeps_its_remedies_on_the_way_to_the_operator(monkeypatch):
+    sent = AdvisedError("n2 is gone", remedy("to go on", Step("start new", 4), replace(2, 4)))
+    answer = msgspec.to_builtins({"error": str(sent), "remedies": sent.remedies})
+    monkeypatch.setattr(admin_requests, "call", lambda *arguments: (409, answer))
+    with pytest.raises(admin_requests.ChangeRejected) as raised:
+        admin_requests.request_change("", "/members", {})
+    assert raised.value.remedies == sent.remedies
+    assert str(raised.value) == (
+        "n2 is gone; to go on: start a new node as n4; then comitia members replace n2 --with n4"
+    )
