@@ -5,10 +5,8 @@
 64 clients are spread over the three members, and each has one request of 100 bytes in flight.
 ZooKeeper's reads may be stale; its clients get close to a linearizable read by sending `sync`
 first, so Comitia's read is compared with that pair.  An update is the transaction with which
-Kubernetes writes an object.  The same writes also go to Comitia's Redis service, which has the
-simplest protocol and keeps no history: that shows the cost of the other two services.  To measure
-the failover time, the leader is killed, and clients of the other members try a write every 25 ms
-until one succeeds.
+Kubernetes writes an object; `writes.py` measures plain writes.  To measure the failover time, the
+leader is killed, and clients of the other members try a write every 25 ms until one succeeds.
 
 All systems have their default settings and sync their logs.  They share this machine's cores and
 disk with the load generator, and take turns in alternating rounds: trust the ratios, not the
@@ -35,14 +33,12 @@ from harness import CLIENTS, ComitiaLauncher, argument_parser, loopback
 
 from comitia.bench.drivers import etcd, zookeeper
 from comitia.bench.drivers.interface import Driver
-from comitia.bench.drivers.redis import RedisDriver
 from comitia.bench.launchers import ZOOKEEPER_JAR, EtcdLauncher, ServerLauncher, ZooKeeperLauncher
 from comitia.bench.load import run_load
 from comitia.clients.errors import RequestError
 from comitia.clients.etcd import EtcdClient
 from comitia.clients.zookeeper import ZooKeeperClient
 from comitia.system.addresses import Address
-from comitia.wire.redis.encoder import bulk_command
 
 KEYS = 100
 """Each client cycles through this many keys of its own."""
@@ -52,20 +48,15 @@ RETRY_S = 0.025
 WARM_UP_S = 0.3
 JAVA_WARM_UP_S = 4.0
 """Each load runs this long before it is measured, so that Java has compiled its code."""
-LOADS = {"zookeeper": ("write", "read", "sync and read"), "etcd": ("write", "update", "read")}
-SET = "SET of Redis"
+LOADS = {"zookeeper": ("read", "sync and read"), "etcd": ("update", "read")}
 RATIOS = {
     "zookeeper": [
-        ("writes", "write", "write", 2.5),
-        ("writes through Redis", SET, "write", 0.0),
         ("linearizable reads", "read", "sync and read", 3.0),
         ("reads after sync", "sync and read", "sync and read", 0.0),
         ("reads, stale in the original", "read", "read", 0.0),
     ],
     "etcd": [
-        ("writes", "write", "write", 3.0),
         ("updates, as Kubernetes writes", "update", "update", 0.0),
-        ("writes through Redis", SET, "write", 0.0),
         ("linearizable reads", "read", "read", 4.0),
     ],
 }
@@ -100,23 +91,28 @@ def etcd_driver(at: Address, load: str, keys: list[bytes]) -> Driver:
     return etcd.EtcdDriver(at, "Put", cycle([etcd.put(key, VALUE) for key in keys]))
 
 
-def drivers(servers: ServerLauncher, frontend: str, load: str) -> Iterator[Driver]:
+def drivers(servers: ServerLauncher, frontend: str, load: str, clients: int) -> Iterator[Driver]:
     """Yield the connections of a load, spread over the three `servers`."""
-    for number in range(CLIENTS):
+    connect = zookeeper_driver if frontend == "zookeeper" else etcd_driver
+    for number in range(clients):
         keys = [b"key-%03d-%03d" % (number, key) for key in range(KEYS)]
-        if load == SET:
-            assert isinstance(servers, ComitiaLauncher)
-            requests = cycle([bulk_command([b"SET", key, VALUE]) for key in keys])
-            yield RedisDriver(loopback(servers.redis_ports[number % 3]), requests)
-        else:
-            connect = zookeeper_driver if frontend == "zookeeper" else etcd_driver
-            yield connect(loopback(servers.ports[number % 3]), load, keys)
+        yield connect(loopback(servers.ports[number % 3]), load, keys)
 
 
-def measure(servers: ServerLauncher, frontend: str, load: str, seconds: float) -> Figures:
+def measure(
+    servers: ServerLauncher, frontend: str, load: str, seconds: float, clients: int = CLIENTS
+) -> Figures:
     """Run one load for `seconds`, after a short warm-up."""
-    result = run_load(drivers(servers, frontend, load), seconds=seconds, warm_up_s=WARM_UP_S)
+    connections = drivers(servers, frontend, load, clients)
+    result = run_load(connections, seconds=seconds, warm_up_s=WARM_UP_S)
     return Figures(result.without_errors().rate, *result.percentiles(50, 99), result.cpu_share)
+
+
+def create_keys(servers: ServerLauncher, frontend: str) -> None:
+    """Wait until `servers` take writes, and create the keys of all clients."""
+    servers.leader()
+    asyncio.run(first_write(frontend, servers.ports))
+    run_load(drivers(servers, frontend, "create", CLIENTS), round_trips=KEYS).without_errors()
 
 
 async def first_write(frontend: str, ports: Sequence[int]) -> None:
@@ -170,16 +166,11 @@ def compare(
 ) -> None:
     """Measure one service and its original, and print the figures and their ratios."""
     for servers in (ours, theirs):
-        servers.leader()
-        asyncio.run(first_write(frontend, servers.ports))
-        run_load(drivers(servers, frontend, "create"), round_trips=KEYS).without_errors()
+        create_keys(servers, frontend)
     if isinstance(theirs, ZooKeeperLauncher):
         for load in LOADS[frontend]:
             measure(theirs, frontend, load, JAVA_WARM_UP_S * min(1, seconds))
-    turns = [
-        (ours, SET),
-        *((servers, load) for load in LOADS[frontend] for servers in (ours, theirs)),
-    ]
+    turns = [(servers, load) for load in LOADS[frontend] for servers in (ours, theirs)]
     found: dict[tuple[ServerLauncher, str], list[Figures]] = {turn: [] for turn in turns}
     for round in range(rounds):
         for servers, load in turns if round % 2 == 0 else reversed(turns):
@@ -209,6 +200,13 @@ def launch_zookeeper(directory: Path) -> ZooKeeperLauncher:
     return ZooKeeperLauncher(directory, 3, ["-Xmx512m"], {"maxClientCnxns": 0})
 
 
+ORIGINALS = {
+    "zookeeper": (ZOOKEEPER_JAR.exists(), launch_zookeeper),
+    "etcd": (shutil.which("etcd"), lambda directory: EtcdLauncher(directory, 3)),
+}
+"""For each service: whether its original is installed, and what launches that."""
+
+
 def main() -> None:
     """Compare each service whose original is installed."""
     parser = argument_parser(__doc__)
@@ -219,11 +217,7 @@ def main() -> None:
     arguments = parser.parse_args()
     rounds, seconds = (1, 0.5) if arguments.quick else (arguments.rounds, arguments.seconds)
     print(f"Comitia runs on Python {platform.python_version()}, {sys.executable}")
-    originals = {
-        "zookeeper": (ZOOKEEPER_JAR.exists(), launch_zookeeper),
-        "etcd": (shutil.which("etcd"), lambda directory: EtcdLauncher(directory, 3)),
-    }
-    for frontend, (installed, launch) in originals.items():
+    for frontend, (installed, launch) in ORIGINALS.items():
         if arguments.service not in (None, frontend):
             continue
         if not installed:
