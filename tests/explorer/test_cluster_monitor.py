@@ -47,7 +47,8 @@ def peer(id: int, connected: bool = True) -> PeerStatus:
 
 
 def told(*found: NodeStatus, failed: dict[int, str] | None = None) -> ClusterStatus:
-    return ClusterStatus({status.node: status for status in found}, failed or {}, {})
+    where = {status.node: f"127.0.0.1:720{status.node}" for status in found}
+    return ClusterStatus({status.node: status for status in found}, failed or {}, where)
 
 
 def new(watch: ClusterMonitor, now_ms: int, survey: ClusterStatus) -> list[ClusterChange]:

@@ -17,6 +17,7 @@ from comitia.node.host import Host
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.identity import AdmissionGate
 from comitia.node.storage.wal_segment import Identity
+from comitia.node.tls.certificates import Certificates
 from comitia.node.transport.address_book import AddressBook, AddressEntry
 from comitia.node.transport.links import PeerLinks
 from comitia.protocols.raft import PROTOCOL
@@ -81,6 +82,7 @@ class Cluster:
         self.name = "test"
         self.gated = False
         """Whether members verify each other's identity, as real processes do."""
+        self.certificates: dict[NodeId, Certificates] = {}
 
     async def start(self, id: NodeId) -> Host:
         if id not in self.sockets:
@@ -99,9 +101,8 @@ class Cluster:
         storage = Storage(directory, identity, StableCodec(type(node)), self.segment_bytes)
         places = [AddressEntry(other, address) for other, address in self.addresses.items()]
         gate = AdmissionGate(directory, identity, self.voters) if self.gated else None
-        make_links = partial(
-            PeerLinks, identity, AddressBook(directory / "book", places), gate, None, None
-        )
+        book = AddressBook(directory / "book", places)
+        make_links = partial(PeerLinks, identity, book, gate, self.certificates.get(id), None)
         return self.host_type(node, self.protocol, storage, make_links, Ledger(), directory)
 
     async def start_all(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import re
 import socket
 import ssl
 import threading
@@ -19,11 +20,25 @@ from comitia.node.admin.status import NodeStatus
 from comitia.node.tls.certificates import clock_advice
 from comitia.node.transport.dialer import connect_blocking
 from comitia.system.addresses import Address
+from comitia.system.http_rules import RELAY_FAILED
 
-ANSWER_BYTES = 64 << 20
+ANSWER_BYTES, REASON_BYTES = 64 << 20, 1 << 16
 TIMEOUT_S = 20.0
 STATUS_TIMEOUT_S = 3.0
 """The default timeout of a status request."""
+_ADDRESS_WITH_RELAYS = re.compile(r"(.*?)((?:/relay/n\d+)*)", re.DOTALL)
+
+
+def relayed_address(at: str, id: int) -> str:
+    """Return the address at which the node at `at` passes requests on to its peer `id`."""
+    return f"{at}/relay/n{id}"
+
+
+def split_address(at: str) -> tuple[Address, str]:
+    """Return the HTTP port to connect to, and the prefix of paths.  Raises ValueError."""
+    match = _ADDRESS_WITH_RELAYS.fullmatch(at)
+    assert match is not None, "the pattern matches every text"
+    return Address.parse(match[1]), match[2]
 
 
 class Credentials:
@@ -87,10 +102,28 @@ credentials = Credentials()
 
 
 class _HttpConnection(http.client.HTTPConnection):
-    """An HTTP connection whose timeout also covers the DNS lookup."""
+    """An HTTP connection whose timeout also covers the DNS lookup.
+
+    Through a relay, it behaves like a direct one: a node that is not reached raises an OSError.
+    """
+
+    def __init__(self, at: str, timeout_s: float) -> None:
+        address, self._prefix = split_address(at)
+        super().__init__(address.host, address.port, timeout=timeout_s)
 
     def connect(self) -> None:
         self.sock = connect_blocking(self.host, self.port, self.timeout)
+
+    def putrequest(self, method: str, url: str, *args: Any, **options: Any) -> None:
+        super().putrequest(method, self._prefix + url, *args, **options)
+
+    def getresponse(self) -> http.client.HTTPResponse:
+        response = super().getresponse()
+        if not self._prefix or response.status != RELAY_FAILED:
+            return response
+        with response:
+            answer = _decode_answer(response.status, response.read(REASON_BYTES))
+        raise ConnectionError(str(answer.get("error", response.status)))
 
 
 class _HttpsConnection(_HttpConnection):
@@ -160,7 +193,7 @@ def _deadline(sock: socket.socket, timeout_s: float) -> Iterator[None]:
             raise TimeoutError("timed out")
 
 
-def _decode_answer(code: int, text: bytearray) -> Any:
+def _decode_answer(code: int, text: bytes | bytearray) -> Any:
     with suppress(ValueError, RecursionError):
         decoded = json.loads(text)
         if code == 200 or isinstance(decoded, dict):
@@ -170,17 +203,16 @@ def _decode_answer(code: int, text: bytearray) -> Any:
 
 def http_connection(at: str, timeout_s: float) -> http.client.HTTPConnection:
     """Return an unopened HTTP or HTTPS connection to the node at `at`.  Raises ValueError."""
-    address = Address.parse(at)
     kind = _HttpConnection if credentials.tls is None else _HttpsConnection
     try:
-        return kind(address.host, address.port, timeout=timeout_s)
+        return kind(at, timeout_s)
     except http.client.InvalidURL as error:
         raise ValueError(f"{at!r} is no address: want host:port") from error
 
 
 def _speaks_tls(at: str) -> bool:
     """Return whether the server at `at` completes a TLS handshake."""
-    address = Address.parse(at)
+    address, _ = split_address(at)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # no data is sent
     try:

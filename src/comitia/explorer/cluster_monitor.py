@@ -168,7 +168,7 @@ class ClusterMonitor:
                 }
                 self._nodes = tuple(self._replicas.values())
         else:
-            self._nodes = tuple(dict.fromkeys((*polled.where.values(), *self._nodes)))
+            self._nodes = tuple(dict.fromkeys((*polled.entry_points, *self._nodes)))
 
     def note(self, now_ms: int, polled: ClusterStatus) -> None:
         """Update the view of the cluster from the statuses that the nodes reported."""
@@ -311,7 +311,7 @@ def _members(polled: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
                 sync_ms=status.sync_p99_ms,
                 log_bytes=status.log_bytes,
                 version=status.full_version,
-                redis=status.doors.get("redis", ""),
+                redis=polled.service_address(id, "redis") or "",
                 http=polled.where.get(id, ""),
                 trouble=trouble or status.outside or "",
             )

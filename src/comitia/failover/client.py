@@ -27,7 +27,8 @@ class Controllers:
 
     def __init__(self, nodes: tuple[str, ...]) -> None:
         """`nodes` are the HTTP addresses of some controllers; the others are discovered."""
-        self._nodes = list(nodes or DEFAULT_NODES)
+        self._entry_points = list(nodes or DEFAULT_NODES)
+        self._nodes = list(self._entry_points)
 
     def report(self) -> Report:
         """Return the state of the servers."""
@@ -78,10 +79,11 @@ class Controllers:
 
     def _discover(self) -> None:
         try:
-            found = poll_nodes(self._nodes).where.values()
+            polled = poll_nodes(self._entry_points)
         except ConnectionError as error:
             raise ClusterUnreachable(
                 f"no controller answers: {error}\nstart some with `comitia mysql up`, or name one "
                 "with --node HOST:PORT (its HTTP address)"
             ) from error
-        self._nodes = list(dict.fromkeys((*found, *self._nodes)))
+        self._entry_points = list(dict.fromkeys((*polled.entry_points, *self._entry_points)))
+        self._nodes = list(dict.fromkeys((*polled.where.values(), *self._nodes)))

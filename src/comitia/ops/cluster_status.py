@@ -6,12 +6,13 @@ import time
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from comitia.clients.admin import STATUS_TIMEOUT_S
-from comitia.node.admin.status import NodeStatus, PeerStatus
+from comitia.clients.admin import STATUS_TIMEOUT_S, split_address
+from comitia.node.admin.status import NodeStatus
 from comitia.ops.byzantine.agreed_status import ReplicaStatuses
-from comitia.ops.byzantine.discovery import MAX_REPLICAS, poll_replicas
+from comitia.ops.byzantine.discovery import poll_replicas
 from comitia.ops.byzantine.trust import configured
 from comitia.ops.errors import OperationError
+from comitia.ops.peer_search import PeerSearch
 from comitia.ops.status_requests import StatusRequests
 from comitia.system.addresses import Address
 
@@ -36,7 +37,38 @@ class ClusterStatus(NamedTuple):
     failed: dict[int, str]
     """The error for each node that did not answer."""
     where: dict[int, str]
-    """The HTTP address of each node that answered."""
+    """The address of each node that answered: its HTTP address, or a `relayed_address`."""
+
+    @property
+    def entry_points(self) -> list[str]:
+        """The HTTP addresses at which a later poll may begin, also after some nodes have gone."""
+        asked = [str(split_address(at)[0]) for at in self.where.values()]
+        announced = self._announced().values()
+        # Through a tunnel, for example, their loopback is not that of this machine.
+        shares_loopback = any(at in announced and Address.parse(at).here_only for at in asked)
+        others = (at for at in announced if shares_loopback or not Address.parse(at).here_only)
+        return list(dict.fromkeys([*asked, *others]))
+
+    def service_address(self, id: int, service: str) -> str | None:
+        """Return where this machine reaches `service` of the node `id`; None if it does not."""
+        status = self.found[id]
+        if service not in status.doors:
+            return None
+        entry, relays = split_address(self.where[id])
+        listener, machine = Address.parse(status.doors[service]), entry
+        if relays:
+            announced = Address.parse(self._announced().get(id) or status.address)
+            machine = entry if announced.here_only or announced.everywhere else announced
+        if listener.here_only and not machine.here_only:
+            return None  # here, that port may be another cluster's
+        # With TLS, the certificate is known to be valid for the host that has answered.
+        same_host = listener.everywhere or listener.numeric.host == machine.numeric.host
+        return str(Address(machine.host, listener.port) if same_host else listener)
+
+    def _announced(self) -> dict[int, str]:
+        """Return the HTTP addresses that the nodes in `found` have told their peers."""
+        peers = (peer for status in self.found.values() for peer in status.peers)
+        return {peer.node: peer.http for peer in peers if peer.http and peer.node in self.found}
 
 
 def cluster_status(nodes: tuple[str, ...]) -> ClusterStatus:
@@ -70,16 +102,10 @@ def service_addresses(nodes: tuple[str, ...], service: str) -> list[str]:
             reasons[id] = "it is not a member"
         elif service not in status.doors:
             reasons[id] = "the service is off"
+        elif (address := cluster.service_address(id, service)) is None:
+            reasons[id] = f"it listens only on {status.doors[service]} of its own machine"
         else:
-            listener, http = Address.parse(status.doors[service]), Address.parse(cluster.where[id])
-            if (
-                listener.here_only and not http.here_only
-            ):  # here, that port may be another cluster's
-                reasons[id] = f"it listens only on {listener} of its own machine"
-            else:
-                # With TLS, the certificate is known to be valid for the host that has answered.
-                same_host = listener.everywhere or listener.numeric.host == http.numeric.host
-                addresses.append(str(Address(http.host, listener.port) if same_host else listener))
+            addresses.append(address)
     if not addresses:
         details = "; ".join(f"n{id}: {reason}" for id, reason in sorted(reasons.items()))
         raise ClusterUnreachable(f"no node serves {service} to this machine ({details})")
@@ -94,69 +120,26 @@ def node_names(ids: Iterable[int]) -> str:
 def poll_nodes(nodes: Iterable[str], patience_s: float = STATUS_TIMEOUT_S) -> ClusterStatus:
     """Return the status of every node of the cluster, given the HTTP addresses `nodes` of some.
 
-    The first node that answers and participates in the cluster supplies the addresses of the
-    others.  Byzantine replicas are not trusted so far: `found` is then a `ReplicaStatuses`.
+    The first node that answers leads to the others: see `PeerSearch`.  Byzantine replicas are not
+    trusted so far: `found` is then a `ReplicaStatuses`.
 
     Raises ConnectionError if none of `nodes` answers, and NoAgreement.
     """
     nodes, requests = tuple(nodes), StatusRequests(patience_s)
     if configured.trust is not None:
         return ClusterStatus(*poll_replicas(nodes, requests, configured.trust))
-    found, where = _ask_until_admitted(nodes, requests)
-    chosen = next(reversed(found.values()))
-    peers = [peer for peer in chosen.peers[:MAX_REPLICAS] if peer.node not in found]
-    asked_s = time.monotonic()
-    if not chosen.quorum:  # the others would show it if the first had lied about its protocol
-        requests.ask([*nodes, *(peer.http for peer in peers if peer.http)])
+    search = PeerSearch(nodes, requests)
+    asked_s, cluster = time.monotonic(), search.source.cluster
+    if not search.source.quorum:  # the others would show it if the first had lied about that
+        requests.ask([*nodes, *search.next_addresses()])
     for at, answer in requests.answers.items():
-        if answer.is_byzantine and (at in nodes or answer.status.cluster == chosen.cluster):
+        if answer.is_byzantine and (at in nodes or answer.status.cluster == cluster):
             return ClusterStatus(*poll_replicas(nodes, requests, None))
-    polled = ClusterStatus(found, {}, where)
-    for id in [id for id, status in found.items() if status.cluster != chosen.cluster]:
-        polled.failed[id] = f"{where.pop(id)} is a node of another cluster, {found.pop(id).cluster}"
-    peers = [peer for peer in chosen.peers if peer.node not in found]
-    requests.ask(peer.http for peer in peers if peer.http)
-    for peer in peers:
-        _add_peer(polled, peer, chosen.cluster, requests)
+    failed, found, where = search.finish(), search.found, search.where
     if time.monotonic() - asked_s > STALE_S:
         again = StatusRequests(patience_s)
         again.ask(where.values())
-        found |= {each.status.node: each.status for each in again.answers.values()}
-    return polled
-
-
-def _ask_until_admitted(
-    nodes: Iterable[str], requests: StatusRequests
-) -> tuple[dict[int, NodeStatus], dict[int, str]]:
-    """Ask `nodes` in turn; return the statuses and addresses.  Raises ConnectionError."""
-    found, where = {}, {}
-    for at in nodes:
-        requests.ask([at])
-        if at in requests.answers:
-            status = requests.answers[at].status
-            found[status.node], where[status.node] = status, at
-            if status.outside is None:
-                break  # only an admitted node knows its peers
-    if not found:
-        raise ConnectionError("; ".join(f"{at}: {error}" for at, error in requests.errors.items()))
-    return found, where
-
-
-def _add_peer(
-    polled: ClusterStatus, peer: PeerStatus, cluster: str, requests: StatusRequests
-) -> None:
-    """Add the status of `peer` to `polled`, or the reason why it has none."""
-    found, failed, where = polled
-    if not peer.http:
-        failed[peer.node] = (
-            "its HTTP address is unknown; if it listens on loopback only, "
-            "set http in its configuration"
-        )
-    elif peer.http in requests.errors:
-        failed[peer.node] = requests.errors[peer.http]
-    elif (status := requests.answers[peer.http].status).cluster != cluster:
-        failed[peer.node] = f"a node of another cluster, {status.cluster}, is at its address"
-    else:
-        if status.node != peer.node:  # for instance after a replacement gave it a new ID
-            failed[peer.node] = f"n{status.node} answers where n{peer.node} was"
-        found[status.node], where[status.node] = status, peer.http
+        for id, at in where.items():
+            if at in again.answers and again.answers[at].status.node == id:
+                found[id] = again.answers[at].status
+    return ClusterStatus(found, failed, where)

@@ -41,6 +41,8 @@ class StatusRequests:
         self._timeout_s, self._challenge = timeout_s, secrets.token_hex(16)
         self.answers: dict[str, StatusAnswer] = {}
         self.errors: dict[str, str] = {}
+        self.timed_out: set[str] = set()
+        """Those of the addresses in `errors` that have cost the whole timeout."""
 
     def ask(self, addresses: Iterable[str]) -> None:
         """Ask those of `addresses` that were not asked yet."""
@@ -58,6 +60,8 @@ class StatusRequests:
         try:
             code, body = call("GET", at, path, timeout_s=self._timeout_s, max_bytes=STATUS_BYTES)
         except (OSError, ValueError) as error:
+            if isinstance(error, TimeoutError):
+                self.timed_out.add(at)
             return str(error)
         if code != 200:
             return f"{at}: {body.get('error', code)}"

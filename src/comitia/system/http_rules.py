@@ -66,6 +66,10 @@ EXPLORER: Final = BrowserRules()
 """The explorer and the dashboard protect changes as `ADMIN` does."""
 
 
+RELAY_FAILED: Final = 502
+"""The admin port's status if it got no answer from the node to which it was to pass a request."""
+
+
 def body_too_large(max_bytes: int) -> str:
     """Return the message that goes with the status 413."""
     return f"the body of a request may have {max_bytes:,} bytes"

@@ -33,6 +33,7 @@ from comitia.node.admin.integrity import repair_events
 from comitia.node.admin.json_http import error_response, json_response, read_body, reject_cross_site
 from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
 from comitia.node.admin.profiling import sample_stacks, set_log_level
+from comitia.node.admin.relay import MAX_RELAYS, RelayedResponse, needs_operator
 from comitia.node.admin.service_health import unready_services
 from comitia.node.admin.status import status, unready
 from comitia.node.admin.verification import Verifications, VerifyRequest
@@ -44,6 +45,7 @@ from comitia.node.storage.compaction import SnapshotBusy
 from comitia.node.storage.node_id_change import assign_node_id
 from comitia.node.tls.keyring import Keyring
 from comitia.node.tls.listener import TlsListener
+from comitia.node.transport.relay_connections import RelayConnections
 from comitia.system import http_rules, time
 from comitia.system.addresses import Address
 from comitia.system.fork import compute_in_fork
@@ -165,6 +167,8 @@ class AdminApi:
         self._profiling = False
         self.verifications = Verifications(host)
         self.certification = Certification(host)
+        self.relays = RelayConnections(host.links) if host.protocol.byzantine is None else None
+        """None where members may be Byzantine: they could forge requests and answers."""
         self.events = events
         """The recorded events of the node, if there are any."""
 
@@ -194,6 +198,7 @@ class AdminApi:
                 Route("/verify", self.verify, methods=["POST"]),
                 Route("/backup", self.backup, methods=["POST"]),
                 Route("/certify/{step}", self.certify, methods=["POST"]),
+                Route("/relay/n{peer:int}/{path:path}", self.relay, methods=["GET", "POST"]),
                 Route("/{service}/{path:path}", self.service, methods=["GET", "POST"]),
             ],
             middleware=[Middleware(BrowserGuard, http_rules.ADMIN, on_loopback)],
@@ -252,6 +257,22 @@ class AdminApi:
             NodeEvent(at, self._host.id, "contents", t) for at, t in repair_events(self._host)
         )
         return json_response(sorted(events, key=lambda event: event.at_ms))
+
+    async def relay(self, request: Request) -> Response:
+        """Pass a request to the node that its path names; see `relay.py`."""
+        peer, path = request.path_params["peer"], request.path_params["path"]
+        if self.relays is None:
+            return error_response(404, f"replicas of {self._host.protocol.name} relay nothing")
+        if path.split("/").count("relay") >= MAX_RELAYS:
+            return error_response(400, f"at most {MAX_RELAYS} nodes pass on one request")
+        refusal = None
+        if needs_operator(request.method, path):
+            check = self._refuse_change if request.method == "POST" else self._refuse_non_operator
+            refusal = check(request)
+        body = refusal or await read_body(request, BODY_BYTES)
+        if isinstance(body, Response):
+            return body
+        return RelayedResponse(self.relays, peer, request, body)
 
     async def service(self, request: Request) -> Response:
         """Pass a request to the service that the beginning of its path names."""
@@ -585,16 +606,16 @@ class _Server(uvicorn.Server):
         for each in sockets or ():
             if self._tls is None:
                 server = await loop.create_server(
-                    self._new_connection, sock=each, backlog=LISTEN_BACKLOG
+                    self.new_connection, sock=each, backlog=LISTEN_BACKLOG
                 )
                 self.servers.append(server)
             else:
-                listener = TlsListener(each, self._new_connection, self._tls, self._tls_optional)
+                listener = TlsListener(each, self.new_connection, self._tls, self._tls_optional)
                 self.servers.append(cast(asyncio.Server, listener))
 
-    def _new_connection(self) -> asyncio.Protocol:
+    def new_connection(self) -> asyncio.Protocol:
         """Create the asyncio protocol that serves HTTP on one new connection."""
-        return _HttpConnection(self.config, self.server_state, self.lifespan.state)
+        return _HttpConnection(self.config, self.server_state, app_state={})
 
     async def main_loop(self) -> None:
         """Wait until `stop` is called, without uvicorn's periodic wake-ups.
@@ -615,7 +636,7 @@ class _Server(uvicorn.Server):
 
 
 class HttpServer:
-    """Serves an `AdminApi` on a listening socket until it is closed."""
+    """Serves an `AdminApi` on a listening socket, and to relaying peers, until it is closed."""
 
     def __init__(
         self,
@@ -644,6 +665,8 @@ class HttpServer:
         self._api = api
         self._server = _Server(config, tls, optional)
         self._task = asyncio.create_task(self._server.serve([listen]))
+        if api.relays is not None:
+            api.relays.start(self._server.new_connection)
 
     async def close(self) -> None:
         """Stop the server, giving requests in flight a short time to finish.
@@ -652,6 +675,8 @@ class HttpServer:
         remaining connections are aborted.
         """
         self._server.stop()
+        if self._api.relays is not None:
+            self._api.relays.close()
         self._api.verifications.close()
         self._api.certification.close()
         for escalate in (self._api.fail_pending, self._abort_connections, self._task.cancel):

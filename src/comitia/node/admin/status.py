@@ -145,6 +145,10 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     """The digest of the sources that the node runs; empty from an earlier version."""
     member_copies: dict[str, MemberCopies] = {}
     """The rows of `copies`, by member name; empty from an earlier version."""
+    cluster_id: str = ""
+    """Tells clusters of one name apart; empty while the node serves none, and from earlier ones."""
+    relays: bool = False
+    """Whether the node passes operators' requests to its peers."""
 
     @property
     def full_version(self) -> str:
@@ -186,6 +190,8 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
     heard_since_s = asyncio.get_running_loop().time() - PREDECESSOR_TIMEOUT_S
     return NodeStatus(
         cluster=links.identity.cluster,
+        cluster_id=links.cluster_id,
+        relays=links.on_relay is not None,
         node=host.id,
         protocol=host.protocol.name,
         version=__version__,

@@ -54,8 +54,8 @@ class AddressBook:
         """
         self._path = path
         self._configured = {entry.id: entry.peer for entry in configured}
-        self._own_entry = {entry.id: entry for entry in configured if entry.http is not None}
-        """This node's own entry, the only configured one that has an HTTP address."""
+        self._own_entry = {entry.id: entry for entry in configured if _is_detailed(entry)}
+        """This node's own entry, the only configured one with an HTTP address or an old number."""
         self._entries: dict[NodeId, AddressEntry] = {}
         self.on_change: list[Callable[[], None]] = []
         self.io_thread = IOThread("address book")
@@ -132,7 +132,7 @@ class AddressBook:
             if own is not None and (entry.http is None or entry.peer == own.peer):
                 entry = _with_http(entry, own)
             merged = entry if existing is None else _merge(existing, entry)
-            if entry.id == sender and entry.http is not None:
+            if entry.id == sender and _is_detailed(entry):
                 merged = _with_http(merged, entry)
             if merged != existing:
                 self._entries[entry.id] = merged
@@ -185,6 +185,11 @@ def _merge(existing: AddressEntry, entry: AddressEntry) -> AddressEntry:
     return (
         _with_http(entry, existing) if entry.http is None and entry.peer == existing.peer else entry
     )
+
+
+def _is_detailed(entry: AddressEntry) -> bool:
+    """Return whether `entry` has a field that only the node itself knows."""
+    return entry.http is not None or entry.listed != 0
 
 
 def _with_http(entry: AddressEntry, source: AddressEntry) -> AddressEntry:

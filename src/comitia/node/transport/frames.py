@@ -22,6 +22,8 @@ SUCCESSOR = 13
 """
 REPAIR = 14, 15, 16
 """Like `OFFER`, `CHUNK` and `PROGRESS`, for the snapshot that a damaged member has asked for."""
+RELAY = 17
+"""In place of HELLO and WELCOME, on a connection that then carries an operator's request."""
 
 LIMIT = 64 << 20
 """The largest payload."""

@@ -33,6 +33,8 @@ class Handshake(Record):
     """Whether the sender understands `frames.SUCCESSOR`."""
     settings: dict[str, str] = msgspec.field(default_factory=dict)
     """See `comitia.node.member_settings`; empty from clients and from older versions."""
+    relays: bool = False
+    """Whether the sender accepts `frames.RELAY`."""
 
 
 class HandshakeError(ValueError):

@@ -35,6 +35,7 @@ from comitia.node.transport.peer_connection import (
     InboundConnection,
     OutboundConnection,
     PeerConnection,
+    RelayHandler,
 )
 from comitia.node.transport.peer_status import PeerReport, ReportError
 from comitia.system import random
@@ -161,6 +162,8 @@ class PeerLinks:
         self._plaintext_peers: set[NodeId] = set()
         """Peers to dial without TLS the next time, where TLS is optional."""
         self._receiver: Receiver | None = None
+        self.on_relay: RelayHandler | None = None
+        """Set while this node takes operators' requests from its peers."""
         self._paused = False
         self._ping_timer = PeriodicTimer(lambda: PING_S, self._ping)
         self.closed = False
@@ -203,6 +206,19 @@ class PeerLinks:
     def connected(self) -> list[NodeId]:
         """Return the ids of the peers to which this node has an established outbound connection."""
         return sorted(peer for peer, outbound in self._outbound.items() if outbound.ready)
+
+    @property
+    def cluster_id(self) -> str:
+        """The id of the cluster that this node serves; empty while it has none, or no final one."""
+        if self.gate is None or self.gate.waiting is not None:
+            return ""
+        identity = self.gate.admission.identity
+        return identity.cluster.hex() if identity.settled else ""
+
+    def refuses_relays(self, peer: NodeId) -> bool:
+        """Return whether `peer` is known to take no operators' requests on its peer port."""
+        outbound = self._outbound.get(peer)
+        return outbound is not None and outbound.ready and not outbound.relays
 
     def silence_s(self, peer: NodeId) -> float:
         """Return the seconds since this node last heard from `peer`, which must be connected."""
@@ -281,18 +297,19 @@ class PeerLinks:
         if self.gate is not None:
             self.gate.close()
 
-    def _addresses(self, peer: NodeId) -> tuple[Address, ...]:
+    def addresses_of(self, peer: NodeId) -> tuple[Address, ...]:
+        """Return the addresses at which to dial `peer`, in order; none if it was removed."""
         return self.book.addresses(peer, self._owner.is_member)
 
     def _dial_everyone(self) -> None:
         for entry in self.book.entries:
             skip = entry.id in self._dial_tasks or entry.id == self.identity.node
-            if not skip and not self.closed and self._addresses(entry.id):
+            if not skip and not self.closed and self.addresses_of(entry.id):
                 self._dial_tasks[entry.id] = asyncio.create_task(self._dial(entry.id))
 
     async def _dial(self, peer: NodeId) -> None:
         pause_s, failures = BACKOFF_S[0], 0
-        while addresses := self._addresses(peer):
+        while addresses := self.addresses_of(peer):
             try:
                 welcomed = await self._run_connection(peer, addresses[failures % len(addresses)])
             except Exception as error:  # noqa: BLE001 - otherwise nobody would dial this peer again
@@ -409,6 +426,7 @@ class PeerLinks:
                 report,
                 supports_successor=True,
                 settings=settings,
+                relays=self.on_relay is not None,
             )
         )
 

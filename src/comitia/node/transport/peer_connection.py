@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Callable
 from typing import Protocol, cast
 
 from comitia.kernel import NodeId
@@ -28,6 +29,9 @@ PING_BYTES = 8
 MAX_REASON_BYTES, MAX_NAME_BYTES = 500, 100
 """The reason of a refusal and the name of a successor are cut to these lengths."""
 
+RelayHandler = Callable[[bytes, asyncio.Transport], str | None]
+"""Takes over a connection that began with this RELAY frame, or returns the reason to refuse it."""
+
 log = Logger("comitia.links")
 
 
@@ -39,6 +43,7 @@ class ConnectionOwner(Protocol):
     unidentified: dict[InboundConnection, None]
     bad_bytes: int
     closed: bool
+    on_relay: RelayHandler | None
 
     def encode_handshake(self, to: NodeId, nonce: bytes) -> bytes:
         """Return this node's encoded handshake for the peer `to`."""
@@ -166,9 +171,7 @@ class InboundConnection(PeerConnection):
         self._handshake_timer = self._loop.call_later(HANDSHAKE_TIMEOUT_S, transport.abort)
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._links.unidentified.pop(self, None)
-        if self._handshake_timer is not None:
-            self._handshake_timer.cancel()
+        self._end_handshake()
         if self.src is not None:
             self._links.on_inbound_lost(self.src, self)
 
@@ -178,6 +181,9 @@ class InboundConnection(PeerConnection):
         try:
             for kind, payload in self._reader.feed(data):
                 if self.transport.is_closing():
+                    return
+                if self.src is None and kind == frames.RELAY:
+                    self._on_relay(payload)
                     return
                 if self.src is None:
                     self._on_hello(kind, payload)
@@ -219,6 +225,26 @@ class InboundConnection(PeerConnection):
         elif not paused and not self.transport.is_closing():
             self.transport.resume_reading()
 
+    def _on_relay(self, payload: bytes) -> None:
+        assert self.transport is not None
+        reason: str | None = "it takes no requests of operators from its peers"
+        if self._links.on_relay is not None:
+            reason = self._links.on_relay(payload, self.transport)
+        if reason is None:
+            self._end_handshake()
+        else:
+            self._refuse(reason)
+
+    def _refuse(self, reason: str) -> None:
+        assert self.transport is not None
+        self.transport.write(frames.frame(frames.REFUSED, reason.encode()))
+        self.transport.close()
+
+    def _end_handshake(self) -> None:
+        self._links.unidentified.pop(self, None)
+        if self._handshake_timer is not None:
+            self._handshake_timer.cancel()
+
     def _on_hello(self, kind: int, payload: bytes) -> None:
         assert self.transport is not None
         if kind != frames.HELLO:
@@ -233,15 +259,12 @@ class InboundConnection(PeerConnection):
         reason = reason or self._links.check_hello(hello.identity.node, hello)
         if reason is not None:
             self._links.on_refusing(hello.identity.node, address, reason)
-            self.transport.write(frames.frame(frames.REFUSED, reason.encode()))
-            self.transport.close()
+            self._refuse(reason)
             return
         self.src, self.nonce = hello.identity.node, hello.nonce
         self.disk = handshake.disk_of(hello)
         self._reader.limit = frames.LIMIT
-        self._links.unidentified.pop(self, None)
-        if self._handshake_timer is not None:
-            self._handshake_timer.cancel()
+        self._end_handshake()
         welcome = self._links.encode_handshake(self.src, hello.nonce)
         self.transport.write(frames.frame(frames.WELCOME, welcome))
         self.ready = self.src < 0
@@ -259,6 +282,8 @@ class OutboundConnection(PeerConnection):
         """Whether the peer accepts this node's identity; whether it has said anything at all."""
         self.supports_reports = False
         """Whether the peer understands reports."""
+        self.relays = False
+        """Whether the peer takes operators' requests on its peer port."""
         self.lost: asyncio.Future[None] = self._loop.create_future()
         self.last_received_s = self._pinged_s = self._loop.time()
         self.last_keepalive_s = 0.0
@@ -307,7 +332,7 @@ class OutboundConnection(PeerConnection):
             if (reason := self._links.authentication_error(welcome, self.transport)) is not None:
                 raise HandshakeError(reason)
             self.ready = self.welcomed = True
-            self.supports_reports = welcome.report is not None
+            self.supports_reports, self.relays = welcome.report is not None, welcome.relays
             self._reader.limit = frames.LIMIT
             # Ping before any message, so that the peer has a pong to repeat during a large one.
             self.ping(self._links.report())

@@ -1,0 +1,158 @@
+"""Connections to a peer's port that carry one operator's request instead of frames.
+
+Each request has a connection of its own.  So it waits in no queue of the protocol's messages, and
+TCP's flow control bounds the memory that a backup takes on its way.  The two nodes exchange one
+`RelayGreeting` each, and then speak HTTP.
+
+They authenticate each other like any peers, but ask for no admission, because operators must also
+reach a node that has lost its disk.  Such a connection never carries a message of the protocol.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Callable
+from functools import partial
+
+import msgspec
+
+from comitia.kernel import NodeId
+from comitia.kernel.message import Record
+from comitia.node.transport import frames
+from comitia.node.transport.dialer import Dialer
+from comitia.node.transport.frames import FrameError, FrameReader
+from comitia.node.transport.handshake import WIRE, Handshake
+from comitia.node.transport.links import PeerLinks, tls_advice
+from comitia.node.transport.peer_connection import HANDSHAKE_TIMEOUT_S, MAX_REASON_BYTES
+from comitia.system.addresses import Address
+
+Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+ProtocolFactory = Callable[[], asyncio.Protocol]
+
+
+class RelayGreeting(Record):
+    """The payload of a RELAY frame, with which each side identifies itself."""
+
+    handshake: Handshake
+    """It has no report, and only the sender's own address."""
+    cluster_id: str
+    """See `PeerLinks.cluster_id`."""
+
+
+class RelayConnections:
+    """Opens this node's connections for operators' requests, and accepts those of its peers."""
+
+    def __init__(self, links: PeerLinks) -> None:
+        self._links, self._dialer = links, Dialer()
+
+    def start(self, serve: ProtocolFactory) -> None:
+        """Accept connections from now on; `serve` returns the protocol that answers HTTP on one."""
+        self._links.on_relay = partial(self._accept, serve)
+
+    def close(self) -> None:
+        """Accept no more connections."""
+        self._links.on_relay = None
+
+    async def open(self, peer: NodeId) -> Stream:
+        """Connect to `peer`, or to its successor after the loss of its disk.
+
+        Raises ConnectionError, whose text names the cause for an operator.
+        """
+        links = self._links
+        if links.refuses_relays(peer):
+            raise ConnectionError(f"n{peer} runs an older version, or has no `http` setting")
+        contexts: list[ssl.SSLContext | None] = []
+        if links.keyring is not None:
+            contexts.append(links.keyring.context(server_side=False))
+        if links.keyring is None or links.keyring.optional:
+            contexts.append(None)
+        reasons = {}
+        for address in links.addresses_of(peer):
+            for tls in contexts:
+                try:
+                    async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
+                        return await self._open_at(peer, address, tls)
+                except ssl.SSLError as error:
+                    reasons[address] = tls_advice(peer, error)
+                except (OSError, ValueError) as error:
+                    reasons[address] = str(error) or "timed out"
+        details = "; ".join(f"{address}: {reason}" for address, reason in reasons.items())
+        own = links.identity.node
+        raise ConnectionError(f"n{own} does not reach n{peer}: {details or 'it has no address'}")
+
+    async def _open_at(self, peer: NodeId, address: Address, tls: ssl.SSLContext | None) -> Stream:
+        reader = asyncio.StreamReader()
+        protocol = asyncio.StreamReaderProtocol(reader)
+        transport, _ = await self._dialer.open(lambda: protocol, address.host, address.port, tls)
+        try:
+            transport.write(self._greeting(peer))
+            answer = await _read_greeting(reader)
+            if (reason := self._objection(answer, transport)) is not None:
+                raise ConnectionError(reason)
+            there = answer.handshake.identity.node
+            if there != peer and not self._succeeds(answer, peer, address):
+                raise ConnectionError(f"n{there} answers there")
+        except BaseException:
+            transport.abort()
+            raise
+        return reader, asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())
+
+    def _succeeds(self, greeting: RelayGreeting, peer: NodeId, address: Address) -> bool:
+        """Return whether the sender runs in the place of `peer`, which has lost its disk.
+
+        Such a node has the address of `peer`.  It is in no cluster yet, or was given a new ID.
+        """
+        entry = self._links.book.entry(peer)
+        configured_id = (entry.listed if entry else 0) or peer
+        return any(
+            own.peer == address and (not greeting.cluster_id or own.listed == configured_id)
+            for own in greeting.handshake.addresses
+        )
+
+    def _accept(
+        self, serve: ProtocolFactory, payload: bytes, transport: asyncio.Transport
+    ) -> str | None:
+        """Hand `transport` to the HTTP server, or return why not.  Raises FrameError."""
+        greeting = _decode(payload)
+        if (reason := self._objection(greeting, transport)) is None:
+            transport.write(self._greeting(greeting.handshake.identity.node))
+            transport.set_protocol(protocol := serve())
+            protocol.connection_made(transport)
+        return reason
+
+    def _greeting(self, to: NodeId) -> bytes:
+        links = self._links
+        own = tuple(entry for entry in links.book.entries if entry.id == links.identity.node)
+        greeting = RelayGreeting(Handshake(WIRE, links.identity, to, b"", own), links.cluster_id)
+        return frames.frame(frames.RELAY, msgspec.msgpack.encode(greeting))
+
+    def _objection(self, greeting: RelayGreeting, transport: asyncio.Transport) -> str | None:
+        """Return why the other end of `transport` is no node of this cluster; None if it is one."""
+        links, other = self._links, greeting.handshake.identity
+        if other.node < 1:
+            return f"{other.node} is not the number of a node"
+        if (reason := links.authentication_error(greeting.handshake, transport)) is not None:
+            return reason
+        ids = {greeting.cluster_id, links.cluster_id} - {""}
+        if other.cluster != links.identity.cluster or len(ids) > 1:
+            return f"n{other.node} and n{links.identity.node} belong to different clusters"
+        return None
+
+
+async def _read_greeting(reader: asyncio.StreamReader) -> RelayGreeting:
+    """Return the answer to this node's greeting.  Raises OSError and FrameError."""
+    parser = FrameReader()
+    while data := await reader.read(frames.HANDSHAKE_LIMIT):
+        for kind, payload in parser.feed(data):
+            if kind == frames.REFUSED:
+                raise ConnectionError(payload[:MAX_REASON_BYTES].decode(errors="replace"))
+            return _decode(payload)
+    raise ConnectionError("it hangs up without an answer, as an older version does")
+
+
+def _decode(payload: bytes) -> RelayGreeting:
+    try:
+        return msgspec.msgpack.decode(payload, type=RelayGreeting)
+    except msgspec.MsgspecError as error:
+        raise FrameError(f"no greeting: {error}") from error
