@@ -15,7 +15,9 @@ MAX_NUMBER = 1 << 64
 
 def printable(text: str) -> str:
     """Return `text` as one line of limited length, without control codes for terminals."""
-    return "".join(char if char.isprintable() else " " for char in text[:MAX_TEXT])
+    if (line := text[:MAX_TEXT]).isprintable():
+        return line
+    return "".join(char if char.isprintable() else " " for char in line)
 
 
 def sanitized(record: T) -> T:
