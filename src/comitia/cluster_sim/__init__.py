@@ -12,6 +12,8 @@ only what lies behind `comitia.system.seams`.  One seed gives one run.
 - `plan` draws a run from a seed, and `run` executes it with the workloads of `comitia.torture`,
   in a `run_directory`.
 - `invariants` and `member_checks` check what clients cannot see.
+- `operators` has the seeds in which `comitia.ops` changes the cluster.  Its code runs on a
+  `workstation`, and `blocking` lets it wait in virtual time.
 - `counterexample` shrinks and explains a failure.
 - `application` runs a user's program, and `application_faults` breaks it.  `standard_library` and
   `network_guard` keep it away from real clocks and networks.

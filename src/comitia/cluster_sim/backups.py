@@ -4,26 +4,17 @@ restore`, on an operator's machine.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Coroutine
+from collections.abc import Collection
 from pathlib import Path
-from random import Random
-from typing import Any, TypeVar
 from urllib.parse import urlencode
 
 from comitia.cluster_sim.cluster import SimulatedCluster
-from comitia.cluster_sim.disk import Disk
 from comitia.cluster_sim.member_checks import ClusterHistory
-from comitia.cluster_sim.world import SUBNET, Machine
 from comitia.kernel.coverage_marks import mark
 from comitia.node.application_files import whole_digest
 from comitia.node.storage.backup_file import Backup, BackupError
 from comitia.ops.backup import BackupFailed, BackupSummary, loaded_backup, verify_backup
 from comitia.ops.restore import NewCluster, bootstrap_from, origins_of
-
-T = TypeVar("T")
-
-HOST = f"{SUBNET}.199"
-DIRECTORY = Path("operator")
 
 
 async def take_backup(
@@ -32,8 +23,7 @@ async def take_backup(
     """Download a backup from member `id` and check it; return None if no whole one has arrived."""
     world, history = cluster.world, cluster.history
     least = history.applied_by(world.now)
-    DIRECTORY.mkdir(exist_ok=True)
-    path = DIRECTORY / f"backup-{next(world.order)}"
+    path = cluster.workstation.directory / f"backup-{next(world.order)}"
 
     async def verify() -> None:
         with Backup(path, sealed=False) as backup:
@@ -42,7 +32,7 @@ async def take_backup(
     try:
         query = urlencode({"without": without}, doseq=True)
         path.write_bytes(await cluster.download(id, f"/backup?{query}", {}))
-        await as_operator(cluster, verify())
+        await cluster.workstation.run(verify())
     except (OSError, BackupError, BackupFailed) as error:
         if isinstance(error, BackupFailed) and not isinstance(error.__cause__, BackupError):
             raise
@@ -73,17 +63,9 @@ async def restore_backup(cluster: SimulatedCluster, path: Path) -> None:
 
     for id in new.ids:
         cluster.kill(id)
-    await as_operator(cluster, restore())
+    await cluster.workstation.run(restore())
     cluster.name, cluster.founders, cluster.history = new.name, new.ids, ClusterHistory()
     for id in new.ids:
         cluster.disk(id).replace(new.data / f"n{id}")
         cluster.start(id)
     mark("backup.restored")
-
-
-async def as_operator(cluster: SimulatedCluster, work: Coroutine[Any, Any, T]) -> T:
-    """Run `work` on the operator's machine, whose disk is `DIRECTORY`."""
-    world = cluster.world
-    if HOST not in world.machines:
-        Machine(world, "operator", HOST, Disk(DIRECTORY, Random(0), sync_s=0)).spawn()
-    return await world.machines[HOST].run(work)

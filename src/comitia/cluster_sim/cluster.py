@@ -8,7 +8,7 @@ import errno
 import json
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cached_property, partial
 from itertools import product
 from pathlib import Path
 from random import Random
@@ -33,6 +33,7 @@ from comitia.cluster_sim.raft_checks import RaftChecks
 from comitia.cluster_sim.service_checks import ServiceChecks
 from comitia.cluster_sim.state_checks import StateChecks
 from comitia.cluster_sim.thresholds import Threshold, bind, bindings
+from comitia.cluster_sim.workstation import Workstation
 from comitia.cluster_sim.world import SUBNET, Machine, World
 from comitia.frontends.registry import frontends_of, keeps_log, server_factory
 from comitia.kernel import Protocol
@@ -187,17 +188,18 @@ class SimulatedCluster:
 
     def leader(self) -> int | None:
         """Return the running member that leads in the highest epoch, if there is one."""
-        views = {id: host.view for id, host in self.hosts().items()}
-        leaders = [id for id, view in views.items() if view.leader == id]
-        return max(leaders, key=lambda id: views[id].epoch, default=None)
+        hosts = self.hosts()
+        leaders = [id for id, host in hosts.items() if host.view.leader == host.id]
+        return max(leaders, key=lambda id: hosts[id].view.epoch, default=None)
 
     def trouble(self) -> str | None:
         """Return why the cluster is not healthy; None if all serve and follow one leader."""
         hosts, leader = self.hosts(), self.leader()
+        serving = {host.id for host in hosts.values()}
         for id in self.ids:
             if (host := hosts.get(id)) is None:
                 return f"n{id} does not serve"
-            if leader is None or host.view.leader != leader:
+            if leader is None or host.view.leader != hosts[leader].id:
                 return f"n{id} does not follow the leader" if leader else "nobody leads"
             if disk := host.storage.stuck or host.storage.space_warning:
                 return f"the disk of n{id} takes no writes: {disk}"
@@ -205,7 +207,7 @@ class SimulatedCluster:
                 return f"n{id} is not repaired: {host.repair.damaged}"
             for stall in host.application.stalls.reports.values():
                 return f"{stall.service} is stalled at n{id}: {stall.reason}"
-            if not host.peers.caught_up or not {*self.ids} <= {id, *host.links.connected}:
+            if not host.peers.caught_up or not serving <= {host.id, *host.links.connected}:
                 return f"n{id} has not caught up, or does not reach all others"
         return None
 
@@ -361,8 +363,9 @@ class SimulatedCluster:
         if not self.members[id].holds:
             self.start(id)
 
-    def _config(self, id: int) -> Config:
-        given = {
+    def _placed_settings(self, id: int) -> dict[str, Any]:
+        """Return the settings that say who and where member `id` is."""
+        return {
             "node": id,
             "protocol": self.protocol.name,
             "data": str(self._directory / f"n{id}"),
@@ -372,8 +375,10 @@ class SimulatedCluster:
             "http": f"{self.machine(id).host}:{HTTP_PORT}",
             "doors": {name: str(self.address(name, id)) for name in self._frontends},
         }
+
+    def _config(self, id: int) -> Config:
         config = Config.from_values(
-            settings_of(id, self.protocol, self._drawn, self._settings) | given
+            settings_of(id, self.protocol, self._drawn, self._settings) | self._placed_settings(id)
         )
         if config.reads != "stale" and keeps_log(self.protocol) and self.protocol.keys is None:
             config.options = {"reads": config.reads, **config.options}
@@ -423,6 +428,11 @@ class SimulatedCluster:
         return self.cut(*(pair for one, other in links for pair in ((one, other), (other, one))))
 
     # -- operating --
+
+    @cached_property
+    def workstation(self) -> Workstation:
+        """The machine on which faults and scenarios run the code of `comitia.ops`."""
+        return Workstation(self.world)
 
     async def admin(self, id: int, path: str, body: object = None) -> Any:
         """Ask the HTTP API of member `id`, with POST if there is a `body`; return its JSON answer.

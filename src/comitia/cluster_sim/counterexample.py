@@ -13,6 +13,7 @@ ATTEMPTS = 12
 """The most runs for each part of a plan; unlike a time limit, this is the same on every machine."""
 LOG_LINES = 60
 """An explanation shows this many of the last lines of the log."""
+ALWAYS_SHOWN = ("fault", "op1", "op2", "cluster")
 
 
 @dataclass
@@ -35,7 +36,11 @@ class Counterexample:
             clients = ", ".join(f"{kind} {number}" for number, kind in result.clients)
             yield f"clients: {clients}, of the workload {plan.service} ({plan.mix})"
         faults = ", ".join(f"{fault.kind} for {fault.lasts_s:.1f} s" for fault in plan.faults)
-        yield f"faults:  {faults or 'none'}"
+        if plan.rounds:
+            where = ", at the members' loopbacks" * plan.on_loopback
+            yield f"rounds:  {', '.join(each.kind for each in plan.rounds)}{where}"
+        else:
+            yield f"faults:  {faults or 'none'}"
         for id, attacks in plan.faulty:
             yield f"faulty:  n{id}, with {', '.join(attacks) or 'no attack'}"
         if options := plan.settings.get("options"):
@@ -43,7 +48,7 @@ class Counterexample:
         if changed := plan.drawn_settings + plan.thresholds:
             yield f"drawn:   {' '.join(map(str, changed))}"
         for number, line in enumerate(result.log):
-            if line.who == "fault" or number >= len(result.log) - LOG_LINES:
+            if line.who in ALWAYS_SHOWN or number >= len(result.log) - LOG_LINES:
                 yield str(line)
         yield f"{result.virtual_s:8.3f}  ✘ {result.violation.invariant}: {result.violation.text}"
 
@@ -63,7 +68,7 @@ def shrink(
     if invariant == "determinism":
         return best
     rejected: list[Plan] = []  # a plan gives the same run each time
-    for part in ("faults", "thresholds", "drawn_settings", "clients", "faults"):
+    for part in ("rounds", "faults", "thresholds", "drawn_settings", "clients", "faults"):
         size, attempts = len(getattr(best.plan, part)), ATTEMPTS
         while size and attempts:
             start = 0

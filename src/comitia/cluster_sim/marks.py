@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from functools import cache
 from pathlib import Path
 
@@ -37,18 +37,22 @@ RARE = {
     "zone.lost",
 }
 """Fewer than about one seed in ten reaches these, so CI's seeds may miss one after any change."""
-_CALL = re.compile(rb'[ _]mark[(=]"([\w-]+\.[\w.-]+)"')
+_CALL = re.compile(rb'[ _]mark(?:[(=]| = )"([\w-]+\.[\w.-]+)"')
 
 
 @cache
-def declared_marks(byzantine: bool = False) -> tuple[str, ...]:
-    """Return the names of all marks that only PBFT reaches, or of all others, sorted."""
+def declared_marks(byzantine: bool = False, operators: bool = False) -> tuple[str, ...]:
+    """Return the names of the marks of PBFT, of seeds with operators, or of all others, sorted."""
     sources = map(Path.read_bytes, Path(comitia.__file__).parent.rglob("*.py"))
     names = {name.decode() for source in sources for name in _CALL.findall(source)}
-    return tuple(sorted(name for name in names if name.startswith("byzantine.") == byzantine))
+    wanted = byzantine, operators
+    return tuple(
+        name
+        for name in sorted(names)
+        if (name.startswith("byzantine."), name.startswith("operators.")) == wanted
+    )
 
 
-def missed_marks(reached: Collection[str], rare: bool, byzantine: bool = False) -> list[str]:
-    """Return the marks that are not among `reached`; those in `RARE` only if `rare` is true."""
-    declared = declared_marks(byzantine)
+def missed_marks(reached: Collection[str], rare: bool, declared: Iterable[str]) -> list[str]:
+    """Return the `declared` marks that are not `reached`; those in `RARE` only with `rare`."""
     return [name for name in declared if name not in reached and (rare or name not in RARE)]

@@ -28,6 +28,7 @@ SHORT_READS = 0.02
 """The probability that a read ends after a few bytes, anywhere in a message."""
 BYTE_S = 2e-9
 """The processor time for each byte that a process reads."""
+LOOPBACK = "127.0.0.1"
 CONNECT_TIMEOUT_S = 127.0
 """How long Linux tries to connect."""
 
@@ -131,11 +132,12 @@ class ListeningSocket(SocketStandIn):
     As in a real kernel, connections are established even while the process does not accept them.
     """
 
-    def __init__(self, process: Process, port: int) -> None:
+    def __init__(self, process: Process, port: int, here_only: bool = False) -> None:
+        """With `here_only`, the port is bound on the machine's loopback."""
         machine = process.machine
         if port in machine.ports:
             raise _error(errno.EADDRINUSE)
-        super().__init__((machine.host, port))
+        super().__init__((LOOPBACK if here_only else machine.host, port))
         self.process, machine.ports[port] = process, self
         self.sockets = (self,)
         self._closed = asyncio.Event()
@@ -144,6 +146,10 @@ class ListeningSocket(SocketStandIn):
 
     def listen(self, backlog: int) -> None:
         """Ignore the length of the backlog, which has no limit here."""
+
+    def is_open_to(self, source: Machine) -> bool:
+        """Return whether connections from `source` reach this port."""
+        return self._address[0] != LOOPBACK or source.loopback is self.process.machine
 
     def serve(self, protocol: Callable[[], asyncio.Protocol]) -> None:
         """Accept connections, each for a new `protocol()`."""
@@ -402,11 +408,12 @@ async def establish(process: Process, target: Machine, port: int) -> Endpoint:
         if not target.powered:  # nobody answers, so the kernel asks again
             there.send(world.now + 1, 0, on_request)
             return
-        if (listening := target.ports.get(port)) is not None:
+        listening = target.ports.get(port)
+        if listening is not None and listening.is_open_to(source):
             near.peer = far = Endpoint(listening.process, port, back)
             far.peer = near
             listening.established(far)
-        back.send(world.now, 0, on_answer, listening is not None)
+        back.send(world.now, 0, on_answer, near.peer is not near)
 
     def on_answer(accepted: bool) -> None:
         if not answer.done():

@@ -16,7 +16,8 @@ from comitia.cluster_sim.byzantine import drawing
 from comitia.cluster_sim.cluster import Hardware
 from comitia.cluster_sim.faults import FAULTS, TROUBLES, ZONE_FAULTS
 from comitia.cluster_sim.injection import Fault
-from comitia.cluster_sim.member_settings import draw_settings
+from comitia.cluster_sim.member_settings import OPTION, draw_settings
+from comitia.cluster_sim.operators.drawing import SAVINGS, SIZES, Round, draw_rounds
 from comitia.cluster_sim.shared_troubles import VOLUMES
 from comitia.cluster_sim.thresholds import Threshold, draw_thresholds
 from comitia.cluster_sim.zone_faults import PRIORITIES
@@ -46,6 +47,8 @@ ZONED_SHARE = 0.2
 """The share of the seeds whose members have zones, unless the user has chosen the faults."""
 TROUBLED_SHARE = 0.1
 """The same for the seeds that end with one of the `TROUBLES`."""
+OPERATED_SHARE = 0.0
+"""The same for the seeds with operators, unless the user has chosen a service or a size."""
 LAYOUTS = ("abc", "aabb", "aabc", "aabbc", "aabbc", "aaabc")
 """The zones of n1, n2 and so on."""
 
@@ -61,6 +64,8 @@ class ClusterSettings(Settings):
     """Faults begin during this much virtual time."""
     byzantine: bool = False
     """Whether the protocol is PBFT, whose plans have liars."""
+    operators: bool = False
+    """Whether every seed has operators, and not only `OPERATED_SHARE` of them."""
 
     @property
     def timeout_s(self) -> float:
@@ -73,10 +78,13 @@ class ClusterSettings(Settings):
             "cluster": True,
             "door": self.service,  # the key in stored campaigns
             "seconds": self.seconds,
+            **({"operators": True} if self.operators else {}),
         }
 
     def command(self, protocol: str, which: str) -> str:
         words = [f"comitia sim {self.target or protocol} --cluster {which}"]
+        if self.operators:
+            words.append("--operators")
         if self.service is not None:
             words.append(f"--service {self.service}")
         if self.faults != tuple(FAULTS):
@@ -119,6 +127,10 @@ class Plan(NamedTuple):
     """These apply where `settings` says nothing."""
     faulty: tuple[tuple[int, tuple[str, ...]], ...] = ()
     """With PBFT: the replicas that may lose their disks, each with its attacks, if it has any."""
+    rounds: tuple[Round, ...] = ()
+    """If there are any, operators play them, in place of a workload and `faults`."""
+    on_loopback: bool = False
+    """Whether operators reach a member only on its own machine."""
 
 
 def parse_faults(
@@ -137,6 +149,9 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
     if settings.byzantine:
         return _draw_byzantine_plan(seed, settings)
     has_all = settings.faults == tuple(FAULTS)
+    is_ordinary = has_all and settings.service is None and settings.nodes is None
+    if settings.operators or (is_ordinary and Random(f"{seed} operated").random() < OPERATED_SHARE):
+        return _draw_operated_plan(seed, settings)
     others = replace(settings, faults=tuple(f for f in settings.faults if f not in TROUBLES))
     plan = _draw_zoned_plan(seed, others, ZONED_SHARE if has_all else 1)
     troubles = [kind for kind in settings.faults if kind in TROUBLES]
@@ -225,6 +240,27 @@ def _draw_unzoned_plan(seed: int, settings: ClusterSettings) -> Plan:
         pause_ms=rng.choice((300, 1000)),
         thresholds=draw_thresholds(seed, share, nodes),
         drawn_settings=draw_settings(seed, share, nodes, visible=mix == RANDOM),
+    )
+
+
+def _draw_operated_plan(seed: int, settings: ClusterSettings) -> Plan:
+    """The data are small, so only the protocol's options are drawn."""
+    rng = Random(f"{seed} operators")
+    nodes = settings.nodes or rng.choice(SIZES)
+    drawn = draw_settings(seed, rng.choice(SHARES), nodes, visible=False)
+    return Plan(
+        seed=seed,
+        service=None,
+        nodes=nodes,
+        seconds=settings.seconds,
+        hardware=Hardware(sync_s=rng.choice((0.1e-3, 0.5e-3, 5e-3)), segment_bytes=64 << 10),
+        settings={"options": dict(settings.options)},
+        faults=(),
+        pause_ms=0,
+        thresholds=SAVINGS,
+        drawn_settings=tuple(each for each in drawn if each.name.startswith(OPTION)),
+        rounds=draw_rounds(rng, nodes, settings.faults),
+        on_loopback=rng.random() < 0.5,
     )
 
 

@@ -33,6 +33,8 @@ from comitia.cluster_sim.hooks import check_hooks_were_called
 from comitia.cluster_sim.invariants import Monitor, check_replicas, report_violations
 from comitia.cluster_sim.member_checks import check_engine_results
 from comitia.cluster_sim.network_guard import guard_scenario
+from comitia.cluster_sim.operators.cluster import OperatedCluster
+from comitia.cluster_sim.operators.script import Script
 from comitia.cluster_sim.page_checks import check_page_stores
 from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan
 from comitia.cluster_sim.process import describe
@@ -238,7 +240,9 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     if scenario is not None:
         replace_clocks_and_randomness(world)  # first: each of its calls of `id` is an audit event
         guard_scenario(world)
-    world.run(_main(plan, cluster, workload, scenario), plan.seconds + LIMIT_S)
+    script = Script(cluster) if isinstance(cluster, OperatedCluster) else None
+    main = script.run(plan.rounds) if script else _main(plan, cluster, workload, scenario)
+    world.run(main, plan.seconds + LIMIT_S)
     if scenario is not None and (error := clients.unnoticed_error()) is not None:
         world.fail("scenario", f"a task was never awaited: {describe(error)}")
     check_hooks_were_called(world)
@@ -249,6 +253,8 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
             report_violations(world, workload.results)
         result.answered = workload.results.answered
         result.clients = tuple((each.number, type(each).__name__) for each in workload.clients)
+    elif script is not None:
+        result.answered = len(script.writer.acknowledged)
     result.violation, result.virtual_s = world.violation, world.now - START_S
     result.log, result.marks = tuple(world.log), dict(world.marks)
     return result
@@ -257,6 +263,8 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
 def _cluster(world: World, protocol: Protocol, plan: Plan) -> SimulatedCluster:
     if plan.faulty:
         return ByzantineCluster(world, protocol, plan)
+    if plan.rounds:
+        return OperatedCluster(world, protocol, plan)
     cluster = SimulatedCluster(
         world,
         protocol,

@@ -43,6 +43,7 @@ SUBNET = "233.252.0"
 """The machines' addresses are multicast addresses for documentation (RFC 5771).  TCP refuses to
 connect to those, so even a client that escapes the simulator cannot reach a real host.
 """
+LOOPBACK_NAMES = (None, network.LOOPBACK, "::1", "localhost")
 LONG_SYNC = "before a sync of several sectors of"
 MEMORY_BYTES, USED_BYTES = 4 << 30, 100 << 20
 FREE_READINGS, READING_S = 1000, 1e-6
@@ -96,6 +97,8 @@ class Machine:
         """The values of the thresholds in which this machine differs from others."""
         self.process: Process | None = None
         self.ports: dict[int, network.ListeningSocket] = {}
+        self.loopback = self
+        """The machine that this one reaches at 127.0.0.1."""
         self.connections = itertools.count()
         self._links: dict[Machine, network.Link] = {}
         world.machines[host] = self
@@ -271,8 +274,8 @@ class World:
     def resolve(self, host: str | bytes | None) -> Machine:
         """Return the machine with the address or name `host`.  Raises OSError."""
         host = host.decode() if isinstance(host, bytes) else host
-        if host in (None, "127.0.0.1", "::1", "localhost"):
-            return self.running.machine
+        if host in LOOPBACK_NAMES:
+            return self.running.machine.loopback
         for machine in self.machines.values():
             if host in (machine.host, machine.name):
                 return machine
@@ -324,7 +327,8 @@ class World:
 
     def listen(self, host: str, port: int) -> socket.socket:
         port = port or 61000 + next(self.running.machine.connections) % 4000
-        return cast(socket.socket, network.ListeningSocket(self.running, port))
+        here_only = host in LOOPBACK_NAMES and not self.runs_user_code
+        return cast(socket.socket, network.ListeningSocket(self.running, port, here_only))
 
     async def connect(
         self, protocol: Callable[[], P], host: str, port: int

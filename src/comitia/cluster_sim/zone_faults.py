@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from random import Random
 
 from comitia.cluster_sim.cluster import OPERATOR_WAIT_S
 from comitia.cluster_sim.data_faults import DataInjection
@@ -43,7 +44,7 @@ class ZoneInjection(DataInjection):
         cluster, needs = self._cluster, self._cluster.protocol.quorum_needs
         if needs is None or (leader := cluster.leader()) is None:
             return
-        rule = self._draw_rule(needs)
+        rule = draw_rule(self._rng, needs, cluster.zones())
         if not self._survives_any_loss(rule):
             if cluster.history.wiped or any(each.damaged for each in cluster.members.values()):
                 return
@@ -60,26 +61,6 @@ class ZoneInjection(DataInjection):
             self._victim = leader
             await self.zone_loss()
 
-    def _draw_rule(self, needs: QuorumNeeds) -> QuorumRule:
-        """Return a safe rule of a kind that operators choose."""
-        rng, members = self._rng, members_of(self._cluster.ids)
-        zones = [members_of(zone) for zone in self._cluster.zones()]
-        match rng.choice(("majority", "weights", "weights", "zones", "zones", "local", "any zone")):
-            case "majority":
-                return rule_of(majority(members))
-            case "weights":
-                votes: dict[Expression, int] = {member: rng.randint(1, 3) for member in members}
-                return rule_of(weighted(sum(votes.values()) // 2 + 1, votes))
-            case "zones":
-                return rule_of(majority([majority(zone) for zone in zones]))
-            case "local":
-                commit = all_of(rng.choice(zones))
-            case _:
-                commit = any_of(majority(zone) for zone in zones)
-        if needs.elections_intersect:
-            return rule_of(commit, commit.dual * majority(members))
-        return rule_of(commit, commit.dual)
-
     def _survives_any_loss(self, rule: QuorumRule) -> bool:
         ids = self._cluster.ids
         return all(can_serve(system_of(ids, rule), set(ids) - {id}) for id in ids)
@@ -92,3 +73,24 @@ class ZoneInjection(DataInjection):
             self._cluster.world.note("operator", str(error) or "no answer in time")
             return False
         return True
+
+
+def draw_rule(rng: Random, needs: QuorumNeeds, voters_by_zone: list[list[int]]) -> QuorumRule:
+    """Return a safe rule of a kind that operators choose."""
+    members = members_of(sorted(id for zone in voters_by_zone for id in zone))
+    zones = [members_of(zone) for zone in voters_by_zone]
+    match rng.choice(("majority", "weights", "weights", "zones", "zones", "local", "any zone")):
+        case "majority":
+            return rule_of(majority(members))
+        case "weights":
+            votes: dict[Expression, int] = {member: rng.randint(1, 3) for member in members}
+            return rule_of(weighted(sum(votes.values()) // 2 + 1, votes))
+        case "zones":
+            return rule_of(majority([majority(zone) for zone in zones]))
+        case "local":
+            commit = all_of(rng.choice(zones))
+        case _:
+            commit = any_of(majority(zone) for zone in zones)
+    if needs.elections_intersect:
+        return rule_of(commit, commit.dual * majority(members))
+    return rule_of(commit, commit.dual)

@@ -33,6 +33,7 @@ def settings_for(
     options: dict[str, Any],
     liars: int | None = None,
     attacks: str = "",
+    operators: bool = False,
 ) -> ClusterSettings:
     """Return the settings for `protocol`, which the user has called `name`.  Raises UsageError."""
     context = click.get_current_context()
@@ -43,6 +44,8 @@ def settings_for(
         check_supported(protocol, service)
         chosen = parse_faults(faults)
         names = [name for word in attacks.split(",") if word for name in attacks_named(word)]
+        if operators and (service or seconds or protocol.byzantine is not None):
+            raise ValueError("--operators goes with neither --service, --seconds nor pbft")
         if protocol.byzantine is not None:
             _check_byzantine(protocol, faults, nodes, liars)
         elif liars or attacks:
@@ -60,6 +63,7 @@ def settings_for(
         byzantine=protocol.byzantine is not None,
         liars=liars,
         attacks=tuple(names),
+        operators=operators,
     )
 
 
@@ -88,14 +92,17 @@ def run_one(protocol: Protocol, seed: int, settings: ClusterSettings) -> int:
     return int(result.violation is not None)
 
 
-def print_marks(tally: Tally, required: str | None, byzantine: bool = False) -> bool:
+def print_marks(
+    tally: Tally, required: str | None, byzantine: bool = False, operators: bool = False
+) -> bool:
     """Print how many seeds have reached each mark; return whether all `required` were reached."""
-    cells = [f"{tally.marks.get(name, 0):7,} {name:<40}" for name in declared_marks(byzantine)]
+    declared = declared_marks(byzantine, operators)
+    cells = [f"{tally.marks.get(name, 0):7,} {name:<40}" for name in declared]
     rows = (len(cells) + 1) // 2
     click.echo("seeds that reached each coverage mark:")
     for row in range(rows):
         click.echo("".join(cells[row::rows]).rstrip())
-    missed = missed_marks(tally.marks, required == "all", byzantine) if required else []
+    missed = missed_marks(tally.marks, required == "all", declared) if required else []
     if missed:
         click.echo(f"✘ no seed reached {', '.join(missed)}")
     return not missed

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from comitia.cluster_sim.backups import DIRECTORY, as_operator, check_backup
+from comitia.cluster_sim.backups import check_backup
 from comitia.cluster_sim.byzantine.cluster import KEYS, ByzantineCluster
 from comitia.node.storage.backup_file import Backup
 from comitia.ops.backup import verify_backup
@@ -16,7 +16,7 @@ async def take_certified_backup(cluster: ByzantineCluster) -> Path | None:
     """Return the file of a new backup; None if too few replicas have signed one."""
     world, trust = cluster.world, Trust.of_keys(KEYS)
     least = cluster.history.applied_by(world.now)
-    path = DIRECTORY / f"backup-{next(world.order)}"
+    path = cluster.workstation.directory / f"backup-{next(world.order)}"
     addresses = {id: str(cluster.address("admin", id)) for id in cluster.ids}
 
     async def download() -> None:
@@ -26,7 +26,7 @@ async def take_certified_backup(cluster: ByzantineCluster) -> Path | None:
         check_backup(cluster, "the certified backup", summary, least)
 
     try:
-        await as_operator(cluster, download())
+        await cluster.workstation.run(download())
     except NotCertified as error:
         world.note("operator", f"no backup: {error}")
         return None

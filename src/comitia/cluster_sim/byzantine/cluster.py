@@ -10,7 +10,6 @@ from typing import Any
 from comitia.bft.attacks import Attacker
 from comitia.bft.ledger import Ledger
 from comitia.bft.replica_links import GatewaySettings
-from comitia.cluster_sim.backups import as_operator
 from comitia.cluster_sim.cluster import FIRST_FRONTEND_PORT, SimulatedCluster
 from comitia.cluster_sim.durability_checks import DurabilityChecks
 from comitia.cluster_sim.member_checks import MemberChecks
@@ -57,7 +56,7 @@ class ByzantineCluster(SimulatedCluster):
         async def make_keys() -> None:
             generate(KEYS, [*self.ids, *map(number_of, CLIENTS)])
 
-        await as_operator(self, make_keys())
+        await self.workstation.run(make_keys())
         for id in self.ids:
             self.start(id)
         for client in self._gateways:

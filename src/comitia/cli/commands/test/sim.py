@@ -85,6 +85,11 @@ def _checked_size(protocol: Protocol, options: dict[str, Any], nodes: int | None
     help="With --cluster: the virtual time during which faults begin.  [default: 8]",
 )
 @click.option(
+    "--operators",
+    is_flag=True,
+    help="With --cluster: in every seed, operators change the members and recover from losses.",
+)
+@click.option(
     "--require-marks",
     type=click.Choice(["common", "all"]),
     help="With --cluster: fail unless the seeds reach these coverage marks.",
@@ -193,6 +198,7 @@ def command(
     twice: bool,
     liars: int | None,
     attacks: str,
+    operators: bool = False,
 ) -> None:
     """Simulate PROTOCOL under random faults, one run per seed.
 
@@ -227,19 +233,22 @@ def command(
             given,
             liars,
             attacks,
+            operators,
         )
         if seed is not None:
             sys.exit(cluster_simulation.run_one(found, seed, whole))
         campaign = _CampaignRunner(protocol, whole, span, simulate)
         code = campaign.run_on_workers(on, jobs, folder, timeout or whole.timeout_s)
         if not cluster_simulation.print_marks(
-            campaign.results.tally, require_marks, whole.byzantine
+            campaign.results.tally, require_marks, whole.byzantine, operators
         ):
             code = code or 1
         cluster_simulation.print_counterexamples(found, whole, campaign.results.tally)
         sys.exit(1 if campaign.results.tally.failed or campaign.results.lost else code)
     if service is not None or seconds is not None:
         raise click.UsageError("--service and --seconds need --cluster")
+    if operators:
+        raise click.UsageError("--operators needs --cluster")
     try:
         chosen = parse_faults(faults)
     except ValueError as error:

@@ -1,0 +1,7 @@
+"""Seeds in which operators run the real code of `comitia.ops`: `comitia sim --cluster --operators`.
+
+- `drawing` draws the rounds of a seed, and `script` plays them on the `cluster`.
+- An `operator` types `commands`, and `disasters` has those that make a new cluster.
+- The oracles: `effects` compares each `configuration` with the commands' plans, `identities`
+  watches IDs and second clusters, `advice` follows the status, and `writer` keeps the data in view.
+"""

@@ -1,0 +1,179 @@
+"""A simulated cluster whose members change only through operators' commands."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from comitia.cluster_sim.cluster import HTTP_PORT, SimulatedCluster
+from comitia.cluster_sim.hooks import add_hook
+from comitia.cluster_sim.member_checks import ClusterHistory, MemberChecks
+from comitia.cluster_sim.operators.configuration import Configuration
+from comitia.cluster_sim.plan import Plan
+from comitia.cluster_sim.world import World
+from comitia.frontends.registry import PRIMARY
+from comitia.kernel import Protocol, Slot
+from comitia.kernel.admission import DiskIdentity
+from comitia.node.host import Host
+
+LOOPBACK_HTTP = f"127.0.0.1:{HTTP_PORT}"
+
+
+class NodeFile(NamedTuple):
+    """The settings in a machine's configuration file, which nobody edits after a change."""
+
+    node: int
+    cluster: str
+    members: dict[str, str]
+
+
+def identity_of(host: Host) -> DiskIdentity:
+    """Return the identity of the disk on which `host` runs."""
+    assert host.links.gate is not None
+    return host.links.gate.admission.identity
+
+
+class OperatedCluster(SimulatedCluster):
+    """Here the numbers in `ids` and `members` are those of machines, and not IDs of members.
+
+    A machine gets another ID when it has lost its disk, and two machines may be given the same.
+    """
+
+    def __init__(self, world: World, protocol: Protocol, plan: Plan) -> None:
+        super().__init__(
+            world,
+            protocol,
+            Path(),
+            plan.nodes,
+            plan.hardware,
+            plan.settings,
+            plan.thresholds,
+            plan.drawn_settings,
+        )
+        self._frontends, self.checks_members = (PRIMARY,), True
+        self.on_loopback = plan.on_loopback
+        """Whether every member serves HTTP at the same address, on its machine's loopback."""
+        self.files: dict[int, NodeFile] = {}
+        self.destroyed: set[int] = set()
+        """The machines that never return."""
+        self.on_start: list[Callable[[int, Host], None]] = []
+        self.on_apply: list[Callable[[int, Host, Slot], None]] = []
+        """Called with the machine whenever a member of the present cluster has applied a slot."""
+        self.found(self.name, self.ids)
+
+    def found(self, name: str, machines: Sequence[int]) -> None:
+        """Configure `machines` as n1, n2 and so on of a new cluster."""
+        self.name, self.ids, self.history = name, [*machines], ClusterHistory()
+        self.founders, self.cluster_id = tuple(machines), b""
+        self.lost: set[int] = set()
+        """The IDs whose disks are lost."""
+        self.node_ids = {at: id for id, at in enumerate(machines, 1)}
+        """The ID under which each machine has last started, for the present cluster."""
+        self.places = dict(enumerate(machines, 1))
+        """The machine of each ID that has taken part in the present cluster."""
+        self.configuration: Configuration | None = None
+        """The latest one that is known to be committed."""
+        self._slot, self._applying = 0, {**self.places}
+        self._founders = {str(id): str(self.peer_address(at)) for id, at in self.places.items()}
+        self.files |= {at: NodeFile(id, name, self._founders) for id, at in self.places.items()}
+
+    def start_node(self, id: int) -> int:
+        """Start a new machine as node `id`, with the founders' file; return the machine."""
+        at = self.add_machine()
+        self.files[at] = NodeFile(id, self.name, self._founders)
+        self.node_ids[at] = id
+        self.world.note(self.machine(at).name, f"is a new machine, configured as n{id}")
+        self.start(at)
+        return at
+
+    def switch_off(self, at: int) -> None:
+        """End the node on a machine, and let no fault start it again."""
+        self.members[at].holds += 1
+        self.kill(at)
+
+    def lose_disk(self, at: int) -> None:
+        """End the node on a machine, and empty its disk."""
+        self.world.note("fault", f"machine {at} loses its disk")
+        self.kill(at)
+        self.disk(at).replace()
+        self.lost.add(self.node_ids[at])
+
+    def destroy(self, at: int) -> None:
+        """Switch a machine off for good."""
+        self.world.note("fault", f"machine {at} never returns")
+        self.switch_off(at)
+        self.destroyed.add(at)
+
+    @property
+    def lacks_disks(self) -> bool:
+        """Whether a present member has lost its disk."""
+        return self.configuration is not None and bool(self.lost & self.configuration.members)
+
+    def machine_of(self, id: int) -> int | None:
+        """Return the machine that an operator means by `id`: the member's, or the newest."""
+        started = [at for at, each in self.node_ids.items() if each == id]
+        return self.places.get(id, max(started, default=None))
+
+    def http_address(self, at: int) -> str:
+        """Return the address at which the node on a machine serves operators."""
+        return LOOPBACK_HTTP if self.on_loopback else str(self.address("admin", at))
+
+    def running(self) -> dict[int, Host]:
+        """Return the `Host` on each machine that runs a node, whether that is a member or not."""
+        return {at: each.server.host for at, each in self.members.items() if each.server}
+
+    def belongs(self, host: Host) -> bool:
+        """Return whether `host` has data of the present cluster."""
+        return identity_of(host).cluster == self.cluster_id != b""
+
+    def is_stray(self, host: Host) -> bool:
+        """Return whether `host` takes part in another cluster."""
+        return identity_of(host).cluster not in (b"", self.cluster_id) and host.waiting is None
+
+    def hosts(self) -> dict[int, Host]:
+        return {at: host for at, host in super().hosts().items() if self.belongs(host)}
+
+    def trouble(self) -> str | None:
+        if self.configuration is None:
+            return "nothing is committed"
+        for id in sorted(self.configuration.members - self.places.keys()):
+            return f"n{id} has applied nothing"
+        return super().trouble()
+
+    def _placed_settings(self, id: int) -> dict[str, Any]:
+        return (
+            super()._placed_settings(id)
+            | self.files[id]._asdict()
+            | {"http": self.http_address(id)}
+        )
+
+    def _add_checks(self, id: int, host: Host) -> None:
+        for callback in self.on_start:
+            callback(id, host)
+        file = self.files[id]
+        if file.cluster == self.name:
+            self.node_ids[id] = host.id
+        if file.cluster != self.name or host.id in self.lost:
+            return  # if it applies anything, then in another cluster
+
+        def observed(apply: Callable[[Slot, bytes], None], slot: Slot, value: bytes) -> None:
+            apply(slot, value)
+            if self.world.running.alive and file.cluster == self.name:
+                self._observe(id, host, slot)
+
+        MemberChecks(self.world, self.history, host)
+        add_hook(self.world, host.application, "apply", observed)
+
+    def _observe(self, at: int, host: Host, slot: Slot) -> None:
+        self.cluster_id = self.cluster_id or identity_of(host).cluster
+        view = host.view
+        if self._slot < slot == view.last and not view.joint:  # all of its log is committed
+            self._slot, self.configuration = slot, Configuration.of(view)
+        if self.configuration is not None:
+            members = self.configuration.members
+            self._applying.setdefault(host.id, at)
+            self.places |= {id: self._applying[id] for id in members & self._applying.keys()}
+            self.ids = sorted({self.places[id] for id in members if id in self.places})
+        for callback in self.on_apply:
+            callback(at, host, slot)
