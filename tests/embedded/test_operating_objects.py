@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import logging
 import shutil
 import subprocess
 import sys
 
 import pytest
 from stock import Stock
+from timeouts import wait
 
 import comitia
+from comitia.ops.cluster_status import cluster_status
+from comitia.ops.leadership import transfer_leadership
 from comitia.ops.local_cluster import Ports
 
 pytestmark = pytest.mark.slow
@@ -66,3 +70,19 @@ def test_a_member_that_lost_its_disk_is_replaced_without_a_restart_of_its_progra
     assert "n4 has taken the place of n2" in said
     members.close(3)
     assert emptied.put("chair") == 8
+
+
+def test_one_member_with_an_http_port_is_enough_to_operate_all(members, caplog):
+    access_log = logging.getLogger("uvicorn.access")
+    access_log.addHandler(caplog.handler)
+    one = members.open(1)
+    for node in (2, 3):
+        data = members.data / f"n{node}"
+        members.opened[node] = comitia.open(Stock, data, members=members.members, node=node)
+    assert one.put("chair", 7) == 7
+    nodes = (members.http(1),)
+    wait(lambda: len(cluster_status(nodes).found) == 3, "the status of all members")
+    for node in (2, 3):
+        transfer_leadership(nodes, node)
+    assert caplog.handler in access_log.handlers, "the program's own uvicorn goes on logging"
+    access_log.removeHandler(caplog.handler)

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import importlib
 import socket
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
@@ -30,6 +31,7 @@ from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import keyring
 from comitia.node.transport.address_book import AddressEntry
+from comitia.node.transport.relay_connections import RelayConnections
 from comitia.options import OptionError, parse_options
 from comitia.service import placement
 from comitia.service.member_application import MemberApplication
@@ -51,7 +53,9 @@ class MemberKind:
     host: HostOptions = dataclasses.field(default_factory=HostOptions)
     """The member adds its `certificates` and its `recorder`, as its settings ask."""
     operated: bool = True
-    """Whether the member announces the HTTP address at which `serve_operators` listens."""
+    """Whether the member announces the HTTP address at which `serve_operators` listens.
+    Otherwise it takes only the requests that its peers pass on, unless it has `fixed_members`.
+    """
     fixed_members: bool = False
     """Whether the members and their addresses never change.  Each member then starts by itself,
     without a common bootstrap, and does not check the identity of the others' data.
@@ -114,6 +118,12 @@ class ClusterMember(Member):
         super().__init__(_build_host(config, protocol, application, kind), application)
         self.config = config
         self._http: HttpServer | None = None
+        self._first_relays: RelayConnections | None = None
+        """Takes requests from peers while there is no HTTP server."""
+        if config.members and not (kind.operated or kind.fixed_members or protocol.byzantine):
+            build_id()  # now, before an upgrade replaces the files
+            self._first_relays = RelayConnections(self.host.links)
+            self._first_relays.start(self._serve_first_relay)
         self._renewals: list[asyncio.Task[None]] = []
         self._registration = Tasks(self.host.fail)
 
@@ -125,7 +135,7 @@ class ClusterMember(Member):
 
     def serve_operators(
         self,
-        listen: socket.socket,
+        listen: socket.socket | None,
         frontends: Mapping[str, str] | None = None,
         admits: Callable[[str, str, str], bool] = lambda user, password, source: True,
         events: EventLog | None = None,
@@ -147,6 +157,15 @@ class ClusterMember(Member):
         certificates = self.host.options.certificates
         tls = None if certificates is None else certificates.clients
         self._http = HttpServer(api, listen, tls, self.config.tls_optional)
+
+    async def _serve_first_relay(self) -> asyncio.Protocol:
+        """Start the HTTP API without a port, because a peer passes on an operator's request."""
+        # In a thread: importing takes longer than a leader may be silent.
+        await asyncio.to_thread(importlib.import_module, "comitia.node.admin.http_server")
+        if self._http is None:
+            self.serve_operators(None)
+        assert self._http is not None
+        return await self._http.new_connection()
 
     async def start(self, peers: socket.socket | None) -> None:
         """Start like any member; from now on, renewed keys and certificates are loaded."""
@@ -179,6 +198,8 @@ class ClusterMember(Member):
             for task in self._renewals:
                 task.cancel()
             await self._registration.close()
+            if self._first_relays is not None:
+                await self._first_relays.close()
             if self._http is not None:
                 await self._http.close()
             await super().close()

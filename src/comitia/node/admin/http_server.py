@@ -576,6 +576,7 @@ class _HttpConnection(LimitedProtocol):
     """
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        self.access_log = False  # uvicorn's setting would also silence a program's own server
         connections = cast(set[H11Protocol], self.connections)
         max_files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         max_connections = (
@@ -641,20 +642,20 @@ class HttpServer:
     def __init__(
         self,
         api: AdminApi,
-        listen: socket.socket,
+        listen: socket.socket | None,
         tls: ssl.SSLContext | None = None,
         optional: bool = False,
     ) -> None:
-        """Start serving `api` on the socket `listen`.
+        """Start serving `api` on the socket `listen`; without one, only to relaying peers.
 
         With `tls`, the server speaks HTTPS.  If `optional` is also set, it accepts plain HTTP too.
         """
-        host = listen.getsockname()[0]
+        sockets = [] if listen is None else [listen]
+        on_loopback = all(each.getsockname()[0] in ("127.0.0.1", "::1") for each in sockets)
         config = uvicorn.Config(
-            api.app(on_loopback=host in ("127.0.0.1", "::1")),
+            api.app(on_loopback),
             http="h11",
             log_config=None,
-            access_log=False,
             lifespan="off",
             ws="none",
             limit_concurrency=256,
@@ -664,9 +665,13 @@ class HttpServer:
         anyio.get_cancelled_exc_class()  # loads modules that the first backup needs
         self._api = api
         self._server = _Server(config, tls, optional)
-        self._task = asyncio.create_task(self._server.serve([listen]))
+        self._task = asyncio.create_task(self._server.serve(sockets))
         if api.relays is not None:
-            api.relays.start(self._server.new_connection)
+            api.relays.start(self.new_connection)
+
+    async def new_connection(self) -> asyncio.Protocol:
+        """Return the protocol that serves HTTP on a connection from a relaying peer."""
+        return self._server.new_connection()
 
     async def close(self) -> None:
         """Stop the server, giving requests in flight a short time to finish.
@@ -674,9 +679,9 @@ class HttpServer:
         Operators' requests that are still pending then fail.  After another short wait, the
         remaining connections are aborted.
         """
-        self._server.stop()
         if self._api.relays is not None:
-            self._api.relays.close()
+            await self._api.relays.close()
+        self._server.stop()
         self._api.verifications.close()
         self._api.certification.close()
         for escalate in (self._api.fail_pending, self._abort_connections, self._task.cancel):

@@ -12,13 +12,14 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 import msgspec
 
 from comitia.kernel import NodeId
 from comitia.kernel.message import Record
+from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport import frames
 from comitia.node.transport.dialer import Dialer
 from comitia.node.transport.frames import FrameError, FrameReader
@@ -26,9 +27,13 @@ from comitia.node.transport.handshake import WIRE, Handshake
 from comitia.node.transport.links import PeerLinks, tls_advice
 from comitia.node.transport.peer_connection import HANDSHAKE_TIMEOUT_S, MAX_REASON_BYTES
 from comitia.system.addresses import Address
+from comitia.system.logging import Logger
+from comitia.system.tasks import Tasks
 
 Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
-ProtocolFactory = Callable[[], asyncio.Protocol]
+ProtocolFactory = Callable[[], Awaitable[asyncio.Protocol]]
+
+log = Logger("comitia.links")
 
 
 class RelayGreeting(Record):
@@ -45,14 +50,16 @@ class RelayConnections:
 
     def __init__(self, links: PeerLinks) -> None:
         self._links, self._dialer = links, Dialer()
+        self._handovers = Tasks(lambda error: log.error("relay not served", error=repr(error)))
 
     def start(self, serve: ProtocolFactory) -> None:
         """Accept connections from now on; `serve` returns the protocol that answers HTTP on one."""
         self._links.on_relay = partial(self._accept, serve)
 
-    def close(self) -> None:
+    async def close(self) -> None:
         """Accept no more connections."""
         self._links.on_relay = None
+        await self._handovers.close()
 
     async def open(self, peer: NodeId) -> Stream:
         """Connect to `peer`, or to its successor after the loss of its disk.
@@ -61,7 +68,7 @@ class RelayConnections:
         """
         links = self._links
         if links.refuses_relays(peer):
-            raise ConnectionError(f"n{peer} runs an older version, or has no `http` setting")
+            raise ConnectionError(f"n{peer} runs an older version, to which nobody can relay")
         contexts: list[ssl.SSLContext | None] = []
         if links.keyring is not None:
             contexts.append(links.keyring.context(server_side=False))
@@ -116,10 +123,23 @@ class RelayConnections:
         """Hand `transport` to the HTTP server, or return why not.  Raises FrameError."""
         greeting = _decode(payload)
         if (reason := self._objection(greeting, transport)) is None:
-            transport.write(self._greeting(greeting.handshake.identity.node))
-            transport.set_protocol(protocol := serve())
-            protocol.connection_made(transport)
+            transport.pause_reading()
+            self._handovers.start(self._hand_over(serve, greeting.handshake.identity, transport))
         return reason
+
+    async def _hand_over(
+        self, serve: ProtocolFactory, peer: Identity, transport: asyncio.Transport
+    ) -> None:
+        try:
+            protocol = await serve()
+        except BaseException:
+            transport.abort()
+            raise
+        if not transport.is_closing():
+            transport.write(self._greeting(peer.node))
+            transport.set_protocol(protocol)
+            protocol.connection_made(transport)
+            transport.resume_reading()
 
     def _greeting(self, to: NodeId) -> bytes:
         links = self._links
