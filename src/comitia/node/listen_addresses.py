@@ -86,5 +86,5 @@ def initial_entries(config: Config, listed: NodeId = 0) -> list[AddressEntry]:
 def announce(book: AddressBook, own: AddressEntry, now_ms: int) -> None:
     """Enter this node's own address into the address book, if it is new or has changed."""
     known = book.entry(own.id)
-    if known is not None and (known.stamp == 0 or known != replace(own, stamp=known.stamp)):
+    if known is not None and (known.stamp == 0 or replace(known, stamp=0, former=None) != own):
         book.update([own], now_ms)

@@ -138,6 +138,7 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
         *repair_notes(found),
         *_non_members(members, troubles, found),
         *_warnings(reference, troubles, found),
+        *_wrong_addresses(members, found),
         *_budgets(found),
         *stale_nodes,
         *different_versions(found),
@@ -375,6 +376,18 @@ def _warnings(
     for peer in reference.peers:
         if peer.passwords is not None and peer.node not in troubles:
             yield peer.passwords
+
+
+def _wrong_addresses(members: Collection[int], found: Mapping[int, NodeStatus]) -> Iterator[str]:
+    """Yield a warning for each member that a node dials at a wrong address.
+
+    A member that is missing and refused is in trouble already, and its successor may answer there.
+    """
+    for id, status in sorted(found.items()):
+        for peer in status.peers:
+            is_gone = peer.node not in found and peer.refused is not None
+            if peer.wrong_address is not None and peer.node in members and not is_gone:
+                yield f"n{id} {peer.wrong_address}"
 
 
 def _budgets(found: Mapping[int, NodeStatus]) -> Iterator[str]:

@@ -264,7 +264,8 @@ def test_address_books_come_to_agree_and_are_found_again(tmp_path: Path) -> None
     for _ in range(2):
         one.merge(two.entries)
         two.merge(one.entries)
-    assert one.entries == two.entries == (place(1, 1), place(2, 22, 5), place(3, 3))
+    moved = replace(place(2, 22, 5), former=place(2, 2).peer)
+    assert one.entries == two.entries == (place(1, 1), moved, place(3, 3))
     again = AddressBook(tmp_path / "two", [place(2, 2)])
     assert again.entries == two.entries, "what was said later outweighs the configuration"
     again.merge([replace(place(3, 3, 9), gone=True)])
@@ -332,7 +333,7 @@ def test_who_was_removed_and_has_moved_tells_where_it_is_once_it_is_added_again(
     leader.update([AddressEntry(2, moved.peer)], now_ms=1)
     node.merge(leader.entries)
     leader.merge(node.entries)
-    assert leader.entry(2) == node.entry(2) == replace(moved, stamp=1001)
+    assert leader.entry(2) == node.entry(2) == replace(moved, stamp=1001, former=own.peer)
 
 
 def test_members_find_each_other_in_the_configuration_after_all_were_replaced_and_moved(

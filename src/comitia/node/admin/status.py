@@ -56,6 +56,8 @@ class PeerStatus(msgspec.Struct, kw_only=True):
     """Whether a long operation for the peer advances, such as the transfer of a snapshot."""
     unavailable: tuple[str, ...] = ()
     """The services that the peer cannot serve."""
+    wrong_address: str | None = None
+    """Advice, without its subject, if this node dials an address that does not lead to the peer."""
 
 
 class NodeStatus(msgspec.Struct, kw_only=True):
@@ -217,6 +219,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
                 connected=entry.id in connected,
                 rtt_ms=links.rtt_ms.get(entry.id),
                 refused=links.refusals.get(entry.id),
+                wrong_address=links.wrong_address(entry.id),
                 dropped=links.dropped[entry.id],
                 committed=report.committed if (report := links.reports.get(entry.id)) else None,
                 certificate=expiry_advice(report.certificate_expiry_s)

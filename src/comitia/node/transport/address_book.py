@@ -31,6 +31,8 @@ class AddressEntry(Record):
     """Makes the entry a tombstone: the node was removed, or the request to add it was refused."""
     listed: NodeId = 0
     """The node's old number, under which configurations still list it after it lost its disk."""
+    former: Address | None = None
+    """The node's previous peer address, in case it has announced the present one by mistake."""
 
 
 log = Logger("comitia.links")
@@ -134,6 +136,9 @@ class AddressBook:
             merged = entry if existing is None else _merge(existing, entry)
             if entry.id == sender and _is_detailed(entry):
                 merged = _with_http(merged, entry)
+            if existing is not None and merged.former is None:
+                former = existing.former if existing.peer == merged.peer else existing.peer
+                merged = replace(merged, former=former)
             if merged != existing:
                 self._entries[entry.id] = merged
                 changed = True

@@ -15,6 +15,7 @@ from comitia.node.transport.peer_status import PeerReport
 
 WIRE = 1
 """The version of the frame protocol; it grows when the meaning of a frame changes."""
+_MISDIRECTED = "is not at its address"
 
 
 class Handshake(Record):
@@ -66,6 +67,11 @@ def disk_of(handshake: Handshake) -> bytes | None:
     return None if report is None or report.introduction is None else report.introduction.disk.id
 
 
+def is_misdirected(refusal: str, peer: NodeId) -> bool:
+    """Return whether `refusal` is the `objection` of another node than the dialled `peer`."""
+    return refusal.startswith(f"{name_of(peer)} {_MISDIRECTED}")
+
+
 def objection(handshake: Handshake, local: Identity) -> str | None:
     """Check a peer's `handshake` against this node's identity, `local`.
 
@@ -92,9 +98,7 @@ def objection(handshake: Handshake, local: Identity) -> str | None:
             f"{local.version}: upgrade the older one"
         )
     if handshake.to != local.node:
-        return (
-            f"{name_of(handshake.to)} is not at its address: {own_name} answers there; correct it"
-        )
+        return f"{name_of(handshake.to)} {_MISDIRECTED}: {own_name} answers there; correct it"
     if peer.node == local.node:
         return f"another node says that it is {own_name}"
     return None

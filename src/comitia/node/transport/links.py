@@ -27,6 +27,7 @@ from comitia.node.transport import address_book as books
 from comitia.node.transport import frames, handshake
 from comitia.node.transport import peer_status as reports
 from comitia.node.transport.address_book import AddressBook, AddressBookError, AddressEntry
+from comitia.node.transport.dial_results import DialResults
 from comitia.node.transport.dialer import Dialer
 from comitia.node.transport.frames import FrameError
 from comitia.node.transport.handshake import Handshake, disk_of
@@ -153,7 +154,7 @@ class PeerLinks:
         self._inbound: dict[NodeId, InboundConnection] = {}
         self._outbound: dict[NodeId, OutboundConnection] = {}
         self._unflushed: list[PeerConnection] = []
-        self._dialler = Dialer()
+        self._dialler, self._dial_results = Dialer(), DialResults()
         self._dial_tasks: dict[NodeId, asyncio.Task[None]] = {}
         self._redial_events: dict[NodeId, asyncio.Event] = {}
         self._server: asyncio.Server | TlsListener | None = None
@@ -298,8 +299,22 @@ class PeerLinks:
             self.gate.close()
 
     def addresses_of(self, peer: NodeId) -> tuple[Address, ...]:
-        """Return the addresses at which to dial `peer`, in order; none if it was removed."""
-        return self.book.addresses(peer, self._owner.is_member)
+        """Return the addresses at which to dial `peer`, in order; none if it was removed.
+
+        Its former address counts only if the others seem wrong: it may be another cluster's now.
+        """
+        addresses, entry = self.book.addresses(peer, self._owner.is_member), self.book.entry(peer)
+        if entry is not None and entry.former is not None and self.wrong_address(peer):
+            addresses = (*addresses, entry.former)
+        if peer in self.connected:
+            addresses = (self._dial_results.last_dialled(peer), *addresses)
+        return tuple(dict.fromkeys(addresses))
+
+    def wrong_address(self, peer: NodeId) -> str | None:
+        """Return advice, a sentence without its subject, if this node dials `peer` amiss."""
+        addresses = self.book.addresses(peer, self._owner.is_member)
+        is_one_way = peer in self._inbound and peer not in self.connected
+        return self._dial_results.wrong_address(peer, addresses, is_one_way)
 
     def _dial_everyone(self) -> None:
         for entry in self.book.entries:
@@ -334,6 +349,7 @@ class PeerLinks:
         succeeded.
         """
         outbound = OutboundConnection(self, peer)
+        self._dial_results.on_dial(peer, address)
         plaintext = self.keyring is None or peer in self._plaintext_peers
         tls = None if plaintext or self.keyring is None else self.keyring.context(server_side=False)
         self._plaintext_peers.discard(peer)
@@ -352,6 +368,7 @@ class PeerLinks:
         except (OSError, ValueError) as error:  # ValueError: invalid host name
             log.debug("peer not reached", node=peer, address=str(address), error=str(error))
             self._failed_dials[peer] += 1
+            self._dial_results.on_no_answer(peer)
             if self._failed_dials[peer] >= MAX_FAILED_DIALS:
                 self.refusals.pop(peer, None)  # it is down, whatever it last reported
             self._fall_back_to_plaintext(peer, tls)
@@ -548,6 +565,7 @@ class PeerLinks:
             existing.close()  # a peer dials again when its earlier connection has timed out
         self._inbound[src] = inbound
         self.inbound_count += 1
+        self._dial_results.on_inbound(src)
         inbound.pause(self._paused)
         log.info("peer connected", node=src)
         if src in self._redial_events:
@@ -606,6 +624,7 @@ class PeerLinks:
 
     def on_welcome(self, peer: NodeId, welcome: Handshake) -> None:
         assert self._receiver is not None
+        self._dial_results.on_welcome(peer)
         if (reason := self._check_handshake(peer, welcome, dialled=True)) is not None:
             self._warn_once("peer refused", peer, reason)
             self._disconnect(peer)
@@ -623,6 +642,7 @@ class PeerLinks:
 
     def on_refused(self, peer: NodeId, reason: str) -> None:
         self.refusals[peer] = reason
+        self._dial_results.on_refused(peer, reason)
         self._warn_once("refused by peer", peer, reason)
 
     def _warn_once(self, event: str, node: NodeId, reason: str, **fields: object) -> None:

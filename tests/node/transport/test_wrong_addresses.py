@@ -1,0 +1,86 @@
+"""Members that restart with a wrong peer address still reach each other; the status names it."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from node_cluster import Cluster, bound, eventually
+
+from comitia.node.admin.status import status
+from comitia.node.clocks import wall_ms
+from comitia.node.listen_addresses import announce
+from comitia.node.transport.address_book import AddressBook, AddressEntry
+from comitia.ops.cluster_health import assess_health
+from comitia.system.addresses import Address
+
+pytestmark = pytest.mark.heavy
+
+
+class Announcing(Cluster):
+    """Members that announce their own address, as real processes do."""
+
+    def __init__(self, directory):
+        super().__init__(directory)
+        self.lists: dict[int, dict[int, Address]] = {}
+        """The configured addresses of members that have other ones than the true ones."""
+
+    def build(self, id):
+        true, self.addresses = self.addresses, self.lists.get(id, self.addresses)
+        host = super().build(id)
+        announce(host.links.book, AddressEntry(id, self.addresses[id]), wall_ms())
+        self.addresses = true
+        return host
+
+    def notes(self) -> str:
+        found = {id: status(host, {}) for id, host in self.hosts.items()}
+        return "\n".join(assess_health(found, {}).notes)
+
+    async def restart(self, *ids):
+        for id in ids:
+            await self.stop(id)
+        for id in ids:
+            await self.start(id)
+        await self.linked()
+
+
+def test_two_swapped_addresses_leave_nobody_behind_and_are_named(tmp_path):
+    async def life():
+        cluster = Announcing(tmp_path)
+        await cluster.start_all()
+        await cluster.linked()
+        true = cluster.addresses
+        cluster.lists = dict.fromkeys((1, 2), true | {1: true[2], 2: true[1]})
+        for attempt in (b"first", b"when all books hold the wrong addresses"):
+            await cluster.restart(1, 2)
+            await cluster.propose([attempt])
+            assert f"n1 dials {true[1]}, but n2 is not at its address" in cluster.notes()
+            assert f"n2 dials {true[2]}, but n1 is not at its address" in cluster.notes()
+        cluster.lists = {}
+        await cluster.restart(1, 2)
+        await eventually(lambda: "dials" not in cluster.notes())
+        await cluster.stop_all()
+
+    asyncio.run(life())
+
+
+def test_an_address_at_which_nobody_answers_is_named_while_its_node_runs(tmp_path):
+    async def life():
+        cluster, nowhere = Announcing(tmp_path), bound()
+        wrong = Address(*nowhere.getsockname())
+        cluster.lists = dict.fromkeys((1, 2, 3), cluster.addresses | {3: wrong})
+        await cluster.start_all()
+        await eventually(lambda: f"n1 dials {wrong} in vain, although n3 runs" in cluster.notes())
+        await cluster.stop(3)
+        await eventually(lambda: "dials" not in cluster.notes())
+        await cluster.stop_all()
+        nowhere.close()
+
+    asyncio.run(life())
+
+
+def test_a_restart_at_the_same_address_announces_nothing_and_keeps_the_former_one(tmp_path):
+    old, new = (AddressEntry(1, Address("host", port)) for port in (1, 2))
+    for now_ms, own in enumerate((old, new, new), start=100):
+        announce(book := AddressBook(tmp_path / "book", [own]), own, now_ms)
+    assert book.entries == (AddressEntry(1, new.peer, stamp=101, former=old.peer),)
