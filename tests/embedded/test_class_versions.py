@@ -10,9 +10,16 @@ from timeouts import copy_in_use, wait
 
 import comitia
 from comitia.embedded.proxy import access_to
+from comitia.embedded.snapshot_schedule import SnapshotSchedule
 from comitia.ops.local_cluster import Ports
 
 pytestmark = pytest.mark.heavy
+
+
+@pytest.fixture(autouse=True)
+def killed_right_after_the_command(monkeypatch):
+    """However slow the machine is, no snapshot comes between a command and a copy of the data."""
+    monkeypatch.setattr(SnapshotSchedule, "review", lambda self: None)
 
 
 class First:

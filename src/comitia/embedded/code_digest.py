@@ -1,22 +1,124 @@
-"""Digests of bytecode, which reveal that two members run different code for a method."""
+"""Reveals that a member executes a command with other code than the member that proposed it.
+
+Each command in the log carries a *signature* of its proposer's code:
+
+    3.11 2 + 8c1f07a2b9d3    Python, the version of the class, and a digest of the method with its
+                             helpers and constants (`code_dependencies.py`)
+    3.11 1 5e0c44d1a7f2      from earlier releases: the version that introduced the method's body,
+                             and a digest of that body alone
+
+An earlier release takes the first form for that of another Python, and does not compare it.
+"""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from functools import cache
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import cache, partial
 from hashlib import blake2b
 from types import CodeType
 from typing import Any
 
-from comitia.embedded.decorators import ReplicatedMethod
+from comitia.embedded.code_dependencies import dependencies
+from comitia.system.logging import Logger
 
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 """Digests are comparable only within one Python version, since bytecode differs between them."""
+MAX_NAMES = 20
+"""A message lists at most this many helpers and constants."""
+ADVICE = (
+    "If the change can alter results, give the class a new version, mark the new code since=..., "
+    "and keep the old code and its constants as older={...}"
+)
+
+log = Logger("comitia.embedded")
 
 
-@cache
-def _digest(function: Callable[..., Any]) -> str:
+def signed_version(signature: bytes) -> int:
+    """Return a version of the class that the proposer of a command took to be in force."""
+    return int(signature.split()[1])
+
+
+@dataclass
+class _Replayed:
+    """The calls of one method that a member has executed again with changed code."""
+
+    change: str
+    first_ms: int
+    last_ms: int = 0
+    count: int = 0
+
+
+class CodeCheck:
+    """Signs the commands of one class, and reports those that other code has signed."""
+
+    def __init__(self, kind: type) -> None:
+        # Search at the first use: a module may define constants below its `comitia.open`.
+        self._dependencies = cache(partial(dependencies, kind))
+        self.signature = cache(self._signature)
+        """Returns the signature of a method's body in a version of the class."""
+        self._replayed: dict[str, _Replayed] | None = None
+        self.found = False
+        """Whether changed code has run since the owner last reset this."""
+
+    def _signature(self, body: Callable[..., Any], version: int) -> bytes:
+        return f"{PYTHON} {version} + {self._dependencies(body, version).digest}".encode()
+
+    def check(self, name: str, body: Callable[..., Any], signature: bytes, time_ms: int) -> bool:
+        """Report the method `name` unless `body` has `signature`, which a call at `time_ms` bears.
+
+        Return whether further calls with this signature may pass unchecked.
+        """
+        if not (change := self._change(body, signature)):
+            return True
+        self.found = True
+        if self._replayed is None:
+            log.warning(
+                f"{name} {change}: this member executes it with other code than the member that "
+                f"was called, so their objects may differ from now on.  {ADVICE}"
+            )
+            return True
+        replayed = self._replayed.setdefault(name, _Replayed(change, time_ms))
+        replayed.count += 1
+        replayed.last_ms = time_ms
+        return False
+
+    def _change(self, body: Callable[..., Any], signature: bytes) -> str:
+        """Describe how `body` differs from the code with `signature`; "" if it does not."""
+        python, version, *marker, digest = signature.decode().split()
+        if python != PYTHON:
+            return f"may have changed, for it was called under Python {python}"
+        if not marker:
+            return "" if digest == _body_digest(body) else "was changed without a new version"
+        own = self._dependencies(body, int(version))
+        if digest == own.digest:
+            return ""
+        names = ", ".join(own.names[:MAX_NAMES]) + ", ..." * (len(own.names) > MAX_NAMES)
+        return "was changed without a new version" + f", itself or in {names}" * bool(names)
+
+    def begin_replay(self) -> None:
+        """Collect the findings from now on: the member executes acknowledged commands again."""
+        self._replayed = {}
+
+    def end_replay(self) -> list[str]:
+        """Return one message for each method whose calls were executed again with changed code."""
+        replayed, self._replayed = self._replayed or {}, None
+        return [
+            f"{name} {each.change}.  No snapshot had {each.count} of its calls, made from "
+            f"{_utc(each.first_ms)} to {_utc(each.last_ms)}, so they were executed again with this "
+            "code, and their results may differ from the acknowledged ones"
+            for name, each in replayed.items()
+        ]
+
+
+def _utc(time_ms: int) -> str:
+    return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="seconds")
+
+
+def _body_digest(function: Callable[..., Any]) -> str:
+    """Return the digest with which earlier releases signed `function`."""
     digest = blake2b(digest_size=6)
 
     def add(code: CodeType) -> None:
@@ -30,24 +132,3 @@ def _digest(function: Callable[..., Any]) -> str:
 
     add(function.__code__)
     return digest.hexdigest()
-
-
-@cache
-def code_signature(method: ReplicatedMethod[..., Any], level: int) -> bytes:
-    """Return a fingerprint of the code of `method`, as of version `level` of the user's class.
-
-    It has three parts: the Python version, the class version that introduced this code, and a hash
-    of the bytecode.
-    """
-    since, body = next((s, b) for s, b in method.bodies if s <= max(1, level))
-    return f"{PYTHON} {since} {_digest(body)}".encode()
-
-
-def signatures_differ(one: bytes, other: bytes) -> bool:
-    """Return whether two members' fingerprints of a method show that its code differs.
-
-    Fingerprints from different Python versions, or from different declared versions of the method,
-    cannot be compared.  The result is then False.
-    """
-    (*like, mine), (*alike, theirs) = one.split(), other.split()
-    return like == alike and mine != theirs

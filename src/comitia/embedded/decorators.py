@@ -9,6 +9,8 @@ import inspect
 from collections.abc import Callable, Mapping
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
+from comitia.embedded.determinism import version_in_force
+
 P = ParamSpec("P")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -74,6 +76,12 @@ class ReplicatedMethod(Generic[P, R_co]):
         """Return the function that implements the method in `version`; None if it did not exist."""
         return next((body for since, body in self.bodies if since <= version), None)
 
+    def _bound_to(self, instance: object) -> Callable[P, R_co]:
+        """Bind the body that is in force, since members with older code have no other."""
+        body = self.body(version_in_force(instance)) if self.since > 1 else None
+        bound: Callable[P, R_co] = (body or self.function).__get__(instance)
+        return bound
+
 
 def _check(function: Callable[..., Any]) -> None:
     """Raise TypeError if `function` cannot be replicated."""
@@ -99,7 +107,7 @@ class CommandMethod(ReplicatedMethod[P, R_co]):
     def __get__(
         self, instance: object | None, owner: type
     ) -> CommandMethod[P, R_co] | BoundMethod[P, R_co]:
-        return self if instance is None else BoundMethod(self.function.__get__(instance, owner))
+        return self if instance is None else BoundMethod(self._bound_to(instance))
 
 
 class QueryMethod(ReplicatedMethod[P, R_co]):
@@ -112,7 +120,7 @@ class QueryMethod(ReplicatedMethod[P, R_co]):
     def __get__(
         self, instance: object | None, owner: type
     ) -> QueryMethod[P, R_co] | BoundQuery[P, R_co]:
-        return self if instance is None else BoundQuery(self.function.__get__(instance, owner))
+        return self if instance is None else BoundQuery(self._bound_to(instance))
 
 
 @overload

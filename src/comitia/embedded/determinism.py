@@ -12,12 +12,18 @@ from random import Random
 
 
 class ExecutionContext:
-    """A context manager that sets the time, the random seed and the caller of a method."""
+    """A context manager that sets the time, the random seed and the caller of a method.
 
-    __slots__ = ("_token", "caller", "number", "rng", "time_ms")
+    Meanwhile, the methods of `instance` call each other as they were in `version` of its class.
+    """
 
-    def __init__(self, time_ms: int, number: int, caller: str = "") -> None:
+    __slots__ = ("_token", "caller", "instance", "number", "rng", "time_ms", "version")
+
+    def __init__(
+        self, time_ms: int, number: int, caller: str = "", instance: object = None, version: int = 0
+    ) -> None:
         self.time_ms, self.number, self.caller = time_ms, number, caller
+        self.instance, self.version = instance, version
         self.rng: Random | None = None
 
     def __enter__(self) -> None:
@@ -33,6 +39,12 @@ _context: ContextVar[ExecutionContext | None] = ContextVar("comitia_moment", def
 def in_replicated_method() -> bool:
     """Return whether the caller runs inside a method of a replicated object."""
     return _context.get() is not None
+
+
+def version_in_force(instance: object) -> int:
+    """Return the version in which a member executes a method of `instance` now; otherwise 0."""
+    context = _context.get()
+    return context.version if context is not None and context.instance is instance else 0
 
 
 def now() -> float:

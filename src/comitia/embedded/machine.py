@@ -5,8 +5,9 @@ which it is no longer executed.  Its reply is `=` and the method's result, or `!
 An exception is an ordinary reply, and does not stop any member.  The commands are:
 
     .take ARGS KWARGS UNTIL SIGN  a method call; SIGN identifies the proposer's code
-    LEVEL 2 2 OBJECT         enables the methods of version 2; the first LEVEL carries the initial
-                             object, so that the constructor need not be deterministic
+    LEVEL 2 2 OBJECT SIGN    enables the methods of version 2; the first LEVEL carries the initial
+                             object, so that the constructor need not be deterministic; SIGN
+                             identifies the proposer's `upgrade`, if it has one
     DO word [argument ...]   a command for the lock table, `comitia.machines.locks`
     ASK word [argument ...]  a query for the lock table
 
@@ -20,6 +21,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
 from inspect import signature
@@ -30,7 +32,7 @@ from typing import Any
 
 import msgspec
 
-from comitia.embedded.code_digest import code_signature, signatures_differ
+from comitia.embedded.code_digest import CodeCheck, signed_version
 from comitia.embedded.decorators import CommandMethod, ReplicatedMethod, replicated_methods
 from comitia.embedded.determinism import ExecutionContext
 from comitia.embedded.divergence import COMPARE, OBJECT, Checkpoint, apply_part
@@ -46,6 +48,7 @@ from comitia.embedded.serialization import (
     Serializer,
     TooManyEntries,
 )
+from comitia.embedded.upgrades import MISSING_ATTRIBUTE, attribute_names, run_upgrade
 from comitia.errors import Error
 from comitia.kernel import DecodeError, Record
 from comitia.machines.contents import ContentQuery, Contents
@@ -103,10 +106,18 @@ class ObjectMachine:
         self.object = instance
         self.level = 0
         """The version whose methods may be called; 0 before the first command."""
-        self._shape = 0  # the version whose code made the present object
+        self.shape = 0
+        """The version whose code made the present object."""
         self.time_ms = 0
         self._number = 0  # the number of commands so far
-        self._signatures: dict[bytes, bytes] = {}  # the signature last checked, by method
+        self.code = CodeCheck(self.kind)
+        self._checked: set[tuple[bytes, bytes]] = set()  # methods with signatures, in this version
+        self.declared = attribute_names(instance)
+        """The attributes that this code's constructor sets."""
+        self.calls = 0
+        """The method calls of the log that this process has executed."""
+        self.upgrade_failure = ""
+        """Why the object stays at its version although the code has a later one, or ""."""
         self.slowest = (0.0, "")
         """The duration in seconds and the name of the slowest method; `StallDetector` resets it."""
         self.coordination = LockMachine()
@@ -115,8 +126,10 @@ class ObjectMachine:
         """Whether the process may fork to serialize a large object."""
         self.alone = False
         """Whether this is the only member that the cluster will ever have."""
-        self.out_of_memory = False
-        """Whether a command ran out of memory.  A replay might not, so a snapshot is needed."""
+        self.needs_snapshot = False
+        """Whether a restart might not be able to repeat the last command.  The next release may
+        lack the bodies from before an upgrade, and a command may find the memory that it lacked.
+        """
         self.checkpoint: Checkpoint | None = None
         """The commands since the last COMPARE entry: see `divergence.py`."""
         self.mutation_check: MutationCheck | None = None
@@ -169,23 +182,22 @@ class ObjectMachine:
             return self.coordination.apply([command[1:]], self.time_ms)[0]
         if command[0] == b"LEVEL":
             self.checkpoint = None
-            self._raise_level(int(command[1]), int(command[2]), command[3])
+            self._raise_level(int(command[1]), int(command[2]), *command[3:5])
         elif command[0] == COMPARE:
             self.checkpoint = Checkpoint(self._number)
         elif command[0] == OBJECT:
             apply_part(self, command, self._replay)
         if not command[0].startswith(b"."):
             return b""
-        method = self._functions.get(command[0])
-        if not isinstance(method, CommandMethod):
-            raise OutdatedCode(
-                f"another member has executed {self.kind.__qualname__}{command[0].decode()}, which "
-                "is not in the code of this one: start it with the newer code"
-            )
         if 0 < int(command[3]) < self.time_ms:
             return NOT_EXECUTED + b"the cluster did not answer in time"
-        if command[4] != self._signatures.get(command[0]):
-            self._check_signature(method, command)
+        self.calls += 1
+        if (command[0], command[4]) not in self._checked:
+            if signed_version(command[4]) > max(1, self.level):
+                return NOT_EXECUTED + b"it was meant for a version whose upgrade has failed"
+            self._check_code(command)
+        method = self._functions[command[0]]
+        assert isinstance(method, CommandMethod)
         try:
             given = self.arguments(command)
         except UNREADABLE as error:
@@ -241,7 +253,16 @@ class ObjectMachine:
                 f"{method.function.__qualname__}: the process that runs the member does not "
                 f"know an argument: {error}"
             ) from error
-        return [*command, b"%d" % until_ms, code_signature(method, level)]
+        body = method.function if level >= method.since else method.body(level)
+        assert body is not None, "see `refusal`"
+        return [*command, b"%d" % until_ms, self.code.signature(body, level)]
+
+    def level_command(self, level: int) -> Command:
+        """Return the log command that switches all members to version `level` of the class."""
+        begin = b"" if self.level else self.pack_object()
+        words = [b"LEVEL", b"%d" % level, b"%d" % self.supported_level, begin or b"-"]
+        upgrade = getattr(self.kind, "upgrade", None)
+        return words if upgrade is None else [*words, self.code.signature(upgrade, level)]
 
     def unreadable_reason(self, command: Command, usage: SchemaUsage) -> str:
         """Return why this member's code cannot execute the method call `command`, or "" if it can.
@@ -282,33 +303,30 @@ class ObjectMachine:
             ) from error
         return [command[0], *packed, *command[3:]]
 
-    def _check_signature(self, method: ReplicatedMethod[..., Any], command: Command) -> None:
-        """Log an error, once, if two members have different code for `method`.
-
-        `command` carries a fingerprint of the code at the member that proposed it.  This is
-        compared with the fingerprint of the local code.  Raises OutdatedCode if there is no local
-        code for the present version.
-        """
-        name, version = method.function.__qualname__, max(1, self.level)
-        if method.body(version) is None:
+    def _check_code(self, command: Command) -> None:
+        """Compare the code for a method call with its proposer's.  Raises OutdatedCode."""
+        word, signature, version = command[0], command[4], max(1, self.level)
+        method, name = self._functions.get(word), f"{self.kind.__qualname__}{word.decode()}"
+        if not isinstance(method, CommandMethod):
+            raise OutdatedCode(
+                f"the log has a call of {name}, which is not in the code of this member: if that "
+                "command was renamed or removed, put it back for one more start"
+                + ("" if self.alone else "; if the others run newer code, start this one with it")
+            )
+        if (body := method.body(version)) is None:
             raise OutdatedCode(
                 f"the log has a call of {name} from version {version}, and this code has no body "
                 f"for that version: put it back as older={{{version}: ...}} for one more start"
             )
-        own = code_signature(method, version)
-        self._signatures[command[0]] = command[4]
-        if signatures_differ(own, command[4]):
-            log.error(
-                f"{name} was changed without a new version: it is executed by other code here than "
-                "where it was called, and members may differ from now on; mark what it does now "
-                "since=..., and keep what it did as older={...}"
-            )
+        signed = method.body(signed_version(signature))  # an upgrade may have overtaken the call
+        if self.code.check(name, signed or body, signature, self.time_ms):
+            self._checked.add((word, signature))
 
-    def _raise_level(self, level: int, shape: int, begin: bytes) -> None:
+    def _raise_level(self, level: int, shape: int, begin: bytes, signature: bytes = b"") -> None:
         """Apply the LEVEL command: switch all members to version `level` of the user's class.
 
         This enables the methods of that version.  If the object's data is from an older version,
-        the object's `upgrade` method is called.
+        the object's `upgrade` method is called; `signature` is that of the proposer's.
 
         The first LEVEL command also installs the initial object.  `begin` is that object,
         serialized, and `shape` is the class version that created it.
@@ -316,14 +334,54 @@ class ObjectMachine:
         if level > self.supported_level:
             raise OutdatedCode(self._too_new_message(level))
         if not self.level:
-            self.object, self._shape = self.serializer.unpack(begin), shape
-        self.level = max(self.level, level)
-        if self._shape < self.level:
-            # An exception stops the members, all at this place, until their code is corrected.
-            if (upgrade := getattr(self.object, "upgrade", None)) is not None:
-                with ExecutionContext(self.time_ms, self._number):
-                    upgrade(self._shape)
-            self._shape = self.level
+            self.object, self.shape = self.serializer.unpack(begin), shape
+        elif level > self.level:
+            self.needs_snapshot = True
+        if self.shape < level and not self._upgrade(level, signature):
+            return
+        if level > self.level:
+            self._enter_version(level, max(self.shape, level))
+
+    def _upgrade(self, level: int, signature: bytes) -> bool:
+        """Call the object's `upgrade`, if it has one; if that fails, undo it and return False.
+
+        Undoing is safe only if the other members fail too.  So this member stops instead, with
+        OutdatedCode, if the proposer has another `upgrade`, or a release that does not undo.
+        """
+        if (upgrade := getattr(self.kind, "upgrade", None)) is None:
+            return True
+        if signature:
+            self.code.check(f"{self.kind.__qualname__}.upgrade", upgrade, signature, self.time_ms)
+        before = None
+        if signature == self.code.signature(upgrade, level):
+            with suppress(SerializationError):
+                before = self.pack_object()
+        if not (failure := self.upgrade(self.object, level)):
+            return True
+        if before is None:
+            raise OutdatedCode(f"{failure}: correct it, and start the member again")
+        self.object = self.serializer.unpack(before)
+        self.give_up_upgrade(failure)
+        return False
+
+    def upgrade(self, instance: Any, level: int) -> str:
+        """Upgrade `instance`, the object or its copy, to `level`; return why that fails, or ""."""
+        with ExecutionContext(self.time_ms, self._number, "", instance, level):
+            return run_upgrade(instance, self.shape)
+
+    def give_up_upgrade(self, failure: str) -> None:
+        """Stay at the present version, until the member starts again."""
+        self.upgrade_failure = failure
+        log.error(
+            f"{failure}.  The object is unchanged, and stays at version {self.level}: go back to "
+            "the earlier code, or correct this code and start the member again"
+        )
+
+    def _enter_version(self, level: int, shape: int) -> None:
+        if level != self.level:
+            self.upgrade_failure = ""
+        self.level, self.shape = level, shape
+        self._checked.clear()
 
     def _too_new_message(self, level: int) -> str:
         name = self.kind.__qualname__
@@ -337,9 +395,10 @@ class ObjectMachine:
         name = f"{self.kind.__qualname__}{word.decode()}"
         if method is None:
             return f"the process that runs the member has older code, without {name}"
-        if method.body(max(1, level)) is None:
-            return f"{name} is there once all members run version {method.bodies[-1][0]}"
-        return None
+        if method.body(max(1, level)) is not None:
+            return None
+        refusal = f"{name} is there once all members run version {method.bodies[-1][0]}"
+        return f"{refusal}, but {self.upgrade_failure}" if self.upgrade_failure else refusal
 
     def _call(
         self,
@@ -351,7 +410,7 @@ class ObjectMachine:
         if body is None:
             return NOT_EXECUTED + b"not all members run its version yet"
         began_s = time.monotonic()
-        with ExecutionContext(time_ms, self._number):
+        with ExecutionContext(time_ms, self._number, "", self.object, self.level or 1):
             try:
                 args, kwargs = given()
                 result = body(self.object, *args, **kwargs)
@@ -372,12 +431,15 @@ class ObjectMachine:
                 "if it was asked for too much, let it refuse that, and start all members with the "
                 "new code"
             )
-        self.out_of_memory = True
+        self.needs_snapshot = True
 
     def _pack_error(self, method: ReplicatedMethod[..., Any], error: BaseException) -> bytes:
         if frames := extract_tb(error.__traceback__)[1:]:
             last = frames[-1]  # the caller's own traceback does not lead there
             error.add_note(f"in {last.name} ({PurePath(last.filename).name}:{last.lineno})")
+        is_own = isinstance(error, AttributeError) and error.obj is self.object
+        if is_own and (attribute := getattr(error, "name", None)) in self.declared:
+            error.add_note(MISSING_ATTRIBUTE.format(self.kind.__qualname__, attribute))
         error.__traceback__ = error.__cause__ = error.__context__ = None
         if isinstance(error, SerializationError):
             name = method.function.__qualname__
@@ -491,7 +553,7 @@ class ObjectMachine:
     def _header_chunks(self) -> list[bytes]:
         """Return the first chunks of a snapshot: the header and the lock table."""
         beside = list(self.coordination.snapshot())
-        head = _Head(self.level, self._shape, self.time_ms, self._number, len(beside))
+        head = _Head(self.level, self.shape, self.time_ms, self._number, len(beside))
         return [_encode_head(head), *beside]
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -506,5 +568,6 @@ class ObjectMachine:
                 instance = self.serializer.unpack(b"".join(rest))
         except (msgspec.MsgspecError, *UNREADABLE) as error:
             raise DecodeError(f"no {self.kind.__qualname__}: {error}") from error
-        self.object, self.level, self._shape = instance, head.level, head.shape
+        self.object = instance
+        self._enter_version(head.level, head.shape)
         self.time_ms, self._number = head.time_ms, head.number

@@ -29,25 +29,23 @@ from comitia.embedded.errors import NotExecuted, OutcomeUnknown
 from comitia.embedded.ipc import server
 from comitia.embedded.machine import NOOP, NOT_EXECUTED, ObjectMachine
 from comitia.embedded.mutation_check import MutationCheck
+from comitia.embedded.object_service import ObjectService
 from comitia.embedded.schema_check import SchemaCheck
 from comitia.embedded.serialization import SchemaUsage
+from comitia.embedded.snapshot_schedule import SnapshotSchedule
 from comitia.embedded.stall_detection import StallDetector
+from comitia.embedded.upgrades import UpgradeFailed, examine
 from comitia.errors import Error
-from comitia.kernel import Slot
 from comitia.machines.exactly_once import NOT_KEPT
 from comitia.machines.reply import Reply
-from comitia.machines.state_machine import Command
 from comitia.node.config import Config
 from comitia.node.host import Host
 from comitia.node.host_options import HostOptions
 from comitia.node.listen_addresses import listening_socket
 from comitia.protocols.raft import PROTOCOL
-from comitia.protocols.raft.raft import Raft
 from comitia.service import outcome
-from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.group_commit import CallerRounds
 from comitia.service.member import ClusterMember, MemberKind
-from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Logger
 
 SEGMENT_BYTES = 1 << 20
@@ -58,79 +56,19 @@ SINGLE_MEMBER_TIMEOUTS = {"election_timeout_ms": 50, "heartbeat_ms": 40}
 """Short timeouts, so that a single member elects itself at once."""
 CLUSTER_TIMEOUTS = {"election_timeout_ms": 1500, "heartbeat_ms": 150, "clock_drift_ms": 150}
 """Long timeouts, because other threads may hold a healthy leader's GIL for a second."""
-DAY_MS = 24 * 3600 * 1000
 MAINTENANCE_S = 0.5
 CLOSE_S = 75.0
 DRAIN_S = 1.0
 """How long a shutdown waits for the calls in flight, which may lack a majority."""
 DISCONNECT_S = 1.0
 """How long a shutdown waits for other processes to read their last replies; one may be paused."""
-SNAPSHOT_S = 60.0
-"""How long a shutdown waits for its snapshot, which takes seconds for a million entries."""
-STEP_S = 2.0
-"""How long a shutdown then waits for the node to truncate its log at that snapshot."""
-WARN_AFTER_S = 3.0
-"""A shutdown logs a warning if its snapshot takes this long."""
 DAMAGED = "the object of this member differs from that of the others, and awaits repair"
+WAY_BACK = (
+    "To get those results back, start the member with the earlier code before it executes another "
+    "command, and end it by comitia.close"
+)
 
 log = Logger("comitia.embedded")
-
-
-class ObjectService(ReplicatedService):
-    """The `ReplicatedService` that replicates a user's Python object.
-
-    It also records the last applied log slot in a file, so that a restart can replay up to it.
-    """
-
-    applies_early = False  # that replay needs every applied entry in this member's own log
-
-    def __init__(
-        self, machine: ObjectMachine, on_upgrade: Callable[[Slot], None] = lambda slot: None
-    ) -> None:
-        """`on_upgrade` gets the slot in which the object has changed to a later version."""
-        # Calls arrive in rounds, so the rules that collect the commands of clients are off.
-        self._coalescing = Coalescing(enabled=False)
-        super().__init__(
-            machine,
-            deadline_ms=DAY_MS,  # each call has a deadline of its own
-            coalescing=self._coalescing,
-        )
-        self.polling.enabled = False
-        self._object, self._on_upgrade = machine, on_upgrade
-        self.applied_index: AppliedIndex | None = None
-
-    def is_distant(self) -> bool:
-        """Return whether the other members are so far away that the network dominates latency.
-
-        That is so if a network round trip takes more than half of the time to commit a batch.
-        """
-        round_trip_s = self.host.peers.round_trip_ms / 1000
-        return 2 * round_trip_s > self._coalescing.latency_s
-
-    def apply(self, slot: Slot, value: bytes) -> None:
-        if self.member and self.applied_index is not None:
-            assert isinstance(self._node, Raft)
-            self.applied_index.record(self._node, slot)  # before any caller gets its reply
-        version = self._object.level
-        super().apply(slot, value)
-        if 0 < version < self._object.level:
-            self._on_upgrade(slot)
-
-    @property
-    def usable(self) -> int:
-        """The highest version of the replicated class that all members are known to support.
-
-        The result is 1 until the members have reported their versions.
-        """
-        return max(1, super().usable)
-
-    def level_command(self, level: int) -> Command:
-        """Return the log command that switches all members to class version `level`.
-
-        The first such command also carries the serialized initial object.
-        """
-        begin = b"" if self._object.level else self._object.pack_object()
-        return [b"LEVEL", b"%d" % level, b"%d" % self._object.supported_level, begin or b"-"]
 
 
 class EmbeddedMember:
@@ -155,7 +93,7 @@ class EmbeddedMember:
         machine.can_fork = fork_snapshot.CAN_FORK
         machine.alone = not config.members
         machine.mutation_check = MutationCheck(machine)
-        self._service = ObjectService(machine, self._on_upgrade)
+        self._service = ObjectService(machine, lambda slot: self._snapshots.require(slot))
         self._service.gate.on_change.append(self._on_gate)
         self._config, self._operated = config, operated
         self._restart, self._must_restart = restart, False
@@ -169,7 +107,7 @@ class EmbeddedMember:
         self._connections: set[server.IPCConnection] = set()
         self._waking = False
         self._host: Host | None = None
-        self._serving = False
+        self._serving = self._unconfirmed = self._examined = False
         self._ended: tuple[type[NotExecuted], str] | None = None
         """Once the member has stopped: the exception class and the message for later calls."""
         self._ready: Future[None] = Future()
@@ -315,8 +253,10 @@ class EmbeddedMember:
             if maintaining.done():
                 maintaining.result()
             self._must_restart = not closing.done()
-            await self._final_snapshot(host)
+            maintaining.cancel()
             await self._drain()
+            if host.started:
+                await self._snapshots.finish()
         finally:
             for task in (starting, loaded, closing, maintaining, *restarts):
                 if task is not None:
@@ -338,7 +278,8 @@ class EmbeddedMember:
         )
         kind = MemberKind(host_options, operated=self._operated, segment_bytes=SEGMENT_BYTES)
         member = ClusterMember(config, PROTOCOL, self._service, kind)
-        self._host = member.host
+        host = self._host = member.host
+        self._snapshots = SnapshotSchedule(self.machine, host, host.snapshots, host.storage)
         return member
 
     def _replay_once(self) -> None:
@@ -346,8 +287,28 @@ class EmbeddedMember:
         if not self._restored.is_set():
             assert self._host is not None
             applied_index = self._service.applied_index = AppliedIndex(Path(self._config.data))
+            self.machine.code.begin_replay()
             applied_index.replay(self._host, self._host.apply, self.machine.alone)
+            for change in self.machine.code.end_replay():
+                log.error(f"{change}.  {WAY_BACK}")
+                self._snapshots.postpone()
+                self._unconfirmed = not self.machine.alone
+            self._examine_once()
             self._restored.set()
+
+    def _examine_once(self) -> None:
+        """Check that the code fits the stored object, as soon as this member has that.
+
+        A member of a cluster goes on if the upgrade fails, since the others may need its vote.
+        """
+        machine = self.machine
+        if self._examined or not machine.level or machine.upgrade_failure:
+            return
+        self._examined = True
+        if failure := examine(machine):
+            if machine.alone:
+                raise UpgradeFailed(f"{failure}; the data are unchanged: earlier code opens them")
+            machine.give_up_upgrade(failure)
 
     async def _start(self, member: ClusterMember, listen: socket.socket | None) -> None:
         await member.start(listen)
@@ -356,34 +317,42 @@ class EmbeddedMember:
         if self._config.members:
             self._service.sync(lambda _: self._service.on_caught_up())
         self._service.intake.on_room(self._submit_queued)
-        self._serving = True
+        self._serving = not self._unconfirmed
         self._submit_queued()
 
     async def _maintain(self, host: Host) -> None:
         """Run the member's periodic maintenance, until this task is cancelled.
 
-        There are three jobs.  Take a snapshot if a command has run out of memory.  Enable a new
-        version of the replicated class once all members run it.  Compare the members' objects
-        if a query has changed this one.
+        There are three jobs.  Save the latest commands in a snapshot.  Enable a new version of the
+        replicated class once all members run it.  Compare the members' objects if a query has
+        changed this one, or if their code differs.
         """
+        machine = self.machine
+        if self._unconfirmed:
+            await self._confirm()
         while True:
             await asyncio.sleep(MAINTENANCE_S)
-            if self.machine.out_of_memory and not host.snapshots.running:
-                self.machine.out_of_memory = False
-                host.snapshots.compaction.begin()
-            if host.view.leader == host.id and self.machine.level < self._service.usable:
+            self._examine_once()
+            self._snapshots.review()
+            if host.view.leader == host.id and machine.level < self._service.usable:
                 self._service.write([NOOP], 1, lambda replies: None)
-            queries = self.machine.mutation_check
-            if queries is not None and queries.found:
-                queries.found = False
-                self._service.contents.compare_soon()
+            for check in (machine.mutation_check, machine.code):
+                if check is not None and check.found:
+                    check.found = False
+                    self._service.contents.compare_soon()
 
-    def _on_upgrade(self, slot: Slot) -> None:
-        """Take a snapshot at once: the next release of the program may lack the older methods, and
-        a process that a signal ends takes no final snapshot.
+    async def _confirm(self) -> None:
+        """After a replay with changed code, serve only once the others have compared the object.
+
+        If a majority still has the acknowledged results, this member fetches their object.
         """
-        assert self._host is not None
-        self._host.snapshots.compaction.required_slot = slot
+        caught_up = asyncio.Event()
+        self._service.sync(lambda _: caught_up.set())
+        await caught_up.wait()
+        with contextlib.suppress(TimeoutError):  # the periodic comparison remains
+            await self._service.contents.compare()
+        self._serving = True
+        self._submit_queued()
 
     @property
     def _damaged(self) -> bool:
@@ -404,30 +373,6 @@ class EmbeddedMember:
         until_s = self._loop.time() + DRAIN_S
         while any(call.submitted for call in self._in_flight) and self._loop.time() < until_s:
             await asyncio.sleep(0.001)
-
-    async def _final_snapshot(self, host: Host) -> None:
-        """Take a snapshot at shutdown, so that the next start need not replay any commands.
-
-        The program's code may have changed by then, and a replay could give different results.
-        """
-        if host.waiting is not None:
-            return  # the node has not started
-        slot, until_s = host.applied, self._loop.time() + SNAPSHOT_S
-        warning = self._loop.call_later(
-            WARN_AFTER_S, log.warning, "the shutdown waits for a snapshot: the object is large"
-        )
-        taken, begun = 0, False
-        while host.snapshot_slot < slot and self._loop.time() < until_s:
-            if not host.snapshots.running:
-                if begun and host.snapshots.compaction.snapshot_count == taken:
-                    break  # the snapshot failed, which has been logged
-                if begun:  # the log must begin with it, which takes a step
-                    until_s = min(until_s, self._loop.time() + STEP_S)
-                if not begun:
-                    taken, begun = host.snapshots.compaction.snapshot_count, True
-                    host.snapshots.compaction.begin()
-            await asyncio.sleep(0.002)
-        warning.cancel()
 
     async def _start_serving(self) -> None:
         """Accept calls from other processes on the Unix socket, and signal that startup is done.

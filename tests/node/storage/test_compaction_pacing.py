@@ -105,7 +105,7 @@ def test_the_snapshot_of_a_large_state_comes_early_if_it_is_cheap(
     storage, repair = SimpleNamespace(written_bytes=grown_mib << 20), SimpleNamespace(damaged={})
     cutting = compaction.Compaction(host, storage, None, repair, tmp_path, None, HostOptions())
     cutting.begin = lambda prioritized: seen.append("prioritized" if prioritized else "gentle")
-    cutting.snapshot_count, cutting._snapshot_bytes = 1, size_mib << 20
+    cutting.snapshot_count, cutting.snapshot_bytes = 1, size_mib << 20
     cutting._plan_next(0, time.monotonic(), cost_s)
     cutting.begin_if_due()
     assert seen == ([begun] if begun else [])

@@ -234,7 +234,8 @@ class BftObjectMachine(OpaqueObjectMachine):
         return REFUSED + f"version {version} of {name}, which is in force, lacks it".encode()
 
     def _call(self, instance: Any, command: Command, caller: str) -> bytes:
-        with ExecutionContext(self.header.time_ms, self.header.number, caller):
+        header = self.header
+        with ExecutionContext(header.time_ms, header.number, caller, instance, header.version):
             return self._methods[command[0]].call(instance, command[1], command[2])
 
     def _audit(self, command: Command, caller: str) -> tuple[bytes, list[bytes]]:

@@ -199,7 +199,8 @@ class Compaction:
         """A slot that no restart may replay, or 0.  The log is cut behind it as soon as possible,
         even if a lagging member then needs the snapshot.
         """
-        self._due_bytes = self._bytes_at_snapshot = 0
+        self._required_cut: Slot = 0  # the last snapshot that `required_slot` has caused
+        self._due_bytes = self._bytes_at_snapshot = self._bytes_at_rewrite = 0
         self._early_bytes = self._early_s = math.inf  # the cost of the first snapshot is unknown
         self._pending_cut: Compact | None = None  # the log before this snapshot is still needed
         self.laggards = LaggingMembers()
@@ -211,7 +212,8 @@ class Compaction:
         self._closed = False
         self.io_thread = IOThread("snapshots")
         self._timer: asyncio.TimerHandle | None = None
-        self._snapshot_bytes = 0  # the size of the last snapshot
+        self.snapshot_bytes = 0
+        """The size of the last snapshot."""
         self._bytes_at_check = 0  # `applied_bytes` at the last check
         self.applied_bytes = 0
         """Bytes applied since the last snapshot: memory holds them, and a restart repeats them."""
@@ -258,6 +260,11 @@ class Compaction:
         return not self._busy and time.monotonic() >= self._not_before_s
 
     @property
+    def is_hindered(self) -> bool:
+        """Whether no snapshot will begin soon: the state is damaged, or one has just failed."""
+        return bool(self._repair.damaged) or time.monotonic() < self._not_before_s
+
+    @property
     def may_begin_for_peer(self) -> bool:
         """Like `may_begin`, but a peer's need comes before the log that a repair would use."""
         return not self._has_reader and time.monotonic() >= self._not_before_s
@@ -272,7 +279,7 @@ class Compaction:
         """Whether a snapshot would now free much more memory than the last one had bytes."""
         can_cut = not (self._busy or self._pending_cut or self.laggards.behind)
         return can_cut and self.applied_bytes > max(
-            REST_BYTES, self._snapshot_bytes / MAX_COST_FRACTION
+            REST_BYTES, self.snapshot_bytes / MAX_COST_FRACTION
         )
 
     @property
@@ -280,7 +287,7 @@ class Compaction:
         """How far the log may grow while a member catches up."""
         return int(
             min(
-                KEPT * max(self.log_bytes, self._snapshot_bytes),
+                KEPT * max(self.log_bytes, self.snapshot_bytes),
                 self.memory_budget * URGENT_FRACTION,
             )
         )
@@ -325,6 +332,8 @@ class Compaction:
         """Let the node drop the log before the snapshot that was taken last."""
         self._local.request(request)
         self._pending_cut, self._uncut_bytes = None, 0
+        if self.required_slot:
+            self._required_cut = request.slot
         if request.slot >= self.required_slot:
             self.required_slot = 0
 
@@ -350,7 +359,7 @@ class Compaction:
         if not behind or behind.isdisjoint((*local.view.voters, *local.view.learners)):
             return False
         fits = self.grown_bytes < KEPT * max(
-            self.log_bytes, self._snapshot_bytes
+            self.log_bytes, self.snapshot_bytes
         ) and not self.exceeds_budget(URGENT_FRACTION)
         if fits and self._storage.space_warning is None:
             return True
@@ -382,7 +391,7 @@ class Compaction:
         quiet = 0 <= self.applied_bytes - previous_bytes < QUIET_BYTES
         # A slow member applies little although clients write, and a snapshot would slow it further.
         quiet = quiet and local.applied >= self.laggards.furthest
-        due = self.applied_bytes > max(REST_BYTES, self._snapshot_bytes // 8)
+        due = self.applied_bytes > max(REST_BYTES, self.snapshot_bytes // 8)
         allowed = isinstance(local.node, Replica) and not local.node.keeps and not self._busy
         allowed = allowed and self._pending_cut is None
         allowed = allowed and time.monotonic() >= self._not_before_s
@@ -450,7 +459,7 @@ class Compaction:
             self.snapshot_count += 1
             self.last_duration_s = time.monotonic() - began_s
             if not complete:  # the log is in memory, and must not grow to the size of the files
-                self._snapshot_bytes = writer.size
+                self.snapshot_bytes = writer.size
             self.applied_bytes -= applied_bytes
             self._uncut_bytes = applied_bytes
             self._plan_next(written_bytes, began_s, cpu_timer.spent_s + writer.sync_wait_s)
@@ -479,12 +488,12 @@ class Compaction:
         jitter = random.random()  # not all members should do it at the same moment
         self._bytes_at_snapshot = written_bytes
         self._due_bytes = written_bytes + int(
-            max(self.log_bytes, self._snapshot_bytes) * (1 + jitter / 2)
+            max(self.log_bytes, self.snapshot_bytes) * (1 + jitter / 2)
         )
         self._early_bytes = written_bytes + max(
-            EARLY_BYTES, self._snapshot_bytes * EARLY_FRACTION
+            EARLY_BYTES, self.snapshot_bytes * EARLY_FRACTION
         ) * (1 + jitter / 4)
-        may_come_early = self._allows_early and self._snapshot_bytes >= EARLY_BYTES
+        may_come_early = self._allows_early and self.snapshot_bytes >= EARLY_BYTES
         self._early_s = began_s + cost_s / MAX_COST_FRACTION if may_come_early else math.inf
 
     @property
@@ -644,6 +653,9 @@ class Compaction:
         self._laggard_deadline_s = time.monotonic() + patience_s
         self.with_directory = {each for each in self.with_directory if each >= slot}
         self._delete_before(slot)
+        is_short = self._storage.written_bytes - self._bytes_at_rewrite < self.log_bytes
+        if slot == self._required_cut and is_short and self._storage.space_warning is None:
+            return  # such snapshots may be frequent, and a rewrite copies all trailing entries
         # At once: a growing state cannot use the memory of entries.
         self.io_thread.submit(trim_heap)
         self.rewrite_log()
@@ -667,6 +679,7 @@ class Compaction:
         if self._closed:
             return
         self._storage.rewrite()
+        self._bytes_at_rewrite = self._storage.written_bytes
         if self._rewrite_task is None:
             self._rewrite_task = asyncio.create_task(self._rewrite())
 

@@ -1,0 +1,73 @@
+"""The replicated service of an embedded member."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from comitia.embedded.applied_index import AppliedIndex
+from comitia.embedded.machine import ObjectMachine
+from comitia.kernel import Slot
+from comitia.machines.state_machine import Command
+from comitia.protocols.raft.raft import Raft
+from comitia.service.batching.coalescing import Coalescing
+from comitia.service.replicated import ReplicatedService
+
+DAY_MS = 24 * 3600 * 1000
+
+
+class ObjectService(ReplicatedService):
+    """The `ReplicatedService` that replicates a user's Python object.
+
+    It also records the last applied log slot in a file, so that a restart can replay up to it.
+    """
+
+    applies_early = False  # that replay needs every applied entry in this member's own log
+
+    def __init__(
+        self, machine: ObjectMachine, take_snapshot: Callable[[Slot], None] = lambda slot: None
+    ) -> None:
+        """`take_snapshot` gets each slot that no restart should replay."""
+        # Calls arrive in rounds, so the rules that collect the commands of clients are off.
+        self._coalescing = Coalescing(enabled=False)
+        super().__init__(
+            machine,
+            deadline_ms=DAY_MS,  # each call has a deadline of its own
+            coalescing=self._coalescing,
+        )
+        self.polling.enabled = False
+        self._object, self._take_snapshot = machine, take_snapshot
+        self.applied_index: AppliedIndex | None = None
+
+    def is_distant(self) -> bool:
+        """Return whether the other members are so far away that the network dominates latency.
+
+        That is so if a network round trip takes more than half of the time to commit a batch.
+        """
+        round_trip_s = self.host.peers.round_trip_ms / 1000
+        return 2 * round_trip_s > self._coalescing.latency_s
+
+    def apply(self, slot: Slot, value: bytes) -> None:
+        if self.member and self.applied_index is not None:
+            assert isinstance(self._node, Raft)
+            self.applied_index.record(self._node, slot)  # before any caller gets its reply
+        super().apply(slot, value)
+        if self._object.needs_snapshot:
+            self._object.needs_snapshot = False
+            self._take_snapshot(slot)
+
+    @property
+    def supported_level(self) -> int:
+        """The version of the class in this member's code, unless its upgrade has failed."""
+        machine = self._object
+        return machine.level if machine.upgrade_failure else machine.supported_level
+
+    @property
+    def usable(self) -> int:
+        """The highest version of the replicated class that all members are known to support.
+
+        The result is 1 until the members have reported their versions.
+        """
+        return max(1, super().usable)
+
+    def level_command(self, level: int) -> Command:
+        return self._object.level_command(level)

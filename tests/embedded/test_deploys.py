@@ -1,0 +1,227 @@
+"""Acknowledged results outlast a deploy, however the program has ended."""
+
+from __future__ import annotations
+
+import pytest
+from releases import SHOP, release, second_version
+from timeouts import copy_in_use, wait
+
+import comitia
+from comitia.embedded import code_digest, member, snapshot_schedule
+from comitia.embedded.machine import ObjectMachine, OutdatedCode
+from comitia.embedded.proxy import access_to
+from comitia.ops.local_cluster import Ports
+from comitia.system.logging import Logger
+
+HIGHER_TAX = "TAX = 19", "TAX = 21"
+
+
+def shop_class(*changes):
+    return release(SHOP, *changes).Shop
+
+
+def host_of(shop):
+    return access_to(shop).member._host
+
+
+@pytest.fixture(autouse=True)
+def logs_as_in_a_program(monkeypatch):
+    monkeypatch.setattr(Logger, "to_logging", True)
+
+
+@pytest.fixture
+def quickly(monkeypatch):
+    monkeypatch.setattr(member, "MAINTENANCE_S", 0.02)
+
+
+@pytest.fixture
+def no_snapshots(monkeypatch):
+    monkeypatch.setattr(snapshot_schedule.SnapshotSchedule, "review", lambda self: None)
+
+
+def killed_after_an_invoice(tmp_path):
+    with comitia.open(shop_class(), tmp_path / "running") as shop:
+        assert shop.invoice(100) == 119
+        copy_in_use(tmp_path / "running", tmp_path / "killed")
+    return tmp_path / "killed"
+
+
+@pytest.mark.heavy
+def test_soon_after_a_command_a_killed_member_does_not_execute_it_again(tmp_path, quickly, caplog):
+    with comitia.open(shop_class(), tmp_path / "running") as shop:
+        host = host_of(shop)
+        for count in (1, 2):
+            assert shop.invoice(100) == 119
+            wait(lambda: host.snapshots.durable_slot == host.applied, "the snapshot")
+            assert host.snapshots.compaction.snapshot_count == count
+        copy_in_use(tmp_path / "running", tmp_path / "killed")
+    with comitia.open(shop_class(HIGHER_TAX), tmp_path / "killed") as shop:
+        assert (shop.invoice(100), shop.all()) == (121, [119, 119, 121])
+    assert "changed" not in caplog.text
+
+
+@pytest.mark.heavy
+def test_a_replay_with_a_changed_constant_is_named_and_can_be_taken_back(
+    tmp_path, no_snapshots, caplog
+):
+    data = killed_after_an_invoice(tmp_path)
+    with comitia.open(shop_class(HIGHER_TAX), data) as shop:
+        (error,) = [each.getMessage() for each in caplog.records if each.levelname == "ERROR"]
+        assert shop.all() == [121]
+    assert "Shop.invoice was changed without a new version, itself or in TAX, gross" in error
+    assert "No snapshot had 1 of its calls, made from 20" in error
+    caplog.clear()
+    for kind in (shop_class(), shop_class(HIGHER_TAX)):
+        with comitia.open(kind, data) as shop:
+            assert shop.all() == [119]
+    assert "changed" not in caplog.text
+
+
+@pytest.mark.slow
+def test_a_killed_member_with_changed_code_gets_the_results_from_the_others(tmp_path, no_snapshots):
+    members = {id: f"127.0.0.1:{ports.peer}" for id, ports in Ports.free(3).items()}
+
+    def start(node, *changes):
+        return comitia.open(shop_class(*changes), tmp_path / f"n{node}", members=members, node=node)
+
+    async def no_last_snapshot():
+        pass
+
+    with comitia.within(60), start(1) as one, start(2):
+        with start(3) as three:
+            assert three.invoice(100) == 119
+            access_to(three).member._snapshots.finish = no_last_snapshot
+        with start(3, HIGHER_TAX) as three:
+            assert three.all() == [119] == one.all()
+
+
+@pytest.mark.heavy
+def test_a_command_that_was_renamed_is_named_with_the_way_out(tmp_path, no_snapshots):
+    data, renamed = killed_after_an_invoice(tmp_path), shop_class(("def invoice", "def bill"))
+    with pytest.raises(comitia.Error, match=r"Shop\.invoice, .* put it back for one more start$"):
+        comitia.open(renamed, data)
+    comitia.close(comitia.open(shop_class(), data))
+    with comitia.open(renamed, data) as shop:
+        assert shop.all() == [119]
+
+
+@pytest.mark.heavy
+def test_an_attribute_that_the_stored_object_lacks_is_named_with_the_way_out(tmp_path, caplog):
+    with comitia.open(shop_class(), tmp_path) as shop:
+        shop.invoice(100)
+    added = "self.invoices = []", "self.invoices, self.notes = [], []"
+    with comitia.open(
+        shop_class(added, ("return self.invoices\n", "self.notes\n")), tmp_path
+    ) as shop:
+        assert "sets self.notes, but the stored object lacks it" in caplog.text
+        with pytest.raises(AttributeError, match=r"set self\.notes in its method upgrade"):
+            shop.all()
+    for line, is_named in (("pass", True), ("self.notes = []", False)):
+        caplog.clear()
+        copy_in_use(tmp_path, data := tmp_path.with_name(f"{tmp_path.name}-{is_named}"))
+        comitia.close(comitia.open(shop_class(added, *second_version(line)), data))
+        assert ("self.notes" in caplog.text) == is_named
+
+
+FAILING = second_version("self.invoices.clear()", "raise KeyError('half done')")
+
+
+@pytest.mark.heavy
+def test_a_failing_upgrade_leaves_data_that_the_old_code_opens(tmp_path, no_snapshots):
+    data = killed_after_an_invoice(tmp_path)
+    with pytest.raises(comitia.Error, match=r"Shop\.upgrade\(1\) has raised KeyError.*unchanged"):
+        comitia.open(shop_class(*FAILING), data)
+    with comitia.open(shop_class(), data) as shop:
+        assert (shop.invoice(200), shop.all()) == (238, [119, 238])
+    with comitia.open(shop_class(*second_version()), data) as shop:
+        assert (shop.invoice(100), shop.all()) == (121, [119, 238, 121])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("least", [1, 2], ids=["in the rehearsal", "only on later data"])
+def test_a_cluster_whose_upgrade_fails_serves_on_and_can_go_back(tmp_path, quickly, least):
+    members = {id: f"127.0.0.1:{ports.peer}" for id, ports in Ports.free(2).items()}
+    failing = second_version("count = len(self.invoices)", "self.invoices.clear()")
+    failing += (("clear()", f"clear()\n        assert count < {least}, 'too many'"),)
+    shops = {}
+
+    def deploy(node, *changes):
+        if node in shops:
+            comitia.close(shops.pop(node))
+        kind = shop_class(*changes)
+        shops[node] = comitia.open(kind, tmp_path / f"n{node}", members=members, node=node)
+
+    def machine_of(node):
+        return access_to(shops[node]).member.machine
+
+    with comitia.within(60):
+        for node in members:
+            deploy(node)
+        assert shops[1].invoice(100) == 119 == shops[2].all()[0]
+        deploy(1, *failing)
+        assert shops[1].invoice(100) == 119
+        with pytest.MonkeyPatch.context() as patch:
+            if least == 2:  # as if the second invoice had come after this rehearsal too
+                patch.setattr(member, "examine", lambda machine: "")
+            deploy(2, *failing)
+            wait(lambda: all(machine_of(node).upgrade_failure for node in members), "the failure")
+        assert shops[2].invoice(100) == 119
+        with pytest.raises(comitia.NotExecuted, match=r"run version 2, but .*too many"):
+            shops[1].cancel()
+        for node in members:
+            deploy(node)
+        assert shops[1].all() == [119] * 3
+    for shop in shops.values():
+        comitia.close(shop)
+
+
+def call(machine, name, *args, level=1):
+    words = [b"." + name.encode(), machine.serializer.pack(args), machine.serializer.pack(None)]
+    return machine.to_log_command(words, 0, level)
+
+
+def begun(*changes):
+    """Return a machine with the changed code, whose object was made by the first version."""
+    machine = ObjectMachine(shop_class(*changes)())
+    machine.apply([ObjectMachine(shop_class()()).level_command(1)])
+    return machine
+
+
+def test_calls_behind_a_failed_upgrade_are_not_executed():
+    machine = begun(*FAILING)
+    log = [
+        call(machine, "invoice", 100),
+        machine.level_command(2),
+        call(machine, "cancel", level=2),
+    ]
+    assert machine.apply(log)[2].startswith(b"?")
+    assert (machine.level, machine.object.invoices, machine.needs_snapshot) == (1, [119], True)
+
+
+def test_a_member_stops_if_its_upgrade_fails_where_that_of_the_proposer_may_succeed():
+    with pytest.raises(OutdatedCode, match=r"half done.*correct it"):
+        begun(*FAILING).apply([begun(*second_version()).level_command(2)])
+
+
+def test_a_command_calls_another_as_it_is_in_the_version_that_all_run(caplog):
+    twice = "    def all(", "    def all(self): ...\n\n    @comitia.command\n    def two("
+    nested = twice, ("return self.invoices\n", "return self.invoice(100)\n")
+    old, new = begun(*nested), begun(*second_version(), *nested)
+    assert old.apply([call(old, "two")]) == new.apply([call(old, "two")])
+    new.apply([new.level_command(2), call(new, "two", level=2)])
+    assert new.object.invoices == [119, 121]
+    assert "changed" not in caplog.text
+
+
+def test_signatures_of_earlier_releases_and_of_other_pythons_are_judged(caplog):
+    machine = begun()
+    *words, _ = call(machine, "invoice", 100)
+    digest = code_digest._body_digest(machine.kind.invoice.function)
+    for signature, told in (
+        (f"{code_digest.PYTHON} 1 {digest}", ""),
+        (f"{code_digest.PYTHON} 1 {digest[::-1]}", "Shop.invoice was changed without"),
+        (f"3.2 1 + {digest}", "Shop.invoice may have changed, for it was called under Python 3.2"),
+    ):
+        caplog.clear()
+        machine.apply([[*words, signature.encode()]] * 2)
+        assert caplog.text.count(told or "Shop") == bool(told)
