@@ -17,7 +17,7 @@ def wait_for_learner(monkeypatch: pytest.MonkeyPatch, progressing: bool) -> None
     def status(*args: object) -> tuple[SimpleNamespace, str]:
         clock.now_s = min(next(polls), 600)
         peer = SimpleNamespace(node=4, committed=9 * (clock.now_s == 600), progressing=progressing)
-        return SimpleNamespace(committed=9, peers=[peer], troubles={}), ""
+        return SimpleNamespace(committed=9, learners=(4,), peers=[peer], troubles={}), ""
 
     fake_time = SimpleNamespace(monotonic=lambda: clock.now_s, sleep=lambda seconds: None)
     monkeypatch.setattr(membership, "time", fake_time)

@@ -1,56 +1,85 @@
-"""Which node `comitia members replace` takes for the successor, given what the nodes report."""
+"""Which node `comitia members replace` takes for the successor, and which steps it takes."""
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
 from comitia.cli import main
+from comitia.kernel import Members, QuorumRule
+from comitia.kernel.request import MEMBERS_CHANGED
 from comitia.node.admin.status import NodeStatus, PeerStatus
 from comitia.node.intact_copies import MemberCopies
-from comitia.ops import leadership, member_replacement, membership
+from comitia.ops import conditional_change, leadership, member_replacement
+from comitia.ops.admin_requests import ChangeIncomplete, ChangeRejected
 from comitia.ops.cluster_status import ClusterStatus
+from comitia.quorums.rules import rule_after
+from comitia.system.remedy import REPEAT
 
 LOOPBACK = "127.0.0.1:7201"
 EMPTY = "it has an empty disk"
 
 
 class Nodes:
-    """A cluster that n1 leads, as the operator's machine sees it."""
+    """A cluster that n1 leads.  Every machine has the same HTTP address."""
 
     def __init__(self) -> None:
-        self.voters = (1, 2, 3)
-        self.http = {id: f"host{id}:7201" for id in self.voters}
+        self.members = Members.of((1, 2, 3))
+        self.machine = {id: id for id in self.members.voters}
         self.answering: dict[int, dict] = {1: {}, 3: {}}
-        self.changes: list[tuple[int, int]] = []
-
-    def share_loopback(self, answering: dict[int, dict]) -> None:
-        self.http, self.answering = dict.fromkeys(self.voters, LOOPBACK), answering
+        self.checks_changes = True
+        self.changes: list[dict] = []
+        self.before = lambda path: None
+        """Is called when a request is about to arrive."""
 
     def status(self, id: int) -> NodeStatus:
         peers = [
             PeerStatus(
-                node=other, address="", http=at, connected=True, refused=None, rtt_ms=1, dropped=0
+                node=other, address=f"host{at}:7101", http=LOOPBACK, connected=True, refused=None,
+                rtt_ms=1, dropped=0,
             )
-            for other, at in self.http.items() if other != id
+            for other, at in self.machine.items() if other != id
         ]  # fmt: skip
         return NodeStatus(
             cluster="comitia", node=id, protocol="raft", version="", role="", epoch=1, led=True,
-            leader=1, last=0, committed=0, applied=0, snapshot=0, voters=self.voters, learners=(),
-            facts={}, doors={}, peers=peers, sync_p50_ms=0, sync_p99_ms=0, disk=None, log_bytes=0,
-            now_ms=0, free=max(self.http) + 1, **self.answering[id],
+            leader=1, last=0, committed=0, applied=0, snapshot=0, facts={}, doors={}, peers=peers,
+            voters=(*sorted(self.members.voters),), learners=(*sorted(self.members.learners),),
+            rule=self.members.rule, sync_p50_ms=0, sync_p99_ms=0, disk=None, log_bytes=0, now_ms=0,
+            free=max(self.machine) + 1, address=f"host{self.machine[id]}:7101",
+            checks_changes=self.checks_changes, **self.answering[id],
         )  # fmt: skip
 
     def poll(self, nodes=()) -> ClusterStatus:
         found = {id: self.status(id) for id in self.answering}
-        failed = {id: "it does not answer" for id in self.voters if id not in found}
-        return ClusterStatus(found, failed, {id: self.http[id] for id in found})
+        failed = {id: "it does not answer" for id in self.members.voters if id not in found}
+        return ClusterStatus(found, failed, {id: f"host{self.machine[id]}:7201" for id in found})
 
     def status_of(self, at: str) -> NodeStatus:
-        return next(self.status(id) for id in self.answering if self.http[id] == at)
+        return next(self.status(id) for id, where in self.poll().where.items() if where == at)
 
-    def add_voter(self, nodes, id, address, on_progress, leaving, without) -> None:
-        self.changes.append((leaving, id))
+    def request(self, at: str, path: str, body: dict) -> dict:
+        self.before(path)
+        now = self.members
+        if path == "/number":
+            old, new = self.status_of(at).node, body["number"]
+            del self.answering[old]
+            self.answering[new], self.machine[new] = {"instead_of": old}, self.machine[old]
+            return {}
+        if not self.checks_changes:
+            assert path == "/members" and {*body} <= {"voters", "learners", "places"}
+        elif msgspec.convert(body["expected"], Members) != now:
+            raise ChangeRejected(MEMBERS_CHANGED, REPEAT)
+        if path == "/reserve":
+            self.members = Members(now.voters, now.learners | {body["node"]}, now.rule)
+            self.machine[body["node"]] = int(body["peer"][4])
+            return {"learner": True}
+        successors = tuple(body.get("replaces", {}).items())
+        rule = rule_after(now.rule, now.voters, body["voters"], successors)
+        self.members = Members.of(body["voters"], body["learners"], rule)
+        if self.members != now:
+            self.changes.append(body)
+        return {}
 
 
 @pytest.fixture
@@ -58,9 +87,10 @@ def nodes(monkeypatch) -> Nodes:
     nodes = Nodes()
     for module in (leadership, member_replacement):
         monkeypatch.setattr(module, "cluster_status", nodes.poll)
-    monkeypatch.setattr(membership, "change_members", lambda *arguments, leaving: None)
+    for module in (conditional_change, member_replacement):
+        monkeypatch.setattr(module, "request_change", nodes.request)
     monkeypatch.setattr(member_replacement, "status_of", nodes.status_of)
-    monkeypatch.setattr(member_replacement, "add_voter", nodes.add_voter)
+    monkeypatch.setattr(member_replacement, "REFUSED_S", -1)
     return nodes
 
 
@@ -71,12 +101,9 @@ def replace(line: str, code: int = 0) -> str:
     return result.output
 
 
-@pytest.mark.parametrize("voters", [(1, 2), (1, 2, 3)])
-def test_a_voter_with_the_same_loopback_address_is_no_successor(nodes, voters):
-    nodes.voters = voters
-    nodes.share_loopback({1: {}})
+def test_a_voter_with_the_same_loopback_address_is_no_successor(nodes):
     said = replace("n2", code=1)
-    assert "n2 cannot be reached from here" in said and "comitia members add n" in said
+    assert "nobody answers where n2 was" in said and "comitia members replace n2 --with n4" in said
     assert not nodes.changes
 
 
@@ -88,8 +115,8 @@ def test_the_operator_cannot_name_a_voter_as_the_successor(nodes, naming):
 
 
 def test_a_repetition_removes_no_member_that_shares_the_successors_address(nodes):
-    nodes.voters = (1, 3, 4, 5)
-    nodes.share_loopback({1: {}, 4: {"instead_of": 2}})
+    nodes.members, nodes.answering = Members.of((1, 3, 4, 5)), {1: {}, 4: {"instead_of": 2}}
+    nodes.machine |= {4: 2, 5: 5}
     assert "n4 has taken the place of n2" in replace("n2")
     assert not nodes.changes
 
@@ -108,6 +135,67 @@ def test_a_replacement_that_may_never_have_happened_is_not_reported(nodes):
 
 
 def test_a_new_node_at_the_address_of_the_lost_member_is_its_successor(nodes):
-    nodes.http[4], nodes.answering[4] = nodes.http[2], {}
+    nodes.machine[4], nodes.answering[4] = 2, {}
     assert "n4 has taken the place of n2" in replace("n2")
-    assert nodes.changes == [(2, 4)]
+    assert nodes.changes[-1]["replaces"] == {2: 4}
+
+
+def test_a_voter_without_weight_inherits_that_of_its_predecessor(nodes):
+    nodes.members = Members.of((1, 2, 3, 4), rule=QuorumRule("n1*n2", "n1*n2"))
+    nodes.checks_changes = False
+    assert "takes no voter as a successor" in replace("n2 --with n3", code=1)
+    nodes.checks_changes = True
+    assert "there will be 3 voters, 0 of them may fail\n  quorums: n1*n3" in replace("n2 --with n3")
+    assert nodes.members == Members.of((1, 3, 4), rule=QuorumRule("n1*n3", "n1*n3"))
+
+
+def test_an_older_leader_gets_only_the_requests_that_it_knows(nodes):
+    nodes.checks_changes, nodes.answering[2] = False, {"outside": EMPTY}
+    assert "n1 runs an older version" in replace("n2")
+    assert nodes.members == Members.of((1, 3, 4))
+
+
+def test_of_two_plans_with_one_id_the_second_has_no_effect(nodes):
+    nodes.answering |= {2: {"outside": EMPTY}, 3: {"outside": EMPTY}}
+    first, second = (member_replacement.plan_replacement((), id) for id in (2, 3))
+    first.execute(print)
+    with pytest.raises(ChangeRejected):
+        second.execute(print)
+    assert "n5 has taken the place of n3" in replace("n3")
+
+
+def test_an_id_that_an_interrupted_run_has_reserved_is_not_used(nodes):
+    nodes.members, nodes.machine[4] = Members.of((1, 2, 3), (4,)), 2
+    nodes.answering[2] = {"outside": EMPTY}
+    assert "n5 has taken the place of n2" in replace("n2")
+    assert nodes.members == Members.of((1, 3, 5))
+
+
+def test_a_node_that_keeps_its_id_leaves_no_learner_behind(nodes):
+    def refuse(path: str) -> None:
+        if path == "/number":
+            raise ChangeRejected("its number stays")
+
+    nodes.answering[2], nodes.before = {"outside": EMPTY}, refuse
+    assert "its number stays" in replace("n2", code=1)
+    assert nodes.members == Members.of((1, 2, 3))
+
+
+def test_a_replacement_that_another_change_overtakes_is_incomplete_and_can_be_repeated(nodes):
+    def add_learner(path: str) -> None:
+        if path == "/number":
+            nodes.members = Members.of((1, 2, 3), (4, 9))
+
+    nodes.answering[2], nodes.before = {"outside": EMPTY}, add_learner
+    with pytest.raises(ChangeIncomplete) as raised:
+        member_replacement.plan_replacement((), 2).execute(print)
+    assert raised.value.remedies == (REPEAT,) and "nothing was" not in str(raised.value)
+    replace("n2")
+    assert nodes.members == Members.of((1, 3, 4), (9,))
+
+
+def test_repeating_the_replacement_of_a_learner_makes_no_voter(nodes):
+    nodes.members, nodes.answering[2] = Members.of((1, 3), (2,)), {"outside": EMPTY}
+    replace("n2")
+    assert "nothing to do: n4 is a learner" in replace("n2")
+    assert nodes.members == Members.of((1, 3), (4,))

@@ -8,16 +8,18 @@ import shlex
 from pathlib import Path
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
 from comitia.cli import main
 from comitia.cli.commands.operate import status as status_command
 from comitia.explorer.cluster_monitor import ClusterMonitor
-from comitia.kernel import QuorumRule
+from comitia.kernel import Members, QuorumRule
+from comitia.kernel.request import MEMBERS_CHANGED
 from comitia.node.admin.status import NodeStatus, PeerStatus
-from comitia.ops import cluster_status, leadership, quorum_change
-from comitia.ops.admin_requests import ChangeOutcomeUnknown
+from comitia.ops import cluster_status, conditional_change, leadership, quorum_change
+from comitia.ops.admin_requests import ChangeOutcomeUnknown, ChangeRejected
 from comitia.ops.local_setup import SetupError, parse_zones
 from comitia.ops.quorum_advice import advise
 
@@ -45,6 +47,7 @@ class Sites:
         ]  # fmt: skip
         usual = {
             "protocol": "raft", "majorities_only": (), "leader": 1, "led": True,
+            "checks_changes": True,
             "zones": {f"n{each}": zone for each, zone in self.zones.items()},
         }  # fmt: skip
         return NodeStatus(
@@ -60,8 +63,14 @@ class Sites:
         return cluster_status.ClusterStatus(found, {}, dict.fromkeys(found, ""))
 
     def request(self, at: str, path: str, body: dict) -> None:
+        body = dict(body)
+        if self.status(1).checks_changes:
+            expected = msgspec.convert(body.pop("expected"), Members)
+            if expected != self.status(1).members:
+                raise ChangeRejected(MEMBERS_CHANGED)
         self.requests.append(body)
-        self.fields["rule"] = QuorumRule(**body) if body["commit"] else None
+        if path == "/quorums":
+            self.fields["rule"] = QuorumRule(**body) if body["commit"] else None
 
 
 @pytest.fixture
@@ -69,7 +78,7 @@ def sites(monkeypatch) -> Sites:
     sites = Sites()
     for module in (cluster_status, leadership, quorum_change, status_command):
         monkeypatch.setattr(module, "cluster_status", sites.poll)
-    monkeypatch.setattr(quorum_change, "request_change", sites.request)
+    monkeypatch.setattr(conditional_change, "request_change", sites.request)
     return sites
 
 
@@ -132,26 +141,33 @@ def test_the_change_waits_for_the_last_upgrade(sites, monkeypatch, outdated, nam
         assert not sites.requests
         sites.fields["majorities_only"] = ()
 
-    monkeypatch.setattr(quorum_change, "time", SimpleNamespace(monotonic=float, sleep=upgrade))
+    monkeypatch.setattr(conditional_change, "time", SimpleNamespace(monotonic=float, sleep=upgrade))
     sites.fields["majorities_only"] = outdated
     assert f"upgrade, start or remove {name}" in comitia("quorums set n1*n2 --yes")
     assert sites.fields["rule"] == LOCAL
 
 
-def test_a_plan_is_void_after_another_change(sites):
+@pytest.mark.parametrize("checks_changes", [True, False])
+def test_a_plan_is_void_after_another_change(sites, checks_changes):
+    sites.fields["checks_changes"] = checks_changes
     plan = quorum_change.plan_quorums((), "n1*n2", None, print)
+    assert ("older version" in plan.description) != checks_changes
     sites.fields["rule"] = ANY_TWO
-    with pytest.raises(quorum_change.QuorumError, match="plan again"):
+    with pytest.raises(ChangeRejected, match="changed since the plan"):
         plan.execute()
 
 
-def test_the_status_settles_an_unknown_outcome(sites, monkeypatch):
+@pytest.mark.parametrize("arrives", [True, False])
+def test_an_unknown_outcome_is_settled_by_another_request(sites, monkeypatch, arrives):
     def lose_answer(*request) -> None:
-        sites.request(*request)
+        monkeypatch.setattr(conditional_change, "request_change", sites.request)
+        if arrives:
+            sites.request(*request)
         raise ChangeOutcomeUnknown
 
-    monkeypatch.setattr(quorum_change, "request_change", lose_answer)
+    monkeypatch.setattr(conditional_change, "request_change", lose_answer)
     assert "the new quorums are in force" in comitia("quorums set n1*n2 --yes")
+    assert sites.fields["rule"] == LOCAL and len(sites.requests) == 1 + arrives
 
 
 def test_membership_plans_show_the_effect_on_the_system(sites):

@@ -18,11 +18,12 @@ from comitia.node.transport.address_book import AddressEntry
 from comitia.ops.local_setup import SetupError, cluster_size, stored_identities
 from comitia.ops.rescue.merge_logs import count_overwritten, merge_logs
 from comitia.ops.rescue.surviving_data import RescueFailed, SurvivingData
-from comitia.ops.rescue.voter_sets import missing_voters
+from comitia.ops.rescue.voter_sets import meet_every_commit_quorum, missing_voters
 from comitia.protocols import load
 from comitia.protocols.multipaxos.messages import Command, PValue
-from comitia.protocols.raft import Entry
+from comitia.protocols.raft import Configuration, Entry
 from comitia.quorums import Joint, Majority
+from comitia.quorums.rules import system_of
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 
@@ -123,6 +124,15 @@ def test_the_newest_copy_is_kept_whole_though_older_ones_outnumber_it(
     assert lines[3] == (
         "  missing, if there was any: what n1, n2 had acknowledged and n3 never got"
     )
+
+
+def test_a_survivor_in_every_commit_quorum_misses_nothing_unless_a_change_may_be_undone() -> None:
+    node = load("raft").make(1, (1, 2, 3))
+    both = system_of((1, 2, 3), QuorumRule("n1*n2", "n1*n2"))
+    assert meet_every_commit_quorum(both, node, [1])
+    assert not meet_every_commit_quorum(both, node, [3])
+    node.configurations = ((1, Configuration((1, 2))),)  # n2 and n3 may never have got it
+    assert not meet_every_commit_quorum(Majority((1, 2)), node, [1])
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ from refinements import REFINEMENT, explored
 from comitia import protocols
 from comitia.check import Limits, Outcome, breadth_first
 from comitia.check import World as StateSpace
-from comitia.kernel import QuorumRule, SetQuorums
+from comitia.kernel import QuorumRule, Reconfigure, SetQuorums
 from comitia.kernel.admission import Disk, Introduction
 from comitia.node.storage.disk_skew import DiskSkewDetector
 from comitia.node.transport.peer_status import PeerReport
@@ -136,6 +136,22 @@ def test_a_preempted_leader_counts_only_acceptors_that_still_answer():
         world.wait(200)
         world.crash(id)
     assert world.leaders() == [1]
+
+
+@pytest.mark.slow
+@each_log
+def test_a_leader_without_an_election_quorum_replaces_a_member_and_so_regains_one(name):
+    world = World(name, 5, FLEXIBLE)
+    world.crash(4, 5)
+    world.wait(1500)
+    world.start(6)
+    world.reconfigure(1, 2, (1, 2, 3, 4, 5), learners=(6,))
+    world.wait(500)
+    world.ask(1, Reconfigure(3, frozenset((1, 2, 3, 5, 6)), successors=((4, 6),)))
+    world.wait(500)
+    assert (world.answer(2), world.answer(3)) == (None, None)
+    world.restart(1)
+    world.elect()
 
 
 @each_log

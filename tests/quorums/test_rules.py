@@ -5,12 +5,19 @@ from itertools import combinations
 import msgspec
 import pytest
 
-from comitia.kernel import QuorumNeeds, QuorumRule
+from comitia.kernel import QuorumNeeds, QuorumRule, Reconfigure
 from comitia.protocols.multipaxos.messages import Configuration as PaxosConfiguration
 from comitia.protocols.raft.configuration import Configuration as RaftConfiguration
 from comitia.protocols.zab.configuration import Configuration as ZabConfiguration
 from comitia.quorums.intersection import InsufficientOverlap
-from comitia.quorums.rules import checked_rule, rule_after, spelled_out, system_of
+from comitia.quorums.rules import (
+    checked_rule,
+    keeps_serving,
+    rule_after,
+    spelled_out,
+    successors_in,
+    system_of,
+)
 from comitia.sim.faults.quorum_systems import draw_rule
 from comitia.sim.rng import Rng
 
@@ -86,25 +93,47 @@ def test_a_majority_of_all_voters_needs_no_rule():
 
 
 @pytest.mark.parametrize(
-    ("voters", "after"),
+    ("voters", "successors", "after"),
     [
-        ((1, 2, 3, 4, 5), WEIGHTS),
-        ((2, 3, 4, 5), "weighted(3, n2=1, n3=1, n4=1, n5=2)"),
-        ((2, 3, 4), "n2*n3*n4"),
+        ((1, 2, 3, 4, 5), (), WEIGHTS),
+        ((2, 3, 4, 5), ((1, 5),), "weighted(3, n2=1, n3=1, n4=1, n5=2)"),
+        ((3, 4, 5, 6), ((1, 6), (2, 5)), "weighted(3, n3=1, n4=1, n5=1, n6=2)"),
+        ((2, 3, 4), (), "n2*n3*n4"),
+        ((2, 3, 4, 5), (), "n2*n3*n4"),
     ],
-    ids=["add", "replace", "remove"],
+    ids=["add", "replace", "replace two", "remove", "remove and add"],
 )
-def test_a_change_of_voters_has_a_defined_effect(voters, after):
-    assert rule_after(rule(WEIGHTS), FOUR, voters) == rule(after)
-    assert rule_after(None, FOUR, voters) is None
+def test_a_change_of_voters_has_a_defined_effect(voters, successors, after):
+    assert rule_after(rule(WEIGHTS), FOUR, voters, successors) == rule(after)
+    assert rule_after(None, FOUR, voters, successors) is None
 
 
 @pytest.mark.parametrize(
-    ("voters", "reason"), [((3, 4), "no commit quorum remains"), ((1, 2, 5, 6), "who replaces")]
+    ("voters", "successors", "reason"),
+    [
+        ((3, 4), (), "no commit quorum remains"),
+        ((2, 3, 4), ((1, 2),), "n2 cannot take the place of n1"),
+        ((1, 2, 3, 4, 5), ((1, 5),), "n5 cannot take the place of n1"),
+        ((3, 4, 5), ((1, 5), (2, 5)), "n5 cannot take the place of n2"),
+    ],
 )
-def test_a_change_of_voters_without_a_clear_effect_is_refused(voters, reason):
+def test_a_change_of_voters_without_a_safe_effect_is_refused(voters, successors, reason):
     with pytest.raises(ValueError, match=reason):
-        rule_after(rule(WEIGHTS), FOUR, voters)
+        rule_after(rule(WEIGHTS), FOUR, voters, successors)
+
+
+def test_a_change_needs_no_election_quorum_that_is_missing_already():
+    flexible = system_of(FOUR, QuorumRule("choose(2, n1, n2, n3, n4)", "choose(3, n1, n2, n3, n4)"))
+    assert keeps_serving(flexible, flexible, {1, 2})
+    assert not keeps_serving(flexible, flexible, {1, 2}, leader_stays=False)
+    assert not keeps_serving(flexible, flexible, {1})
+    assert not keeps_serving(system_of((1, 2, 3)), flexible, {1, 2})
+
+
+def test_a_request_that_names_no_successors_keeps_its_released_meaning():
+    assert successors_in(Reconfigure(1, frozenset({2, 3, 4, 5})), rule(WEIGHTS), FOUR) == ((1, 5),)
+    with pytest.raises(ValueError, match="who replaces whom"):
+        successors_in(Reconfigure(1, frozenset({1, 2, 5, 6})), rule(WEIGHTS), FOUR)
 
 
 @pytest.mark.parametrize(

@@ -27,6 +27,7 @@ from comitia.kernel.replica import (
 from comitia.kernel.request import (
     Clients,
     Compact,
+    Members,
     Propose,
     Read,
     Reconfigure,
@@ -55,6 +56,7 @@ __all__ = [
     "Invariant",
     "Log",
     "Map",
+    "Members",
     "Message",
     "Micros",
     "Model",

@@ -10,7 +10,8 @@ declare their own requests beside their messages.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
 
 from comitia.kernel.message import Record
 from comitia.kernel.quorum_rule import QuorumRule
@@ -75,6 +76,28 @@ class Compact(Request):
     """
 
 
+class Members(Record, array_like=False):
+    """A cluster's configuration, in the form that all protocols share."""
+
+    voters: frozenset[int]
+    learners: frozenset[int] = frozenset()
+    rule: QuorumRule | None = None
+    """The quorum system of a log; None for majorities, and for protocols without a log."""
+
+    @classmethod
+    def of(
+        cls, voters: Iterable[int], learners: Iterable[int] = (), rule: QuorumRule | None = None
+    ) -> Members:
+        """Return the configuration with these members, in whatever collections they come."""
+        return cls(frozenset(voters), frozenset(learners), rule)
+
+
+MEMBERS_CHANGED: Final = (
+    "the members or their quorums have changed since the plan; nothing was changed"
+)
+"""The reason for refusing a change that has `expected` another configuration."""
+
+
 class Reconfigure(Request):
     """A request to change the cluster's membership to exactly `voters` and `learners`.
 
@@ -88,6 +111,13 @@ class Reconfigure(Request):
     learners: frozenset[int] = frozenset()
     keys: tuple[tuple[int, bytes], ...] = ()
     """Public keys of voters, for protocols whose members sign their messages."""
+    expected: Members | None = None
+    """The precondition: the node refuses the request if it would change another configuration."""
+    successors: tuple[tuple[int, int], ...] | None = None
+    """Pairs of a voter that leaves and the one that takes its places in the quorum system.
+
+    For None, see `comitia.quorums.rules.successors_in`.
+    """
 
 
 class SetQuorums(Request):
@@ -99,6 +129,8 @@ class SetQuorums(Request):
 
     token: int
     rule: QuorumRule | None
+    expected: Members | None = None
+    """The precondition, as in `Reconfigure`."""
 
 
 class Clients(Request):

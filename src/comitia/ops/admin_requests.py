@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from typing import Any
 
 import msgspec
 
@@ -21,8 +22,12 @@ class ChangeOutcomeUnknown(OperationError):
     """The request for a change timed out or lost its connection; it may still take effect."""
 
 
-def request_change(at: str, path: str, body: object) -> None:
-    """POST `body` to `path` of the node whose HTTP address is `at`.
+class ChangeIncomplete(ChangeOutcomeUnknown):
+    """A change of several steps has stopped after some of them, and can be repeated."""
+
+
+def request_change(at: str, path: str, body: object) -> Any:
+    """POST `body` to `path` of the node whose HTTP address is `at`, and return its answer.
 
     Raises ChangeRejected or ChangeOutcomeUnknown unless the node confirms the change.
     """
@@ -37,6 +42,7 @@ def request_change(at: str, path: str, body: object) -> None:
         with suppress(msgspec.ValidationError):  # a later version may know more actions
             rejection.remedies = msgspec.convert(answer.get("remedies", ()), tuple[Remedy, ...])
         raise rejection
+    return answer
 
 
 def set_log_level(addresses: Mapping[int, str], id: int, level: str) -> None:

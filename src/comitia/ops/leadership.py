@@ -85,7 +85,8 @@ def find_coordinator(nodes: tuple[str, ...], leaving: int = 0) -> tuple[NodeStat
             and (status.leader == id or (not status.led and id in status.voters and id != leaving))
         ]
         if candidates:
-            best = max(candidates, key=lambda status: (status.epoch, status.leader == status.node))
+            # Without a leader, all operators choose the same member, which hands out the IDs.
+            best = max(candidates, key=lambda status: (status.epoch, -status.node))
             return best, where[best.node]
         if not _may_elect(found) or time.monotonic() > deadline_s:
             break

@@ -1,29 +1,38 @@
 """Replaces a member that has lost its disk by a node with a new ID.
 
-A node with an empty disk has forgotten its votes, so it must not rejoin under its old ID.
+A node with an empty disk has forgotten its votes, so it must not rejoin under its old ID.  The
+leader hands out the new ID before the node takes it, and never hands it out again.
 """
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection
 from contextlib import suppress
 from typing import NamedTuple
 
+import msgspec
+
 from comitia.clients.admin import status_of
+from comitia.kernel import Members, replace
 from comitia.node.admin.status import NodeStatus
-from comitia.ops.admin_requests import ChangeRejected, request_change
-from comitia.ops.cluster_status import cluster_status
+from comitia.ops.admin_requests import ChangeOutcomeUnknown, ChangeRejected, request_change
+from comitia.ops.cluster_status import cluster_status, node_names
+from comitia.ops.conditional_change import POLL_S, request_reservation, warnings_for_older
 from comitia.ops.leadership import find_coordinator
 from comitia.ops.membership import (
-    POLL_S,
     MembershipError,
     OnProgress,
     add_voter,
-    check_changeable,
+    after_joining,
+    change_members,
+    describe_tolerance,
+    incomplete_on_failure,
     warnings_for_leaving,
 )
 from comitia.ops.placement import placement_in
+from comitia.ops.recovery_advice import has_lost_data, members_at, predecessor_of
+from comitia.system import time
+from comitia.system.remedy import Remedy, Step, remedy
 
 START_S = 30.0
 """How long the successor may take to restart under its new ID."""
@@ -32,7 +41,7 @@ REFUSED_S = 3.0
 
 
 class Successor(NamedTuple):
-    """The node that replaces a lost member: its status and its HTTP address."""
+    """The node that replaces a lost member: its status, and where it takes requests."""
 
     status: NodeStatus
     at: str
@@ -45,63 +54,103 @@ class Replacement(NamedTuple):
     successor: Successor
     new: int
     nodes: tuple[str, ...]
+    planned: NodeStatus
+    """The status of the coordinator, whose configuration the first step expects."""
 
     @property
     def done(self) -> bool:
         """Whether an earlier run has completed this replacement already."""
-        status, _ = find_coordinator(self.nodes, self.lost)
-        return self.new in status.voters and self.lost not in (*status.voters, *status.learners)
+        members = (*self.planned.voters, *self.planned.learners)
+        return self.new in members and self.lost not in members
 
     @property
     def description(self) -> str:
         """The planned steps and their risks, for the operator to confirm."""
-        new_id = f"the empty node at {self.successor.at} becomes n{self.new}; "
-        steps = (
-            f"{new_id if self.new != self.successor.status.node else ''}n{self.new} catches up; "
-            f"then it takes the place of n{self.lost}, which leaves for good"
-        )
-        status, _ = find_coordinator(self.nodes, self.lost)
-        return "\n  ".join([steps, *warnings_for_leaving(status, self.lost)])
+        planned, new, lost = self.planned, f"n{self.new}", f"n{self.lost}"
+        steps = f"{new} catches up; then it takes the place of {lost}, which leaves for good"
+        if self.lost not in (*planned.voters, *planned.learners):
+            steps = f"{new} catches up, and becomes a voter; {lost} is not a member"
+        if self._needs_id:
+            steps = f"the empty node at {self.successor.status.address} becomes {new}; {steps}"
+        if self._inherits_placement and lost in planned.zones:
+            zones = planned.zones | {new: planned.zones[lost]}
+            planned = msgspec.structs.replace(planned, zones=zones)
+        wanted = after_joining(planned.members, self.new, self.lost)
+        tolerance = describe_tolerance(planned, wanted, wanted.voters.intersection(planned.failed))
+        lines = [steps, f"there will be {len(wanted.voters)} voters, {tolerance}"]
+        if self._unused_learners:
+            lines.append(
+                f"learners that had its address leave: {node_names(self._unused_learners)}"
+            )
+        lines += *warnings_for_leaving(planned, self.lost), *warnings_for_older(planned)
+        return "\n  ".join(lines)
 
     def execute(self, on_progress: OnProgress, without: Collection[str] = ()) -> None:
-        """Execute the steps that remain.  Raises OperationError."""
-        if self.new != self.successor.status.node:
-            self._assign_id()
+        """Execute the steps that remain.  Raises OperationError, as `Plan.execute` does."""
+        now, progress = self.planned.members, list[str]()
         address = self.successor.status.address or None
-        self._inherit_placement()  # first, because the swap makes the replacement `done`
-        add_voter(self.nodes, self.new, address, on_progress, leaving=self.lost, without=without)
+        with incomplete_on_failure(progress):
+            if self._unused_learners:
+                wanted = replace(now, learners=now.learners - self._unused_learners)
+                change_members(self.nodes, now, wanted, leaving=self.lost)
+                now = wanted
+                progress.append(f"{node_names(self._unused_learners)} left")
+            if self._needs_id:
+                now = self._assign_id(now)
+                progress.append(f"the empty node was given the ID n{self.new}")
+                self._await_restart()
+            self._inherit_placement()  # first, because the swap makes the replacement `done`
+            add_voter(self.nodes, now, self.new, address, on_progress, self.lost, without)
+
+    @property
+    def _needs_id(self) -> bool:
+        return self.new != self.successor.status.node
+
+    @property
+    def _inherits_placement(self) -> bool:
+        return self._needs_id or bool(self.successor.status.instead_of)
+
+    @property
+    def _unused_learners(self) -> set[int]:
+        """The IDs that interrupted runs have reserved.  Some disk may have had one of them."""
+        there = members_at(self.planned, self.successor.status) if self._needs_id else ()
+        return {id for id in there if id in self.planned.learners and id != self.lost}
 
     def _inherit_placement(self) -> None:
         """Keep the zone and priority of a member that has only got a new disk and a new ID."""
         before, at = find_coordinator(self.nodes, self.lost)
-        status, name = self.successor.status, f"n{self.lost}"
-        renumbered = self.new != status.node or status.instead_of
-        if renumbered and (name in before.zones or name in before.priorities):
+        name = f"n{self.lost}"
+        if self._inherits_placement and (name in before.zones or name in before.priorities):
             placement = placement_in(before, self.lost)
             values = {"zone": placement.zone, "priority": placement.priority}
             request_change(at, "/placement", {"node": self.new, "joining": True, **values})
 
-    def _assign_id(self) -> None:
-        """Give the successor its new ID, and wait until it has restarted under that ID."""
-        at = self.successor.at
+    def _assign_id(self, now: Members) -> Members:
+        """Reserve the new ID and give it to the successor; return the configuration after that."""
+        address = self.successor.status.address
+        reserved = request_reservation(self.nodes, now, self.new, address, self.lost)
         deadline_s = time.monotonic() + REFUSED_S
         while True:
             try:
-                request_change(at, "/number", {"number": self.new})
-                break
+                with suppress(ChangeOutcomeUnknown):  # its restart shows the outcome
+                    request_change(self.successor.at, "/number", {"number": self.new})
+                return reserved
             except ChangeRejected:
                 if time.monotonic() > deadline_s:
+                    if reserved != now:
+                        with incomplete_on_failure([f"the ID n{self.new} is reserved"]):
+                            change_members(self.nodes, reserved, now, leaving=self.lost)
                     raise
                 time.sleep(POLL_S)
-        deadline_s = time.monotonic() + START_S
+
+    def _await_restart(self) -> None:
+        at, deadline_s = self.successor.at, time.monotonic() + START_S
         while time.monotonic() < deadline_s:
             with suppress(OSError):  # the node is restarting
                 if status_of(at).node == self.new:
                     return
             time.sleep(POLL_S)
-        raise MembershipError(
-            f"{at} does not come back as n{self.new}: see its log, then repeat this command"
-        )
+        raise MembershipError(f"{at} does not come back as n{self.new}: see its log")
 
 
 def plan_replacement(
@@ -110,15 +159,16 @@ def plan_replacement(
     """Find the node that is to replace `member`, and choose its ID.  Raises OperationError.
 
     The caller may name that node by `successor_id` or by its HTTP `address`.  By default it is the
-    node that was started with the ID or at the address of `member`.
+    node that was started with the ID or at the peer address of `member`.
     """
     coordinator, _ = find_coordinator(nodes, leaving=member)
     if coordinator.quorum and successor_id is None:
         raise MembershipError(  # any replica could claim to be the successor
-            f"name the successor with --with; if n{member} has only lost its disk, it rejoins by "
-            "itself when you start it with an empty data directory"
+            "name the successor with --with",
+            remedy(f"if n{member} has only lost its disk", Step("start empty", member)),
         )
-    check_changeable(nodes, member)
+    # A change that changes nothing shows that this configuration is committed, and can be changed.
+    change_members(nodes, coordinator.members, coordinator.members, leaving=member)
     members = {*coordinator.voters, *coordinator.learners}
     if address is None:
         successor = _find_successor(nodes, coordinator, member, successor_id)
@@ -126,29 +176,43 @@ def plan_replacement(
         successor = _successor_at(address)
     status = successor.status
     lost = member
-    if member not in members:
+    if member not in members and not coordinator.quorum:
         # The configuration of a node that was replaced before still shows its first ID.
-        lost = _predecessor_by_address(coordinator, successor) or member
+        lost = predecessor_of(coordinator, status) or member
     if successor_id not in (None, status.node):
         raise MembershipError(f"the node at {successor.at} is n{status.node}, not n{successor_id}")
     if status.node == lost and status.outside is None:
-        free = coordinator.free
         raise MembershipError(
-            f"n{lost} has its disk and takes part; to move it to another machine, start a node "
-            f"there as n{free}: comitia members replace n{lost} --with n{free}"
+            f"n{lost} has its disk and takes part",
+            _with_new_node("to move it to another machine", coordinator, lost),
         )
-    needs_id = successor_id is None and status.outside is not None
+    has_new_id = status.instead_of and not has_lost_data(status.node, status.outside)
+    needs_id = successor_id is None and status.outside is not None and not has_new_id
     new = max(coordinator.free, status.free) if needs_id else status.node
-    if new in coordinator.voters and lost in members:
+    is_spare = (
+        new == successor_id
+        and lost in coordinator.voters
+        and coordinator.members.rule is not None
+        and new not in coordinator.system.members
+    )
+    if lost in members and (new == lost or (new in coordinator.voters and not is_spare)):
         raise MembershipError(
-            f"n{new} is a voter already, so it cannot take the place of n{lost}: start a node with "
-            f"an empty data directory as n{coordinator.free}, and name it with --with; to go on "
-            f"with one member less: comitia members remove n{lost}"
+            f"n{new} is a {'voter' if new in coordinator.voters else 'learner'} already, so it "
+            f"cannot take the place of n{lost}",
+            _with_new_node("", coordinator, lost),
+            remedy("to go on with one member less", Step("members remove", lost)),
         )
     if coordinator.quorum:  # only the operator names the nodes that are trusted
-        return Replacement(member, successor, new, nodes)
-    staying = [peer.http for peer in coordinator.peers if peer.node in members - {lost}]
-    return Replacement(lost, successor, new, (*nodes, *filter(None, staying)) if nodes else ())
+        return Replacement(lost, successor, new, nodes, coordinator)
+    # The operator may have named only the member that leaves.
+    where = cluster_status(nodes).where
+    staying = [at for id, at in where.items() if id in members - {lost}]
+    return Replacement(lost, successor, new, (*nodes, *staying) if nodes else (), coordinator)
+
+
+def _with_new_node(reason: str, coordinator: NodeStatus, lost: int) -> Remedy:
+    free = coordinator.free
+    return remedy(reason, Step("start new", free), Step("members replace", lost, free))
 
 
 def _find_successor(
@@ -157,48 +221,28 @@ def _find_successor(
     """Find the running node that is to replace the lost `member`.  Raises MembershipError.
 
     If `successor_id` is given, look for that node.  Otherwise look for a node that was started with
-    the id or at the address of `member`.
+    the ID or at the peer address of `member`.
     """
     found, failed, where = cluster_status(nodes)
     for id, status in found.items():
-        candidate = Successor(status, where[id])
-        at_its_address = (
-            id not in coordinator.voters
-            and _predecessor_by_address(coordinator, candidate) == member
-        )
-        in_its_place = member in (id, status.instead_of) or at_its_address
+        in_its_place = member in (id, status.instead_of, predecessor_of(coordinator, status))
         if id == successor_id or (successor_id is None and in_its_place):
-            return candidate
+            return Successor(status, where[id])
     if successor_id is not None:
         reason = failed.get(successor_id, "it has not connected to any member")
         raise MembershipError(
-            f"n{successor_id} is not found ({reason}): start it, or give its --http address"
+            f"n{successor_id} is not found ({reason}); if it runs, give its --http address",
+            remedy("otherwise", Step("start", successor_id), Step("repeat")),
         )
     if member not in (*coordinator.voters, *coordinator.learners):
         raise MembershipError(f"n{member} is not a member")
     reason = failed.get(member, "its address is unknown")
-    was_at = next((peer.http for peer in coordinator.peers if peer.node == member), None)
-    if any(where[id] == was_at for id in found if id in coordinator.voters):
-        free = coordinator.free
-        raise MembershipError(
-            f"n{member} cannot be reached from here ({reason}): give each member an HTTP address "
-            f"of its own, or start the new node as n{free}, and run here: comitia members add "
-            f"n{free}; comitia members remove n{member}"
-        )
     raise MembershipError(
-        f"nobody answers where n{member} was ({reason}): start it as before, with a new data "
-        "directory, or give the --http address of the node that takes its place"
+        f"nobody answers where n{member} was ({reason}); if its successor runs elsewhere, give "
+        "its --http address",
+        remedy("if its disk is lost", Step("start empty", member), Step("repeat")),
+        _with_new_node("if its machine is lost", coordinator, member),
     )
-
-
-def _predecessor_by_address(coordinator: NodeStatus, successor: Successor) -> int | None:
-    """Return the other member that had the HTTP address of `successor`, if exactly one had.
-
-    Members on different machines may all have the same loopback address, which then names nobody.
-    """
-    others = {*coordinator.voters, *coordinator.learners} - {successor.status.node}
-    there = {peer.node for peer in coordinator.peers if peer.http == successor.at} & others
-    return there.pop() if len(there) == 1 else None
 
 
 def _successor_at(address: str) -> Successor:

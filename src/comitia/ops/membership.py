@@ -6,32 +6,39 @@ replaces keeps voting until then.  So no step needs a larger quorum than the clu
 The argument `nodes` holds the HTTP addresses of some nodes of the cluster.  The `plan_` functions
 check a change and describe it, but change nothing until the caller executes the `Plan`.  The
 argument `without` names the services that a change may leave with too few intact copies.
+
+Each step expects the configuration of the plan, as the steps before it have changed it.
 """
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Collection, Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from typing import NamedTuple
 
-from comitia.clients.untrusted import printable
-from comitia.kernel import QuorumRule
+from comitia.kernel import Members, replace
+from comitia.node.admin.admin_requests import NO_LEARNERS
 from comitia.node.admin.status import NodeStatus
 from comitia.node.intact_copies import risk_remedies
-from comitia.ops.admin_requests import ChangeOutcomeUnknown, ChangeRejected, request_change
+from comitia.ops.admin_requests import ChangeIncomplete, ChangeOutcomeUnknown, ChangeRejected
 from comitia.ops.byzantine.tolerance import describe_size
-from comitia.ops.byzantine.votes import shared
+from comitia.ops.conditional_change import (
+    POLL_S,
+    accepted_risks,
+    members_body,
+    request_configuration,
+    warnings_for_older,
+)
 from comitia.ops.errors import OperationError
-from comitia.ops.leadership import confirmed_replicas, find_coordinator
+from comitia.ops.leadership import find_coordinator
 from comitia.ops.quorum_report import describe_rule, zones_of
-from comitia.quorums.rules import rule_after, system_of
+from comitia.ops.recovery_advice import rescue
+from comitia.quorums.rules import Successors, rule_after, system_of
 from comitia.quorums.survival import survival
+from comitia.system import time
+from comitia.system.remedy import REPEAT, USE_MAJORITIES, Step, remedy
 
-POLL_S = 0.2
-CHANGE_S = 60.0
-"""How long to wait for a change to take effect after its request has timed out."""
 STALLED_S = 60.0
 """Adding a member fails if the member makes no progress for this long while it catches up."""
 ROUND_S = 3.0
@@ -42,9 +49,7 @@ OnProgress = Callable[[str], None]
 
 
 class MembershipError(OperationError):
-    """A membership change is impossible, or has stopped halfway.  In the latter case it can be run
-    again.
-    """
+    """A membership change is impossible."""
 
 
 class LearnersUnsupported(MembershipError):
@@ -65,7 +70,11 @@ class Plan(NamedTuple):
     description: str
     """The change and its consequences, for the operator to confirm."""
     execute: Callable[[], None]
-    """Applies the change and waits until it has taken effect.  Raises OperationError."""
+    """Applies the change and waits until it has taken effect.
+
+    Raises ChangeOutcomeUnknown if the change may be incomplete, or another OperationError if it has
+    had no effect.
+    """
 
 
 def list_members(nodes: tuple[str, ...]) -> list[MemberInfo]:
@@ -90,15 +99,19 @@ def plan_addition(
     status, _ = find_coordinator(nodes)
     if id in status.voters or (learner and id in status.learners):
         raise MembershipError(f"n{id} is a member already")
+    now = status.members
     if learner:
+        wanted = replace(now, learners=now.learners | {id})
         addresses = {} if address is None else {id: address}
-        return Plan(
+        return _plan(
+            status,
             f"add n{id} as a learner, which does not vote",
-            partial(change_members, nodes, status.voters, {*status.learners, id}, addresses),
+            partial(change_members, nodes, now, wanted, addresses),
         )
-    return Plan(
+    return _plan(
+        status,
         f"add n{id}; {_with_one_more_voter(status, id)}",
-        partial(add_voter, nodes, id, address, on_progress),
+        partial(add_voter, nodes, now, id, address, on_progress),
     )
 
 
@@ -107,9 +120,10 @@ def plan_promotion(nodes: tuple[str, ...], id: int, on_progress: OnProgress) -> 
     status, _ = find_coordinator(nodes)
     if id not in status.learners:
         raise MembershipError(f"n{id} is not a learner")
-    return Plan(
+    return _plan(
+        status,
         f"make n{id} a voter; {_with_one_more_voter(status, id)}",
-        partial(add_voter, nodes, id, None, on_progress),
+        partial(add_voter, nodes, status.members, id, None, on_progress),
     )
 
 
@@ -118,38 +132,66 @@ def plan_demotion(nodes: tuple[str, ...], id: int, without: Collection[str] = ()
     status, _ = find_coordinator(nodes, leaving=id)
     if id not in status.voters:
         raise MembershipError(f"n{id} is not a voter")
-    voters, learners = set(status.voters) - {id}, {*status.learners, id}
-    if not voters:
-        raise MembershipError(f"n{id} is the only voter")
+    now = status.members
+    wanted = replace(_without(now, id), learners=now.learners | {id})
 
     def demote() -> None:
         try:
-            change_members(nodes, voters, learners, leaving=id, without=without)
+            change_members(nodes, now, wanted, leaving=id, without=without)
         except LearnersUnsupported as error:
             raise LearnersUnsupported(
                 f"{status.protocol} has no learners, so n{id} remains a voter"
             ) from error
 
-    consequences = _with_fewer_voters(status, voters, learners, without)
-    return Plan(f"make n{id} a learner; {consequences}", demote)
+    consequences = _with_fewer_voters(status, wanted, without)
+    return _plan(status, f"make n{id} a learner; {consequences}", demote)
+
+
+def _plan(status: NodeStatus, description: str, execute: Callable[[], None]) -> Plan:
+    return Plan("\n  ".join([description, *warnings_for_older(status)]), execute)
+
+
+def _with_voters(now: Members, voters: frozenset[int], successors: Successors = ()) -> Members:
+    """Return the configuration after a change to `voters`.  Raises MembershipError."""
+    try:
+        rule = rule_after(now.rule, now.voters, voters, successors)
+    except ValueError as error:
+        raise MembershipError(str(error), USE_MAJORITIES) from error
+    return Members(voters, now.learners - voters, rule)
+
+
+def _without(now: Members, id: int) -> Members:
+    """Return the configuration after member `id` has left.  Raises MembershipError."""
+    if now.voters == {id}:
+        raise MembershipError(f"n{id} is the only voter")
+    return replace(_with_voters(now, now.voters - {id}), learners=now.learners - {id})
+
+
+def after_joining(now: Members, id: int, leaving: int = 0) -> Members:
+    """Return the configuration after `add_voter`.  Raises MembershipError."""
+    if leaving in now.learners:
+        return replace(now, learners=now.learners - {leaving} | {id})
+    return _with_voters(now, now.voters - {leaving} | {id}, _successors(now, id, leaving))
+
+
+def _successors(now: Members, id: int, leaving: int) -> Successors:
+    return ((leaving, id),) if leaving in now.voters else ()
 
 
 def _with_one_more_voter(status: NodeStatus, id: int) -> str:
-    voters = {*status.voters, id}
-    text = f"there will be {len(voters)} voters, {_tolerance(status, voters)}"
-    if status.led and status.rule is not None:
+    wanted = after_joining(status.members, id)
+    text = f"there will be {len(wanted.voters)} voters, {describe_tolerance(status, wanted)}"
+    if wanted.rule is not None:
         text += f"\n  the vote of n{id} will not count until `comitia quorums set` names it"
     return text
 
 
-def _with_fewer_voters(
-    status: NodeStatus, voters: set[int], learners: set[int], without: Collection[str]
-) -> str:
-    """Say what remains after a change to these members.  Raises MembershipError."""
-    copies = status.copies
-    tolerance = _tolerance(status, voters, voters.intersection(status.failed))
+def _with_fewer_voters(status: NodeStatus, wanted: Members, without: Collection[str]) -> str:
+    """Say what remains after a change to `wanted`.  Raises MembershipError."""
+    copies, voters, learners = status.copies, wanted.voters, wanted.learners
+    tolerance = describe_tolerance(status, wanted, voters.intersection(status.failed))
     if copies.impaired:
-        system = system_of(voters, _rule_with(status, voters))
+        system = system_of(voters, wanted.rule)
         endangered = copies.endangered_by_members(status.voters, voters, learners, system)
         if not set(endangered).issubset(without):
             raise MembershipError(copies.refusal(endangered), *risk_remedies(endangered))
@@ -173,23 +215,15 @@ def warnings_for_leaving(status: NodeStatus, id: int) -> list[str]:
     ]
 
 
-def _rule_with(status: NodeStatus, voters: set[int]) -> QuorumRule | None:
-    try:
-        return rule_after(status.rule, status.voters, voters) if status.led else None
-    except ValueError as error:
-        raise MembershipError(str(error)) from error
-
-
-def _tolerance(status: NodeStatus, voters: set[int], unhealthy: Collection[int] = ()) -> str:
-    """Say what the cluster survives after a change to `voters`.  Raises MembershipError."""
+def describe_tolerance(status: NodeStatus, wanted: Members, unhealthy: Collection[int] = ()) -> str:
+    """Say what the cluster survives after a change to `wanted`."""
     if status.quorum:
-        return describe_size(status, len(voters), len(unhealthy))
-    rule = _rule_with(status, voters)
-    system = system_of(voters, rule)
-    survives = survival(system, zones_of(status, voters), unhealthy)
+        return describe_size(status, len(wanted.voters), len(unhealthy))
+    system = system_of(wanted.voters, wanted.rule)
+    survives = survival(system, zones_of(status, wanted.voters), unhealthy)
     lines = [f"{max(0, status.copies.failures_tolerated(system, unhealthy))} of them may fail"]
     if status.rule is not None or status.zones:
-        lines += [f"quorums: {describe_rule(rule)}", *survives.lines()]
+        lines += [f"quorums: {describe_rule(wanted.rule)}", *survives.lines()]
     return "\n  ".join(lines)
 
 
@@ -202,107 +236,55 @@ def plan_key_recovery(nodes: tuple[str, ...], id: int) -> Plan:
         raise MembershipError(f"members of {status.protocol} sign nothing: they have no keys")
     return Plan(
         f"stop accepting signatures made with older keys of n{id}",
-        partial(change_members, nodes, status.voters, status.learners, leaving=id),
+        partial(change_members, nodes, status.members, status.members, leaving=id),
     )
 
 
 def plan_removal(nodes: tuple[str, ...], id: int, without: Collection[str] = ()) -> Plan:
     """Plan to remove the member `id`.  Raises OperationError."""
     status, _ = find_coordinator(nodes, leaving=id)
-    voters, learners = set(status.voters) - {id}, set(status.learners) - {id}
     if id not in (*status.voters, *status.learners):
         raise MembershipError(f"n{id} is not a member")
-    if not voters:
-        raise MembershipError(f"n{id} is the only voter")
-    return Plan(
-        f"remove n{id}; {_with_fewer_voters(status, voters, learners, without)}",
-        partial(change_members, nodes, voters, learners, leaving=id, without=without),
+    wanted = _without(status.members, id)
+    return _plan(
+        status,
+        f"remove n{id}; {_with_fewer_voters(status, wanted, without)}",
+        partial(change_members, nodes, status.members, wanted, leaving=id, without=without),
     )
 
 
 def change_members(
     nodes: tuple[str, ...],
-    voters: Iterable[int],
-    learners: Iterable[int],
+    expected: Members,
+    wanted: Members,
     addresses: Mapping[int, str] | None = None,
     leaving: int = 0,
     without: Collection[str] = (),
+    successors: Successors = (),
 ) -> None:
-    """Set the voters and learners, and wait until the change has taken effect.
+    """Change the members from `expected` to `wanted`, and wait until that has taken effect.
 
     `addresses` has the peer addresses of new members.  `leaving` is a member that should not be
     asked to coordinate the change.  Raises OperationError.
     """
-    status, at = find_coordinator(nodes, leaving)
-    wanted = sorted(voters), sorted(learners)
-    body: dict[str, object] = {
-        "voters": wanted[0],
-        "learners": wanted[1],
-        "places": addresses or {},
-    }
-    body |= accepted_risks(status, without)
-    if status.quorum and wanted[1]:
+    status, _ = find_coordinator(nodes, leaving)
+    if status.quorum and wanted.learners:
         raise LearnersUnsupported("PBFT has no learners: add it as a voter")
+    body = members_body(wanted) | {"places": addresses or {}, "replaces": dict(successors)}
+    body |= accepted_risks(status, without)
     try:
-        if status.quorum:
-            _request_from_all(nodes, body, leaving)
-        else:
-            request_change(at, "/members", body)
-    except ChangeOutcomeUnknown:
-        if status.quorum and sorted(status.voters) == wanted[0]:
-            raise  # no status shows whether the replicas have accepted a new key
-        deadline_s = time.monotonic() + CHANGE_S
-        while (sorted(status.voters), sorted(status.learners)) != wanted:
-            if time.monotonic() > deadline_s:
-                raise
-            time.sleep(POLL_S)
-            status, _ = find_coordinator(nodes, leaving)
+        request_configuration(nodes, expected, wanted, "/members", body, leaving)
     except ChangeRejected as error:
         if status.quorum:
             raise  # a single replica may have written a part of the text
-        if "no learners" in str(error):
+        if NO_LEARNERS in str(error):
             raise LearnersUnsupported(str(error)) from error
         if "does not serve Reconfigure" in str(error):
             raise MembershipError(
-                f"{status.protocol} cannot change its members; make a new cluster from the "
-                "remaining data: stop all nodes, then comitia rescue"
+                f"{status.protocol} cannot change its members",
+                rescue("make a new cluster from the remaining data", expected.voters - {leaving}),
             ) from error
         raise
-
-
-def accepted_risks(leader: NodeStatus, without: Collection[str]) -> dict[str, list[str]]:
-    """Return the field `without` of a request, unless the leader's version checks no copies."""
-    return {"without": sorted(without)} if without and leader.copies.members else {}
-
-
-def _request_from_all(nodes: tuple[str, ...], body: object, leaving: int) -> None:
-    """Send a membership change to every voter of a Byzantine cluster.
-
-    Each voter must get the request directly, because it does not trust other members to relay it.
-    The change is done if f + 1 voters confirm it.  Raises ChangeRejected if f + 1 reject it, and
-    otherwise ChangeOutcomeUnknown.
-    """
-    replicas, where = confirmed_replicas(nodes)
-    voters = [id for id in replicas.agreed.voters if id in where and id != leaving]
-
-    def request(id: int) -> OperationError | None:
-        try:
-            request_change(where[id], "/members", body)
-        except (ChangeRejected, ChangeOutcomeUnknown) as error:
-            return error
-        return None
-
-    with ThreadPoolExecutor(len(where)) as threads:
-        outcomes = dict(zip(voters, threads.map(request, voters), strict=True))
-    errors = {id: error for id, error in outcomes.items() if error is not None}
-    if len(outcomes) - len(errors) >= replicas.needed:
-        return
-    rejections = [str(error) for error in errors.values() if isinstance(error, ChangeRejected)]
-    if common := shared(rejections, replicas.needed):
-        raise ChangeRejected(common[0])
-    failure = ChangeRejected if len(rejections) >= replicas.needed else ChangeOutcomeUnknown
-    reasons = (f"n{id}: {printable(str(error))}" for id, error in errors.items())
-    raise failure("\n  ".join([f"fewer than {replicas.needed} replicas confirm it", *reasons]))
 
 
 def tolerated_faults(status: NodeStatus, voters: int) -> int:
@@ -312,17 +294,23 @@ def tolerated_faults(status: NodeStatus, voters: int) -> int:
     return (voters - 1) // (3 if status.quorum else 2)
 
 
-def check_changeable(nodes: tuple[str, ...], leaving: int = 0) -> None:
-    """Raise OperationError if the cluster cannot change its membership at present.
-
-    To find out, request a membership change that keeps all members as they are.
-    """
-    status, _ = find_coordinator(nodes, leaving)
-    change_members(nodes, status.voters, status.learners, leaving=leaving)
+@contextmanager
+def incomplete_on_failure(progress: list[str]) -> Iterator[None]:
+    """Turn a failure into ChangeIncomplete once `progress` names a step that has taken effect."""
+    try:
+        yield
+    except OperationError as error:
+        if not progress or isinstance(error, ChangeOutcomeUnknown):
+            raise
+        cause = str(error).removesuffix(f"; {REPEAT}").replace("; nothing was changed", "")
+        incomplete = ChangeIncomplete(f"{cause}\nthe change is incomplete: {progress[-1]}", REPEAT)
+        incomplete.remedies = tuple(dict.fromkeys([*error.remedies, REPEAT]))
+        raise incomplete from error
 
 
 def add_voter(
     nodes: tuple[str, ...],
+    expected: Members,
     id: int,
     address: str | None,
     on_progress: OnProgress,
@@ -335,27 +323,25 @@ def add_voter(
     new node becomes a learner too.
     """
     addresses = {} if address is None else {id: address}
-    status, _ = find_coordinator(nodes, leaving)
-    if id not in (*status.voters, *status.learners):
-        try:
-            change_members(nodes, status.voters, {*status.learners, id}, addresses, leaving)
-        except LearnersUnsupported:
-            if leaving in status.voters and not status.led:
-                # This protocol changes one member at a time, so remove the failed one first.
-                change_members(nodes, set(status.voters) - {leaving}, (), leaving=leaving)
-        else:
+    now, progress = expected, list[str]()
+    with incomplete_on_failure(progress):
+        if id not in now.voters | now.learners:
+            try:
+                wanted = replace(now, learners=now.learners | {id})
+                change_members(nodes, now, wanted, addresses, leaving)
+                now = wanted
+                progress.append(f"n{id} is a learner")
+            except LearnersUnsupported:
+                if leaving in now.voters and not find_coordinator(nodes, leaving)[0].led:
+                    # This protocol changes one member at a time, so remove the failed one first.
+                    change_members(nodes, now, _without(now, leaving), leaving=leaving)
+                    now = _without(now, leaving)
+                    progress.append(f"n{leaving} has left")
+        if id in now.learners:
             on_progress(f"n{id} is catching up, and does not vote yet")
-    status, _ = find_coordinator(nodes, leaving)
-    if id in status.learners:
-        await_catch_up(nodes, id, on_progress, leaving)
-    status, _ = find_coordinator(nodes, leaving)
-    voters, learners = set(status.voters), set(status.learners)
-    if leaving in learners:
-        change_members(nodes, voters, learners - {leaving}, leaving=leaving, without=without)
-    else:
-        change_members(
-            nodes, {*voters, id} - {leaving}, learners - {id}, addresses, leaving, without
-        )
+            await_catch_up(nodes, id, on_progress, leaving)
+        wanted, successors = after_joining(now, id, leaving), _successors(now, id, leaving)
+        change_members(nodes, now, wanted, addresses, leaving, without, successors)
 
 
 def await_catch_up(
@@ -366,6 +352,8 @@ def await_catch_up(
     target, round_began_s = status.committed, time.monotonic()
     previous, advanced_s, reported_s = -1, round_began_s, round_began_s
     while True:
+        if id not in status.learners:
+            return  # another operator has decided its fate, so the next step is refused
         now_s, committed = time.monotonic(), _commit_index(status, id)
         if committed is None or committed >= target:
             if committed is None or now_s - round_began_s <= ROUND_S:
@@ -378,8 +366,9 @@ def await_catch_up(
         elif now_s - advanced_s > STALLED_S:
             reason = status.troubles.get(f"n{id}", "see its log")
             raise MembershipError(
-                f"n{id} has stopped catching up ({reason}) and has no vote yet: repeat this "
-                f"command, or comitia members remove n{id}"
+                f"n{id} has stopped catching up ({reason}) and has no vote yet",
+                remedy("when it runs", Step("repeat")),
+                remedy("to give up", Step("members remove", id)),
             )
         if now_s - reported_s > 2:
             reported_s = now_s

@@ -2,27 +2,31 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection, Iterator
-from contextlib import suppress
 from functools import partial
 
 from comitia import protocols
-from comitia.kernel import QuorumNeeds, QuorumRule
+from comitia.kernel import Members, QuorumNeeds, QuorumRule, replace
 from comitia.node.admin.status import NodeStatus
 from comitia.node.intact_copies import risk_remedies
-from comitia.ops.admin_requests import ChangeOutcomeUnknown, request_change
-from comitia.ops.cluster_status import ClusterUnreachable, cluster_status, node_names
+from comitia.ops.cluster_status import cluster_status, node_names
+from comitia.ops.conditional_change import (
+    accepted_risks,
+    poll_coordinator,
+    request_configuration,
+    warnings_for_older,
+)
 from comitia.ops.errors import OperationError
 from comitia.ops.leadership import find_coordinator
-from comitia.ops.membership import CHANGE_S, POLL_S, OnProgress, Plan, accepted_risks
+from comitia.ops.membership import OnProgress, Plan
 from comitia.ops.quorum_latency import Latencies
 from comitia.ops.quorum_report import describe_rule, serving_sets, zones_of
 from comitia.quorums import ExpressedSystem, members_of
 from comitia.quorums.intersection import InsufficientOverlap
 from comitia.quorums.known_systems import hierarchical, majority
-from comitia.quorums.rules import can_serve, checked_rule, system_of
+from comitia.quorums.rules import can_serve, checked_rule, keeps_serving, system_of
 from comitia.quorums.survival import group_by_zone, smallest_commit_quorum, survival
+from comitia.system.remedy import ASK_STATUS, REPEAT
 
 MAJORITY, ZONES = "majority", "zones"
 """Names that stand for expressions: a majority of the voters, or of the voters in most zones."""
@@ -89,23 +93,27 @@ def plan_quorums(
     """
     leader, _ = find_coordinator(nodes)
     rule = parse_rule(leader, commit, elect)
-    if _is_in_force(leader, rule):
+    if leader.rule == rule and not leader.joint:
         return None
     lines = describe_change(leader, rule, Latencies(cluster_status(nodes).found))
     endangered = leader.copies.endangered_by_quorums(leader.system, system_of(leader.voters, rule))
     if not set(endangered).issubset(without):
         raise QuorumError(leader.copies.refusal(endangered), *risk_remedies(endangered))
-    return Plan("\n  ".join(lines), partial(_execute, nodes, leader, rule, on_progress, without))
+    lines += warnings_for_older(leader)
+    return Plan(
+        "\n  ".join(lines), partial(_execute, nodes, leader.members, rule, on_progress, without)
+    )
 
 
 def describe_change(leader: NodeStatus, rule: QuorumRule | None, latencies: Latencies) -> list[str]:
     """Return what `rule` gains and loses.  Raises QuorumError if its quorums are not alive."""
     old, new = system_of(leader.voters, leader.rule), system_of(leader.voters, rule)
     unhealthy = [id for id in leader.voters if f"n{id}" in leader.troubles]
-    if not can_serve(new, set(leader.voters).difference(failed := leader.failed)):
+    if not keeps_serving(old, new, set(leader.voters).difference(failed := leader.failed)):
         reasons = "; ".join(leader.troubles[f"n{id}"] for id in failed)
         raise QuorumError(
-            f"the cluster would stop: no quorum is alive without {node_names(failed)}: {reasons}"
+            f"the cluster would stop: no quorum is alive without {node_names(failed)}: {reasons}",
+            ASK_STATUS,
         )
     lines = [f"change the quorums from {describe_rule(leader.rule)} to {describe_rule(rule)}"]
     for label, system in (("before:", old), ("after: ", new)):
@@ -142,45 +150,29 @@ def _only_in(system: ExpressedSystem, other: ExpressedSystem) -> str:
     return ", ".join(shown)
 
 
-def _is_in_force(leader: NodeStatus, rule: QuorumRule | None) -> bool:
-    return leader.rule == rule and not leader.joint
-
-
 def _execute(
     nodes: tuple[str, ...],
-    planned: NodeStatus,
+    planned: Members,
     rule: QuorumRule | None,
     on_progress: OnProgress,
     without: Collection[str],
 ) -> None:
-    leader, at = _await_support(nodes, on_progress)
-    if leader.voters != planned.voters or leader.rule not in (planned.rule, rule):
-        raise QuorumError("the voters or their quorums have changed since the plan: plan again")
+    leader = _await_support(nodes, on_progress)
     body = {"commit": None} if rule is None else {"commit": rule.commit, "elect": rule.elect}
-    try:
-        request_change(at, "/quorums", body | accepted_risks(leader, without))
-    except ChangeOutcomeUnknown:  # the next leader may complete the change
-        if not any(_is_in_force(status, rule) for status, _ in _poll_leader(nodes, CHANGE_S)):
-            raise
+    wanted = replace(planned, rule=rule)
+    request_configuration(
+        nodes, planned, wanted, "/quorums", body | accepted_risks(leader, without)
+    )
 
 
-def _await_support(nodes: tuple[str, ...], on_progress: OnProgress) -> tuple[NodeStatus, str]:
-    """Wait until all members support quorum systems; return the leader and its address."""
+def _await_support(nodes: tuple[str, ...], on_progress: OnProgress) -> NodeStatus:
+    """Wait until all members support quorum systems; return the leader's status."""
     reason = "no leader answers"
-    for leader, at in _poll_leader(nodes, UPGRADE_S):
+    for leader, _ in poll_coordinator(nodes, UPGRADE_S):
         lacking = (leader.node,) if leader.majorities_only is None else leader.majorities_only
         if not lacking:
-            return leader, at
+            return leader
         previous, reason = reason, f"upgrade, start or remove {node_names(lacking)}"
         if reason != previous:
             on_progress(f"waiting until all members support quorum systems: {reason}")
-    raise QuorumError(f"nothing was changed within {UPGRADE_S:.0f} s: {reason}")
-
-
-def _poll_leader(nodes: tuple[str, ...], within_s: float) -> Iterator[tuple[NodeStatus, str]]:
-    """Yield the leader's status and address again and again; skip the times without a leader."""
-    deadline_s = time.monotonic() + within_s
-    while time.monotonic() < deadline_s:
-        with suppress(ClusterUnreachable):
-            yield find_coordinator(nodes)
-        time.sleep(POLL_S)
+    raise QuorumError(f"nothing was changed within {UPGRADE_S:.0f} s: {reason}", REPEAT)

@@ -63,9 +63,9 @@ class RecoveryAdvice:
         connected = {peer.node for peer in reference.peers if peer.connected}
         silent = {id for id in troubles if troubles[id] == no_answer_message(id)}
         self._down = (silent | (self._members - connected)) - found.keys() - self.lost
-        self._is_fixed = not reference.led and (
-            reference.protocol == "abd" or reference.rule is not None
-        )
+        # CASPaxos also shows a rule during a change, but never before its first one.
+        has_system = reference.rule is not None and reference.epoch == 0
+        self._is_fixed = not reference.led and (reference.protocol == "abd" or has_system)
         self._free = max(reference.free, 1 + max([*self._members, *found]))
 
     @property

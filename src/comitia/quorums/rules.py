@@ -13,7 +13,7 @@ from collections.abc import Set as AbstractSet
 from functools import lru_cache
 from typing import Final
 
-from comitia.kernel import NodeId, QuorumNeeds, QuorumRule, View
+from comitia.kernel import NodeId, QuorumNeeds, QuorumRule, Reconfigure, View
 from comitia.kernel.quorum_rule import NEEDS_MAJORITIES
 from comitia.quorums.expression import NEVER, Expression, choose, members_of, renamed
 from comitia.quorums.intersection import check_intersection
@@ -25,6 +25,8 @@ from comitia.quorums.system import ExpressedSystem, QuorumSystem
 from comitia.quorums.truth_table import MAX_MEMBERS, minimal_quorums
 
 Family = frozenset[frozenset[NodeId]]
+Successors = tuple[tuple[NodeId, NodeId], ...]
+"""Pairs of a voter that leaves and the voter that takes its place."""
 
 MAX_LENGTH: Final = 2000
 """The most characters of an expression; the leader checks it between two heartbeats."""
@@ -92,6 +94,18 @@ def can_serve(system: QuorumSystem, who: AbstractSet[NodeId]) -> bool:
     return system.is_read_quorum(who) and system.is_write_quorum(who)
 
 
+def keeps_serving(
+    old: QuorumSystem, new: QuorumSystem, alive: AbstractSet[NodeId], leader_stays: bool = True
+) -> bool:
+    """Can the members `alive` go on after a change from `old` to `new`?
+
+    They need no election quorum if they lack one already and keep their leader: the change may be
+    a step towards regaining it.
+    """
+    needs_election = old.is_read_quorum(alive) or not leader_stays
+    return can_serve(new, alive) if needs_election else new.is_write_quorum(alive)
+
+
 def checked_rule(
     rule: QuorumRule | None, voters: Collection[NodeId], needs: QuorumNeeds | None
 ) -> QuorumRule | None:
@@ -154,36 +168,56 @@ def _canonical(
 
 
 def rule_after(
-    rule: QuorumRule | None, old_voters: Collection[NodeId], new_voters: Collection[NodeId]
+    rule: QuorumRule | None,
+    old_voters: Collection[NodeId],
+    new_voters: Collection[NodeId],
+    successors: Successors = (),
 ) -> QuorumRule | None:
     """Return the rule after a change of voters.  Majorities stay majorities; otherwise:
 
-    - If one voter leaves and one joins, the successor takes every place of its predecessor.
+    - Each of the `successors` takes every place of its predecessor.
     - Any other new voter has no weight, until a new rule names it.
     - Any other voter that leaves, or becomes a learner, counts as absent from then on.
 
-    Apart from the new name, every quorum was one before, so a safe rule stays safe.  Raises
-    ValueError if no quorum remains, or if it is unclear who replaces whom.
+    Apart from the new names, every quorum was one before, so a safe rule stays safe.  Raises
+    ValueError if no quorum remains, or if a successor has a vote that counts already.
     """
     if rule is None:
         return None
     system = _parsed(rule)
     commit, elect = system.writes, system.reads
-    leaving, joining = sorted({*old_voters} - {*new_voters}), sorted({*new_voters} - {*old_voters})
-    if len(leaving) == len(joining) == 1:
-        old, new = leaving[0], joining[0]
-        return _canonical(renamed(commit, old, new), renamed(elect, old, new), new_voters)
-    named = ", ".join(f"n{voter}" for voter in leaving if voter in system.members)
-    if named and joining:
-        raise ValueError(
-            f"it is unclear who replaces {named} in the quorum system: replace one voter at a time"
-        )
-    for voter in leaving:
+    leaving, weightless = {*old_voters} - {*new_voters}, {*new_voters} - {*system.members}
+    for old, new in successors:
+        if old not in leaving or new not in weightless:
+            raise ValueError(
+                f"n{new} cannot take the place of n{old}: a voter that leaves needs one successor "
+                "of its own, which the quorum system does not name yet"
+            )
+        leaving.remove(old)
+        weightless.remove(new)
+        commit, elect = renamed(commit, old, new), renamed(elect, old, new)
+    for voter in sorted(leaving):
         commit, elect = commit.given(voter, present=False), elect.given(voter, present=False)
     if NEVER in (commit, elect):
         kind = "commit" if commit == NEVER else "election"
-        raise ValueError(
-            f"no {kind} quorum remains without {named}: first change the quorum system "
-            "(comitia quorums set)"
-        )
+        named = ", ".join(f"n{voter}" for voter in sorted(leaving) if voter in system.members)
+        raise ValueError(f"no {kind} quorum remains without {named}")
     return _canonical(commit, elect, new_voters)
+
+
+def successors_in(
+    request: Reconfigure, rule: QuorumRule | None, voters: Collection[NodeId]
+) -> Successors:
+    """Return who replaces whom among `voters`, which decide by `rule`.  Raises ValueError.
+
+    Programs for earlier versions cannot say so.  Their requests keep the documented meaning: the
+    exchange of one voter for another is a replacement.
+    """
+    if request.successors is not None or rule is None:
+        return request.successors or ()
+    leaving, joining = {*voters} - request.voters, request.voters - {*voters}
+    if len(leaving) == len(joining) == 1:
+        return ((min(leaving), min(joining)),)
+    if joining and not leaving.isdisjoint(_parsed(rule).members):
+        raise ValueError("several voters change: the request must say who replaces whom")
+    return ()

@@ -94,6 +94,9 @@ def remedy(reason: str, *steps: Step) -> Remedy:
 
 REPEAT = remedy("", Step("repeat"))
 ASK_STATUS = remedy("for the remedy", Step("status"))
+USE_MAJORITIES = remedy(
+    "first change the quorum system", Step("quorums set", quorums="majority"), Step("repeat")
+)
 
 
 class AdvisedError(Error):

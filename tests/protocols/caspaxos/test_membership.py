@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from caspaxos_world import Story
 
-from comitia.kernel import Ballot, Reconfigure
+from comitia.kernel import Ballot, Members, Reconfigure
+from comitia.kernel.request import MEMBERS_CHANGED
 from comitia.protocols.caspaxos import membership
 from comitia.protocols.caspaxos.membership_steps import settled
 from comitia.protocols.caspaxos.messages import (
@@ -32,6 +33,13 @@ def write(story: Story, id: int, value: bytes, key: bytes = b"k") -> None:
     asked = story.change(id, b"=" + value, key)
     story.settle(rounds=4)
     assert story.answers[asked] == b"OK"
+
+
+def test_the_second_of_two_removals_brings_nobody_back() -> None:
+    story = Story((1, 2, 3))
+    assert move(story, 1, 1, 2) in story.answers
+    late = story.ask(1, Reconfigure(99, frozenset((1, 3)), expected=Members.of((1, 2, 3))))
+    assert story.refusals[late] == MEMBERS_CHANGED
 
 
 @pytest.mark.slow

@@ -267,7 +267,7 @@ BRINGS_NO_CONFIGURATION = edited(
 CHANGES_AT_ONCE = edited(
     "several voters change without a joint configuration",
     Raft.on_reconfigure,
-    "self.configuration.enter(request.voters, request.learners)",
+    "self.configuration.enter(request.voters, request.learners, successors)",
     "Configuration(tuple(sorted(request.voters)), (), tuple(sorted(request.learners)))",
 )
 CHANGES_TWICE_AT_ONCE = edited(

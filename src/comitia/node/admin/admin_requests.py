@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
 from comitia.kernel import (
+    Members,
     NodeId,
     QuorumRule,
     Read,
@@ -20,6 +21,7 @@ from comitia.kernel import (
     View,
     replace,
 )
+from comitia.kernel.request import MEMBERS_CHANGED
 from comitia.node.clocks import wall_ms
 from comitia.node.intact_copies import IntactCopies, risk_remedies
 from comitia.node.quorum_support import majorities_only
@@ -27,11 +29,19 @@ from comitia.node.transport.address_book import AddressEntry
 from comitia.node.transport.peer_status import SILENT_S
 from comitia.quorums import ExpressedSystem, QuorumSystem, threshold
 from comitia.quorums.byzantine import quorum_size
-from comitia.quorums.rules import can_serve, checked_rule, rule_after, system_in, system_of
+from comitia.quorums.rules import (
+    Successors,
+    checked_rule,
+    keeps_serving,
+    rule_after,
+    successors_in,
+    system_in,
+    system_of,
+)
 from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.system.logging import Logger
-from comitia.system.remedy import ASK_STATUS, AdvisedError
+from comitia.system.remedy import ASK_STATUS, REPEAT, USE_MAJORITIES, AdvisedError
 
 if TYPE_CHECKING:
     from comitia.kernel import Protocol
@@ -45,6 +55,8 @@ log = Logger("comitia.host")
 
 REACH_S = 5.0
 """How long other nodes may take to reach a new or remaining member."""
+NO_LEARNERS = "no learners"
+"""These words are in the refusal of every protocol that has none."""
 
 
 class OperationRefused(AdvisedError):
@@ -89,15 +101,68 @@ class AdminOperations:
         self._pending: dict[int, asyncio.Future[Any]] = {}
         self._stopping = False
 
-    async def reconfigure(self, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> None:
-        """Change the cluster's membership to `voters` and `learners`.
+    @property
+    def used_ids(self) -> set[NodeId]:
+        """The IDs of all current and former members, and those that are reserved."""
+        host, gate = self._host, self._host.links.gate
+        disks = () if gate is None else gate.admission.identity.known
+        listed = (entry.id for entry in host.links.book.entries)
+        return {host.id, *host.view.voters, *host.view.learners, *dict(disks), *listed}
+
+    async def reconfigure(
+        self,
+        voters: frozenset[NodeId],
+        learners: frozenset[NodeId],
+        expected: Members | None = None,
+        successors: Successors | None = None,
+    ) -> None:
+        """Change the cluster's membership to `voters` and `learners`; see `Reconfigure`.
 
         Raises OperationRefused if the node refuses.  If this call is cancelled, the change may
         still happen.
         """
         keyring = self._host.links.keyring
         keys = () if keyring is None else keyring.keys_of(voters)
-        await self._request(lambda token: Reconfigure(token, voters, learners, keys))
+        await self._request(
+            lambda token: Reconfigure(token, voters, learners, keys, expected, successors)
+        )
+
+    async def reserve_id(self, id: NodeId, address: Address, expected: Members) -> bool:
+        """Hand out the unused `id` to the node at `address`, which does not run under it yet.
+
+        The ID enters the log as that of a learner, so only one request can get it.  Return False
+        if the protocol has no learners: then only the address book has the ID, and spreads it.
+        Raises OperationRefused.  If cancelled, the ID may be spent, and no node must take it.
+        """
+        self._check_expected(expected)
+        if self._host.view.leader not in (None, self._host.id):  # before the book is touched
+            raise OperationRefused(f"n{self._host.id} is not the leader", REPEAT)
+        if id in self.used_ids:
+            raise OperationRefused(f"the ID n{id} has been taken since the plan", REPEAT)
+        self._host.links.book.update([AddressEntry(id, address)], wall_ms())
+        try:
+            await self.reconfigure(expected.voters, expected.learners | {id}, expected, ())
+        except OperationRefused as error:
+            if NO_LEARNERS not in str(error):
+                self._restore_entries([id], {})
+                raise
+            if self._host.view.leader is not None:
+                await self.catch_up()  # a quorum answers after it has been sent the book
+            return False
+        return True
+
+    def _check_expected(self, expected: Members | None) -> None:
+        """Refuse an outdated change before other checks give a misleading reason.
+
+        Only the protocol's comparison is atomic.  A Byzantine replica may get a request after the
+        others have completed that same change.
+        """
+        view = self._host.view
+        if expected is None or self._host.protocol.byzantine is not None:
+            return
+        rule = None if self._host.protocol.quorum_needs is None else view.rule
+        if expected != Members.of(view.voters, view.learners, rule):
+            raise OperationRefused(MEMBERS_CHANGED, REPEAT)
 
     async def reconfigure_with(
         self,
@@ -105,6 +170,8 @@ class AdminOperations:
         learners: frozenset[NodeId],
         newcomers: Mapping[NodeId, Address | None],
         without: Collection[str] = (),
+        expected: Members | None = None,
+        successors: Successors | None = None,
     ) -> None:
         """Change the membership to `voters` and `learners`, after safety checks.
 
@@ -113,26 +180,27 @@ class AdminOperations:
         needs.  Raises OperationRefused, in which case nothing was changed.  If cancelled, the
         outcome is unknown.
         """
+        self._check_expected(expected)
         book = self._host.links.book
         if self._host.links.keyring is not None:
             self._host.links.keyring.renew()  # a new member's key may have just arrived
         before = {entry.id: entry for entry in book.entries}
         self._check_addresses(newcomers)
-        system = self._system_with(voters)
+        system = self._system_after(Reconfigure(0, voters, successors=successors))
         try:
             await self._wait_until_connected(newcomers, before)
             await self._check_quorum(system, voters)
             copies, old_voters = self._host.copies, self._host.view.voters
             endangered = copies.endangered_by_members(old_voters, voters, learners, system)
             _refuse_endangered(copies, endangered, without)
-            await self.reconfigure(voters, learners)
+            await self.reconfigure(voters, learners, expected, successors)
         except OperationRefused:
             self._restore_entries(newcomers, before)
             raise
 
-    def _system_with(self, voters: Collection[NodeId]) -> ExpressedSystem:
-        """Return the quorum system after a change to `voters`.  Raises OperationRefused."""
-        view, byzantine = self._host.view, self._host.protocol.byzantine
+    def _system_after(self, change: Reconfigure) -> ExpressedSystem:
+        """Return the quorum system after `change`.  Raises OperationRefused."""
+        view, byzantine, voters = self._host.view, self._host.protocol.byzantine, change.voters
         if not voters:
             raise OperationRefused("the cluster would stop: it needs a voter; nothing was changed")
         if byzantine is not None:
@@ -141,11 +209,17 @@ class AdminOperations:
         if self._host.protocol.quorum_needs is None:
             return system_of(voters)
         try:
-            return system_of(voters, rule_after(view.rule, view.voters, voters))
+            successors = successors_in(change, view.rule, view.voters)
+            return system_of(voters, rule_after(view.rule, view.voters, voters, successors))
         except ValueError as error:
-            raise OperationRefused(str(error)) from error
+            raise OperationRefused(str(error), USE_MAJORITIES) from error
 
-    async def set_quorums(self, wanted: QuorumRule | None, without: Collection[str] = ()) -> None:
+    async def set_quorums(
+        self,
+        wanted: QuorumRule | None,
+        without: Collection[str] = (),
+        expected: Members | None = None,
+    ) -> None:
         """Change the quorum system; without `wanted`, to majorities.
 
         The services in `without` need no quorum of intact copies afterwards.
@@ -153,6 +227,7 @@ class AdminOperations:
         Raises ValueError for an invalid or unsafe system, and OperationRefused; nothing was changed
         then.  If cancelled, the outcome is unknown.
         """
+        self._check_expected(expected)
         host, voters = self._host, self._host.view.voters
         rule = checked_rule(wanted, voters, host.protocol.quorum_needs)
         system = system_of(voters, rule)
@@ -166,7 +241,7 @@ class AdminOperations:
                 "not all members are known to support quorum systems: upgrade, start or remove "
                 f"{', '.join(f'n{id}' for id in outdated)}; nothing was changed"
             )
-        await self._request(lambda token: SetQuorums(token, rule))
+        await self._request(lambda token: SetQuorums(token, rule, expected))
 
     def _restore_entries(
         self, newcomers: Collection[NodeId], before: Mapping[NodeId, AddressEntry]
@@ -243,16 +318,17 @@ class AdminOperations:
             await asyncio.sleep(POLL_S)
 
     async def _check_quorum(self, system: QuorumSystem, voters: Collection[NodeId]) -> None:
-        """Raise OperationRefused unless the reachable `voters` can serve under `system`.
+        """Raise OperationRefused unless the reachable `voters` keep serving under `system`.
 
         Otherwise the change would halt the cluster, which then could not even undo the change.
         """
-        links = self._host.links
+        links, view = self._host.links, self._host.view
+        present = system_in(view) if view.voters else system
         deadline_s = time.monotonic() + REACH_S
         while True:
             answering = (id for id in links.connected if links.silence_s(id) <= SILENT_S)
             reachable = {self._host.id, *answering}.difference(links.refusals)
-            if can_serve(system, reachable):
+            if keeps_serving(present, system, reachable, leader_stays=self._host.id in voters):
                 return
             if time.monotonic() > deadline_s:  # a newly started member is reached within this time
                 break
@@ -315,4 +391,5 @@ class AdminOperations:
         """Make the pending request that `token` identifies raise OperationRefused with `reason`."""
         future = self._pending.get(token)
         if future is not None and not future.done():
-            future.set_exception(OperationRefused(reason))
+            remedies = (REPEAT,) if reason == MEMBERS_CHANGED else ()
+            future.set_exception(OperationRefused(reason, *remedies))

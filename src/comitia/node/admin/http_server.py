@@ -22,7 +22,7 @@ from starlette.routing import Route
 from starlette.types import Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from comitia.kernel import QuorumRule, Replica, replace
+from comitia.kernel import Members, QuorumRule, Replica, replace
 from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.admin.asgi_rules import BrowserGuard, LimitedProtocol
 from comitia.node.admin.attestation import attest_status, can_attest
@@ -76,6 +76,18 @@ class MembersChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Peer addresses of members that are new."""
     without: frozenset[str] = frozenset()
     """The services that may be left with too few intact copies."""
+    expected: Members | None = None
+    """The configuration for which the change was planned."""
+    replaces: dict[int, int] | None = None
+    """The successor of each voter that is replaced."""
+
+
+class IdReservation(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """The body of `POST /reserve`: an unused ID, and the peer address of the node that gets it."""
+
+    node: Annotated[int, msgspec.Meta(gt=0, lt=1 << 31)]
+    peer: str
+    expected: Members
 
 
 class QuorumsChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -87,6 +99,8 @@ class QuorumsChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """By default, the commit quorums also elect."""
     without: frozenset[str] = frozenset()
     """The services that may be left without a quorum of intact copies."""
+    expected: Members | None = None
+    """The configuration for which the change was planned."""
 
     def rule(self) -> QuorumRule | None:
         """Return the requested rule, unchecked.  Raises ValueError."""
@@ -190,6 +204,7 @@ class AdminApi:
                 Route("/log", self.log, methods=["POST"]),
                 Route("/profile", self.profile, methods=["POST"]),
                 Route("/members", self.members, methods=["POST"]),
+                Route("/reserve", self.reserve, methods=["POST"]),
                 Route("/quorums", self.quorums, methods=["POST"]),
                 Route("/leader", self.leader, methods=["POST"]),
                 Route("/placement", self.placement, methods=["POST"]),
@@ -371,8 +386,14 @@ class AdminApi:
             book, view = self._host.links.book, self._host.view
             newcomers = (change.voters | change.learners).difference(view.voters, view.learners)
             newcomer_addresses = {id: places.get(id) for id in sorted(newcomers)}
+            successors = None if change.replaces is None else tuple(change.replaces.items())
             await self._host.operations.reconfigure_with(
-                change.voters, change.learners, newcomer_addresses, change.without
+                change.voters,
+                change.learners,
+                newcomer_addresses,
+                change.without,
+                change.expected,
+                successors,
             )
             removed = {*view.voters, *view.learners} - change.voters - change.learners
             removed_entries = [
@@ -382,12 +403,22 @@ class AdminApi:
 
         return await self._run_operation(request, perform)
 
+    async def reserve(self, request: Request) -> Response:
+        """Hand out an unused node ID; the request must be sent to the leader."""
+
+        async def perform(body: bytes) -> dict[str, object]:
+            wanted = msgspec.json.decode(body, type=IdReservation)
+            address, operations = Address.parse(wanted.peer), self._host.operations
+            return {"learner": await operations.reserve_id(wanted.node, address, wanted.expected)}
+
+        return await self._run_operation(request, perform)
+
     async def quorums(self, request: Request) -> Response:
         """Change the quorum system; the request must be sent to the leader."""
 
         async def perform(body: bytes) -> None:
             change = msgspec.json.decode(body, type=QuorumsChange)
-            await self._host.operations.set_quorums(change.rule(), change.without)
+            await self._host.operations.set_quorums(change.rule(), change.without, change.expected)
 
         return await self._run_operation(request, perform)
 
@@ -529,7 +560,7 @@ class AdminApi:
         return None
 
     async def _run_operation(
-        self, request: Request, perform: Callable[[bytes], Awaitable[None]]
+        self, request: Request, perform: Callable[[bytes], Awaitable[dict[str, object] | None]]
     ) -> Response:
         if (refusal := self._refuse_change(request)) is not None:
             return refusal
@@ -537,7 +568,7 @@ class AdminApi:
         if isinstance(body, Response):
             return body
         try:
-            await asyncio.wait_for(perform(body), OPERATION_S)
+            details = await asyncio.wait_for(perform(body), OPERATION_S)
         except (msgspec.MsgspecError, ValueError) as error:
             return error_response(400, str(error))
         except OperationRefused as error:
@@ -548,7 +579,7 @@ class AdminApi:
             return error_response(504, "outcome unknown: ask again for the status")
         except OSError as error:
             return error_response(500, f"not done: {error}")
-        return json_response({"done": True})
+        return json_response({"done": True, **(details or {})})
 
 
 class _BackupResponse(StreamingResponse):

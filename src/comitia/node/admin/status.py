@@ -11,7 +11,7 @@ import msgspec
 
 from comitia import __version__, extension
 from comitia.build_id import build_id, full_version
-from comitia.kernel import Evidence, QuorumRule, Replica
+from comitia.kernel import Evidence, Members, QuorumRule, Replica
 from comitia.kernel.placement import DEFAULT_PRIORITY
 from comitia.node.admin.fault_tolerance import NOT_APPLYING, health, why_not_participating
 from comitia.node.admin.integrity import Integrity, damaged_services, integrity
@@ -151,6 +151,13 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     """Tells clusters of one name apart; empty while the node serves none, and from earlier ones."""
     relays: bool = False
     """Whether the node passes operators' requests to its peers."""
+    checks_changes: bool = False
+    """Whether the node takes a change with a precondition and successors, and reserves IDs."""
+
+    @property
+    def members(self) -> Members:
+        """The configuration, as the precondition of a change."""
+        return Members.of(self.voters, self.learners, self.rule if self.led else None)
 
     @property
     def full_version(self) -> str:
@@ -246,7 +253,8 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         if host.options.certificates is None
         else host.options.certificates.warning,
         address=str(own.peer) if (own := links.book.entry(host.id)) else "",
-        free=1 + max(host.id, *_known_node_ids(host)),
+        free=1 + max(host.operations.used_ids),
+        checks_changes=True,
         troubles={f"n{id}": reason for id, reason in members.troubles},
         quorum=view.quorum,
         rule=view.rule,
@@ -289,14 +297,6 @@ def _password_warning(host: Host, peer: int) -> str | None:
     if report is None or report.passwords is None:
         return None
     return mismatch_warning(peer, report.passwords, host.id, host.options.passwords())
-
-
-def _known_node_ids(host: Host) -> set[int]:
-    """Return the ids of all current and former members."""
-    gate = host.links.gate
-    disks = () if gate is None else gate.admission.identity.known
-    places = host.links.book.entries
-    return {*host.view.voters, *(id for id, _ in disks), *(entry.id for entry in places)}
 
 
 def unready(host: Host) -> list[str]:

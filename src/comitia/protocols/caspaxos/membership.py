@@ -12,7 +12,8 @@ from zlib import crc32
 
 import msgspec
 
-from comitia.kernel import NodeId, Out, Reconfigure, Table, fired, received, replace
+from comitia.kernel import Members, NodeId, Out, Reconfigure, Table, fired, received, replace
+from comitia.kernel.request import MEMBERS_CHANGED
 from comitia.protocols.caspaxos.membership_steps import NOBODY, Walk, settled, walk
 from comitia.protocols.caspaxos.messages import (
     Configuration,
@@ -61,6 +62,9 @@ class Membership(Section):
             )
         elif self.id not in request.voters or not self.proposes:
             out.refuse(request, "ask a member that stays")
+        elif request.expected not in (None, Members.of(self.system.members)):
+            # If this member's own configuration is outdated, the first step finds that out.
+            out.refuse(request, MEMBERS_CHANGED)
         else:
             # The earlier change may wait for the very member that is to leave now.  The agreed
             # configuration is announced again first, so the earlier change still takes place.

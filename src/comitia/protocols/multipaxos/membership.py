@@ -13,6 +13,7 @@ then the operator may stop the members that leave.  The quorum system changes in
 from __future__ import annotations
 
 from comitia.kernel import (
+    Members,
     NodeId,
     Out,
     QuorumNeeds,
@@ -22,6 +23,7 @@ from comitia.kernel import (
     received,
     replace,
 )
+from comitia.kernel.request import MEMBERS_CHANGED
 from comitia.protocols.multipaxos.messages import (
     Command,
     Configuration,
@@ -31,7 +33,7 @@ from comitia.protocols.multipaxos.messages import (
     TakeOver,
 )
 from comitia.protocols.multipaxos.section import Section
-from comitia.quorums.rules import checked_rule, rule_after
+from comitia.quorums.rules import checked_rule, rule_after, successors_in
 
 NEWCOMERS_MS = 30_000
 """The time that new voters have to catch up."""
@@ -66,6 +68,8 @@ class Membership(Section):
     def target_of(self, request: Reconfigure | SetQuorums) -> Configuration:
         """Return the latest configuration as `request` changes it, or raise ValueError."""
         now = self.configurations[-1]
+        if request.expected not in (None, Members.of(now.voters, now.learners, now.rule)):
+            raise ValueError(MEMBERS_CHANGED)
         if isinstance(request, SetQuorums):
             return replace(now, rule=checked_rule(request.rule, now.voters, QUORUM_NEEDS))
         if not request.voters:
@@ -73,7 +77,9 @@ class Membership(Section):
         if both := sorted(request.voters & request.learners):
             raise ValueError(f"both voter and learner: {both}")
         voters, learners = tuple(sorted(request.voters)), tuple(sorted(request.learners))
-        return Configuration(now.since, voters, learners, rule_after(now.rule, now.voters, voters))
+        successors = successors_in(request, now.rule, now.voters)
+        rule = rule_after(now.rule, now.voters, voters, successors)
+        return Configuration(now.since, voters, learners, rule)
 
     def begin_change(
         self, request: Reconfigure | SetQuorums, target: Configuration, out: Out

@@ -21,7 +21,8 @@ from __future__ import annotations
 import msgspec
 
 from comitia._deprecated.members import old_members
-from comitia.kernel import Map, NodeId, Out, Reconfigure, Table, fired, replace
+from comitia.kernel import Map, Members, NodeId, Out, Reconfigure, Table, fired, replace
+from comitia.kernel.request import MEMBERS_CHANGED
 from comitia.protocols.pbft.messages import (
     ClientRequest,
     Configuration,
@@ -198,7 +199,10 @@ class Membership(Section):
                 self.end_change(out)
                 out.answer(request, None)
         elif self.requested_change is None:
-            if self.is_proved and not self.lagging_newcomers(members):
+            if request.expected not in (None, Members.of(self.members)):
+                self.end_change(out)  # the wish would name an epoch that the operator never saw
+                out.refuse(request, MEMBERS_CHANGED)
+            elif self.is_proved and not self.lagging_newcomers(members):
                 self.wish(Wish(self.configuration.epoch, members, keys))
         elif self.requested_change.epoch != self.configuration.epoch:
             self.end_change(out)

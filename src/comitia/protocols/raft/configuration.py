@@ -11,7 +11,7 @@ from collections.abc import Set as AbstractSet
 
 from comitia.kernel import NodeId, QuorumNeeds, replace
 from comitia.quorums import Electorate
-from comitia.quorums.rules import rule_after
+from comitia.quorums.rules import Successors, rule_after
 
 QUORUM_NEEDS = QuorumNeeds(elections_intersect=True)
 """Two disjoint election quorums could elect two leaders in one term (section 3.4)."""
@@ -48,7 +48,9 @@ class Configuration(Electorate):
         undecided = {*self.electors()} - refused
         return Tally.PENDING if self.is_election_quorum(granted | undecided) else Tally.LOST
 
-    def enter(self, voters: Iterable[NodeId], learners: Iterable[NodeId]) -> Configuration:
+    def enter(
+        self, voters: Iterable[NodeId], learners: Iterable[NodeId], successors: Successors = ()
+    ) -> Configuration:
         """Return the next configuration in a change to `voters` and `learners`.
 
         If majorities decide and at most one voter is added or removed, this is the target itself
@@ -70,7 +72,7 @@ class Configuration(Electorate):
         # An old voter cannot be a learner at the same time: it waits in `learners_next`.
         waiting = tuple(n for n in target.learners if n in self.voters)
         at_once = tuple(n for n in target.learners if n not in self.voters)
-        rule = rule_after(self.rule, self.voters, target.voters)
+        rule = rule_after(self.rule, self.voters, target.voters, successors)
         return Configuration(
             target.voters, self.voters, at_once, waiting, rule=rule, outgoing_rule=self.rule
         )

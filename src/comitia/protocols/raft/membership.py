@@ -10,14 +10,15 @@ change of voters that do not decide by majority.
 
 from __future__ import annotations
 
-from comitia.kernel import NodeId, Out, QuorumRule, Reconfigure, SetQuorums
+from comitia.kernel import Members, NodeId, Out, QuorumRule, Reconfigure, SetQuorums
+from comitia.kernel.request import MEMBERS_CHANGED
 from comitia.protocols.raft.configuration import QUORUM_NEEDS, Configuration
 from comitia.protocols.raft.messages import Entry, TimeoutNow
 from comitia.protocols.raft.progress import Progress
 from comitia.protocols.raft.section import Section
 from comitia.protocols.raft.state import LEADER
 from comitia.quorums.reconfiguration import Changes, changes_in, configuration_at, may_be_needed
-from comitia.quorums.rules import spelled_out
+from comitia.quorums.rules import spelled_out, successors_in
 
 
 class Membership(Section):
@@ -88,6 +89,7 @@ class Membership(Section):
         self.on_reconfigure(request, out)
 
     def on_reconfigure(self, request: Reconfigure | SetQuorums, out: Out) -> None:
+        now = self.configuration
         if self.role != LEADER:
             out.refuse(request, "not the leader")
         elif self.configuration_index > self.commit_index or self.configuration.joint:
@@ -96,12 +98,15 @@ class Membership(Section):
             # Without an entry of this term committed, an older leader's uncommitted change could
             # still win over this one, and their quorums need not overlap.
             out.refuse(request, "this leader has not committed anything in its term yet")
+        elif request.expected not in (None, Members.of(now.voters, now.learners, now.rule)):
+            out.refuse(request, MEMBERS_CHANGED)
         else:
             try:
                 if isinstance(request, SetQuorums):
                     target = self.configuration.with_rule(request.rule, QUORUM_NEEDS)
                 else:
-                    target = self.configuration.enter(request.voters, request.learners)
+                    successors = successors_in(request, now.rule, now.voters)
+                    target = self.configuration.enter(request.voters, request.learners, successors)
             except ValueError as error:
                 out.refuse(request, str(error))
                 return

@@ -7,7 +7,8 @@ pauses.
 
 from __future__ import annotations
 
-from comitia.kernel import NodeId, Out, Reconfigure, fired, received
+from comitia.kernel import Members, NodeId, Out, Reconfigure, fired, received
+from comitia.kernel.request import MEMBERS_CHANGED
 from comitia.protocols.viewstamped.messages import EpochStarted, Group, Op, StartEpoch, View
 from comitia.protocols.viewstamped.section import Section
 from comitia.protocols.viewstamped.state import NORMAL, RECOVERING
@@ -29,6 +30,8 @@ class Membership(Section):
             out.refuse(request, "a group needs a member")
         elif self.reconfigure is not None or self.reconfiguring():
             out.refuse(request, "a reconfiguration is under way")
+        elif request.expected not in (None, Members.of(self.group.configuration)):
+            out.refuse(request, MEMBERS_CHANGED)
         elif members == self.group.configuration:  # repeated: the change may not be complete yet
             self.reconfigure, self.ordered = request, True
             self.note_started(self.id, out)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from comitia.kernel import NodeId, QuorumNeeds
 from comitia.quorums import Electorate
-from comitia.quorums.rules import rule_after
+from comitia.quorums.rules import Successors, rule_after
 
 QUORUM_NEEDS = QuorumNeeds(elections_intersect=True)
 """Two disjoint election quorums could accept one epoch from two leaders."""
@@ -27,7 +27,9 @@ class Configuration(Electorate):
         """Return all servers that receive transactions, ascending."""
         return tuple(sorted({*self.voters, *self.outgoing, *self.observers}))
 
-    def towards(self, voters: frozenset[NodeId], observers: frozenset[NodeId]) -> Configuration:
+    def towards(
+        self, voters: frozenset[NodeId], observers: frozenset[NodeId], successors: Successors = ()
+    ) -> Configuration:
         """Return the configuration that begins a membership change to the given `voters` and
         `observers`.  If the voters change, it is a joint configuration of the old and the new
         voters.
@@ -43,7 +45,7 @@ class Configuration(Electorate):
             tuple(sorted(voters)),
             outgoing,
             tuple(sorted(observers)),
-            rule=rule_after(self.rule, self.voters, voters),
+            rule=rule_after(self.rule, self.voters, voters, successors),
             outgoing_rule=self.rule if outgoing else None,
         )
 

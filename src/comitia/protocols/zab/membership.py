@@ -12,12 +12,14 @@ new servers should join as observers first.
 
 from __future__ import annotations
 
-from comitia.kernel import Out, Reconfigure, SetQuorums, Slot
+from comitia.kernel import Members, Out, Reconfigure, SetQuorums, Slot
+from comitia.kernel.request import MEMBERS_CHANGED
 from comitia.protocols.zab.configuration import QUORUM_NEEDS, Configuration
 from comitia.protocols.zab.messages import Commit
 from comitia.protocols.zab.section import Section
 from comitia.protocols.zab.state import LEADING
 from comitia.quorums.reconfiguration import changes_in, configuration_at, may_be_needed
+from comitia.quorums.rules import keeps_serving, quorums_of, successors_in
 
 
 class Membership(Section):
@@ -65,26 +67,31 @@ class Membership(Section):
         self.on_reconfigure(request, out)
 
     def on_reconfigure(self, request: Reconfigure | SetQuorums, out: Out) -> None:
+        now = self.configuration
         if self.role != LEADING or not self.established:
             out.refuse(request, "this server is not the leader")
         elif self.transfer is not None:
             out.refuse(request, "leadership is being handed over")
         elif self.configuration_slot > self.committed or self.configuration.joint:
             out.refuse(request, "a change of membership is under way")
+        elif request.expected not in (None, Members.of(now.voters, now.observers, now.rule)):
+            out.refuse(request, MEMBERS_CHANGED)
         else:
             try:
                 if isinstance(request, SetQuorums):
                     target = self.configuration.with_rule(request.rule, QUORUM_NEEDS)
                 else:
-                    target = self.configuration.towards(request.voters, request.learners)
+                    successors = successors_in(request, now.rule, now.voters)
+                    target = now.towards(request.voters, request.learners, successors)
             except ValueError as error:
                 out.refuse(request, str(error))
                 return
             heard = self.active | self.active_before
-            in_touch = frozenset(n for n in target.voters if n in heard and self.acked_by(n) >= 0)
+            in_touch = frozenset(n for n in heard if self.acked_by(n) >= 0)
+            old, new = quorums_of(now.voters, now.rule), quorums_of(target.voters, target.rule)
             if target == self.configuration:
                 out.answer(request, None)
-            elif not target.settled().is_quorum(in_touch):
+            elif not keeps_serving(old, new, in_touch, leader_stays=self.id in target.voters):
                 missing = ", ".join(f"n{n}" for n in target.voters if n not in in_touch)
                 advice = "; let them be learners first" if isinstance(request, Reconfigure) else ""
                 out.refuse(

@@ -72,4 +72,5 @@ class RequestedRules:
 
     def on_new_voters(self, old: Collection[NodeId], new: Collection[NodeId]) -> None:
         """Adapt the requested rules to the replacement of a member that has lost its disk."""
-        self.requested = [rule_after(rule, old, new) for rule in self.requested]
+        successors = tuple(zip({*old} - {*new}, {*new} - {*old}, strict=False))  # one at most
+        self.requested = [rule_after(rule, old, new, successors) for rule in self.requested]

@@ -174,8 +174,10 @@ def replace(
         click.echo(f"plan: {found.description}")
         confirm(yes)
         found.execute(_print_progress, without)
-    elif found.successor.status.instead_of != found.lost:  # nothing shows that it replaced NODE
-        click.echo(f"nothing to do: n{found.new} is a voter, and n{found.lost} is not a member")
+    elif found.successor.status.instead_of != found.lost or found.new in found.planned.learners:
+        # Nothing shows that it has replaced NODE.
+        role = "learner" if found.new in found.planned.learners else "voter"
+        click.echo(f"nothing to do: n{found.new} is a {role}, and n{found.lost} is not a member")
         return
     click.echo(f"n{found.new} has taken the place of n{found.lost}")
 

@@ -1,0 +1,178 @@
+"""Sends a change of the configuration together with the configuration that it was planned for.
+
+The leader compares the two in the step in which it proposes, so no change overwrites another, and a
+request whose answer was lost can be sent again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import msgspec
+
+from comitia.clients.untrusted import printable
+from comitia.kernel import Members, replace
+from comitia.kernel.request import MEMBERS_CHANGED
+from comitia.node.admin.status import NodeStatus
+from comitia.ops.admin_requests import ChangeOutcomeUnknown, ChangeRejected, request_change
+from comitia.ops.byzantine.votes import shared
+from comitia.ops.cluster_status import ClusterUnreachable
+from comitia.ops.errors import OperationError
+from comitia.ops.leadership import confirmed_replicas, find_coordinator
+from comitia.system import time
+from comitia.system.remedy import REPEAT
+
+POLL_S = 0.2
+CHANGE_S = 60.0
+"""How long to wait for a change to take effect after its request has timed out."""
+
+Body = Mapping[str, object]
+
+
+def request_configuration(
+    nodes: tuple[str, ...],
+    expected: Members,
+    wanted: Members,
+    path: str,
+    body: Body,
+    leaving: int = 0,
+) -> None:
+    """Ask the leader to move from `expected` to `wanted`, and wait until that is committed.
+
+    `body` describes the change to the route `path`.  `leaving` is a member that should not
+    coordinate it.  Raises ChangeOutcomeUnknown, or another OperationError if nothing was changed.
+    """
+    status, at = find_coordinator(nodes, leaving)
+    try:
+        _send(nodes, status, at, expected, path, body, leaving)
+    except ChangeOutcomeUnknown:
+        if status.quorum and wanted == expected:
+            raise  # no status shows whether the replicas have accepted a new key
+        for status, at in poll_coordinator(nodes, CHANGE_S, leaving):
+            if status.led and not status.joint and status.members not in (expected, wanted):
+                break  # another change has come before or after this one
+            if status.quorum:
+                if status.members == wanted:
+                    return
+                continue
+            with suppress(ChangeRejected, ChangeOutcomeUnknown):
+                if status.members == wanted:  # a status also shows what is not committed yet
+                    _send(nodes, status, at, wanted, "/members", members_body(wanted), leaving)
+                else:
+                    _send(nodes, status, at, expected, path, body, leaving)
+                return
+        raise
+
+
+def request_reservation(
+    nodes: tuple[str, ...], expected: Members, id: int, address: str, leaving: int
+) -> Members:
+    """Reserve the unused `id` for the node at `address`; return the configuration after that.
+
+    Only the answer to this very request shows who has got the ID, so it is never sent twice.  An
+    older leader reserves nothing.  Raises OperationError.
+    """
+    status, at = find_coordinator(nodes, leaving)
+    if not status.checks_changes:
+        _compare_for_older(status, expected)
+        return expected
+    body = _body_for(status, expected, {"node": id, "peer": address})
+    is_learner = request_change(at, "/reserve", body)["learner"]
+    return replace(expected, learners=expected.learners | {id}) if is_learner else expected
+
+
+def members_body(members: Members) -> dict[str, object]:
+    """Return the body of `POST /members` that asks for these voters and learners."""
+    return {"voters": sorted(members.voters), "learners": sorted(members.learners), "replaces": {}}
+
+
+def accepted_risks(leader: NodeStatus, without: Collection[str]) -> dict[str, list[str]]:
+    """Return the field `without` of a request, unless the leader's version checks no copies."""
+    return {"without": sorted(without)} if without and leader.copies.members else {}
+
+
+def warnings_for_older(leader: NodeStatus) -> list[str]:
+    """Return a line for a plan if `leader` cannot check its precondition."""
+    if leader.checks_changes or leader.quorum:
+        return []
+    return [f"WARNING: n{leader.node} runs an older version: make no other change at the same time"]
+
+
+def poll_coordinator(
+    nodes: tuple[str, ...], within_s: float, leaving: int = 0
+) -> Iterator[tuple[NodeStatus, str]]:
+    """Yield the coordinator's status and address again and again; skip the times without one."""
+    deadline_s = time.monotonic() + within_s
+    while time.monotonic() < deadline_s:
+        with suppress(ClusterUnreachable):
+            yield find_coordinator(nodes, leaving)
+        time.sleep(POLL_S)
+
+
+def _send(
+    nodes: tuple[str, ...],
+    status: NodeStatus,
+    at: str,
+    expected: Members,
+    path: str,
+    body: Body,
+    leaving: int,
+) -> None:
+    _compare_for_older(status, expected)
+    if status.quorum:
+        _send_to_all(nodes, expected, path, body, leaving)
+    else:
+        request_change(at, path, _body_for(status, expected, body))
+
+
+def _compare_for_older(leader: NodeStatus, expected: Members) -> None:
+    """Stand in for a leader that compares nothing.  This leaves a short gap before the request."""
+    if not leader.checks_changes and leader.members != expected:
+        raise ChangeRejected(MEMBERS_CHANGED, REPEAT)
+
+
+def _body_for(receiver: NodeStatus, expected: Members, body: Body) -> Body:
+    """Add the precondition to `body`; for an older version, drop the fields that it refuses."""
+    if receiver.checks_changes:
+        return {**body, "expected": msgspec.to_builtins(expected, order="deterministic")}
+    successors = body.get("replaces")
+    if isinstance(successors, dict) and not expected.voters.isdisjoint(successors.values()):
+        raise ChangeRejected(
+            f"n{receiver.node} runs an older version, which takes no voter as a successor: "
+            "upgrade it"
+        )
+    return {name: value for name, value in body.items() if name != "replaces"}
+
+
+def _send_to_all(
+    nodes: tuple[str, ...], expected: Members, path: str, body: Body, leaving: int
+) -> None:
+    """Send a change to every voter of a Byzantine cluster.
+
+    Each voter must get the request directly, because it does not trust other members to relay it.
+    The change is done if f + 1 voters confirm it.  Raises ChangeRejected if f + 1 reject it, and
+    otherwise ChangeOutcomeUnknown.
+    """
+    replicas, where = confirmed_replicas(nodes)
+    voters = [id for id in replicas.agreed.voters if id in where and id != leaving]
+
+    def request(id: int) -> OperationError | None:
+        try:
+            request_change(where[id], path, _body_for(replicas[id], expected, body))
+        except (ChangeRejected, ChangeOutcomeUnknown) as error:
+            return error
+        return None
+
+    with ThreadPoolExecutor(len(where)) as threads:
+        outcomes = dict(zip(voters, threads.map(request, voters), strict=True))
+    errors = {id: error for id, error in outcomes.items() if error is not None}
+    if len(outcomes) - len(errors) >= replicas.needed:
+        return
+    rejections = [error for error in errors.values() if isinstance(error, ChangeRejected)]
+    if common := shared(((str(each), each.remedies) for each in rejections), replicas.needed):
+        raise next(each for each in rejections if (str(each), each.remedies) == common[0])
+    failure = ChangeRejected if len(rejections) >= replicas.needed else ChangeOutcomeUnknown
+    reasons = (f"n{id}: {printable(str(error))}" for id, error in errors.items())
+    raise failure("\n  ".join([f"fewer than {replicas.needed} replicas confirm it", *reasons]))
