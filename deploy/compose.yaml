@@ -6,6 +6,8 @@
 #
 # Clients of this machine find Redis at 7001 to 7003, ZooKeeper from 7301, etcd from 7401, SQL from 7501 and CouchDB from 7601.
 # The authority is /certs/ca.crt of any node.
+#
+# Once the cluster runs, set COMITIA_INITIAL_CLUSTER_STATE below to `existing`, so that empty volumes never bootstrap another.
 
 x-node: &node
   image: comitia
@@ -17,6 +19,7 @@ x-node: &node
 
 x-settings: &settings
   COMITIA_MEMBERS: 1=n1:7101,2=n2:7101,3=n3:7101
+  COMITIA_INITIAL_CLUSTER_STATE: new
   COMITIA_REDIS: 0.0.0.0:7001
   COMITIA_ZOOKEEPER: 0.0.0.0:7301
   COMITIA_ETCD: 0.0.0.0:7401

@@ -9,6 +9,9 @@
 #   kubectl create secret generic comitia-password --from-literal=password="$(openssl rand -hex 24)"
 #   kubectl apply -f deploy/kubernetes.yaml
 #
+# Once the cluster runs, set COMITIA_INITIAL_CLUSTER_STATE below to `existing` and apply this file again, so that empty
+# volumes never bootstrap another.
+#
 # Clients connect to comitia-clients, which leads to pods that are ready.  Operators and Prometheus ask each pod:
 # comitia-0.comitia:7201, and so on.  Certificates that are replaced are taken over without a restart.
 #
@@ -96,6 +99,7 @@ spec:
           env:
             - name: COMITIA_MEMBERS
               value: 1=comitia-0.comitia:7101,2=comitia-1.comitia:7101,3=comitia-2.comitia:7101
+            - {name: COMITIA_INITIAL_CLUSTER_STATE, value: new}
             - {name: COMITIA_REDIS, value: "0.0.0.0:7001"}
             - {name: COMITIA_ZOOKEEPER, value: "0.0.0.0:7301"}
             - {name: COMITIA_ETCD, value: "0.0.0.0:7401"}

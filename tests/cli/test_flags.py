@@ -25,6 +25,7 @@ MEANINGS = {
     "--folder": ("the directory from which a run resumes", "check history sim"),
     "--http": ("the HTTP address of the node concerned", "members mysql serve"),
     "--id": ("the ID of the node that starts", "mysql serve"),
+    "--initial-cluster-state": ("whether empty disks bootstrap a cluster", "mysql serve"),
     "--invariant": ("what must be true in every state", "check explore trace"),
     "--jobs": ("the number of worker processes", "check history sim"),
     "--keys": ("the directory of signing keys", "gateway serve"),

@@ -12,6 +12,7 @@ from stock import Stock
 from timeouts import wait
 
 import comitia
+import comitia.sqlite
 from comitia.ops.cluster_status import cluster_status
 from comitia.ops.leadership import transfer_leadership
 from comitia.ops.local_cluster import Ports
@@ -86,3 +87,43 @@ def test_one_member_with_an_http_port_is_enough_to_operate_all(members, caplog):
         transfer_leadership(nodes, node)
     assert caplog.handler in access_log.handlers, "the program's own uvicorn goes on logging"
     access_log.removeHandler(caplog.handler)
+
+
+def test_a_founder_that_lost_its_disk_stops_beside_the_survivors_and_is_replaced(members):
+    alone = {1: members.members[1]}
+
+    def open_member(node):
+        directory, peer = members.data / f"n{node}", members.members[node]
+        members.opened[node] = comitia.open(
+            Stock, directory, members=alone, node=node, peer=peer, http=members.http(node)
+        )
+        return members.opened[node]
+
+    assert open_member(1).put("chair", 7) == 7
+    for node in (2, 3):
+        open_member(node)
+        peer = members.members[node]
+        operate("members", "add", f"n{node}", "--peer", peer, "--yes", "--node", members.http(1))
+    members.close()
+    shutil.rmtree(members.data / "n1")
+    emptied = open_member(1)
+    assert emptied.put("chair") == 1  # no survivor runs
+    two, _ = open_member(2), open_member(3)
+    assert two.of("chair") == 7
+    wait((members.data / "n1" / "displaced").exists, "a survivor's call")
+    with comitia.within(0.5), pytest.raises(comitia.NotExecuted):
+        emptied.of("chair")
+    operate("members", "replace", "n1", "--yes", "--node", members.http(2))
+    assert emptied.put("chair") == 8
+
+
+def test_an_empty_directory_begins_nothing_if_the_cluster_exists(members):
+    with pytest.raises(ValueError, match="holds no data, and initial_cluster_state is existing"):
+        comitia.open(Stock, members.data / "single", initial_cluster_state="existing")
+    with pytest.raises(comitia.sqlite.OperationalError, match="holds no data"):
+        comitia.sqlite.connect(members.data / "sql", initial_cluster_state="existing")
+    members.opened[1] = emptied = comitia.open(
+        Stock, members.data, members={1: members.members[1]}, initial_cluster_state="existing"
+    )
+    with comitia.within(0.2), pytest.raises(comitia.NotExecuted, match="members replace n1"):
+        emptied.put("chair")

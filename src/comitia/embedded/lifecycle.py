@@ -6,7 +6,7 @@ import os
 from collections import deque
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, ClassVar, TypeVar, cast, get_origin, get_type_hints
+from typing import Any, ClassVar, Literal, TypeVar, cast, get_origin, get_type_hints
 
 from comitia.embedded.call import CallTimeout
 from comitia.embedded.call_routing import OpenOptions, open_access
@@ -33,6 +33,7 @@ def open(
     http: str | None = None,
     tls: str | os.PathLike[str] | None = None,
     unprotected: bool | None = None,
+    initial_cluster_state: Literal["new", "existing"] | None = None,
 ) -> T:
     """Open the replicated object in the directory `data`; `make()` creates it the first time.
 
@@ -47,9 +48,10 @@ def open(
     listens at `peer` and is reached at `advertise`; both are needed only if they differ from its
     address in `members`.  `http` is a loopback address for operators' commands.  `tls` is the
     directory with this member's certificate (see `comitia tls`), which a cluster across hosts needs
-    unless `unprotected` declares the network trusted.  Missing settings are read from
-    COMITIA_MEMBERS ("1=host:port,2=host:port"), COMITIA_NODE and so on.  Without `members`, the
-    object has a single replica.
+    unless `unprotected` declares the network trusted.  With `initial_cluster_state="existing"`, an
+    empty directory never begins a new object.  Missing settings are read from COMITIA_MEMBERS
+    ("1=host:port,2=host:port"), COMITIA_NODE and so on.  Without `members`, the object has a single
+    replica.
     """
     if not callable(make):
         raise TypeError(f"open a class, not {make!r}: comitia.open(Stock, {str(data)!r})")
@@ -58,6 +60,7 @@ def open(
     check_class(kind)
     given = {"members": members, "node": node, "peer": peer, "advertise": advertise, "http": http}
     given |= {"tls": None if tls is None else os.fspath(tls), "unprotected": unprotected}
+    given["initial_cluster_state"] = initial_cluster_state
     config, operated = settings(name or kind.__qualname__, Path(data).absolute(), given)
     if (size := len(ObjectMachine(made).pack_object())) > MAX_BYTES:
         raise ValueError(

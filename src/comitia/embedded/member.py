@@ -84,9 +84,9 @@ class EmbeddedMember:
         """Start the cluster member in a new thread, and wait until it has restored the object.
 
         This does not wait for the other members.  If `operated` is true, tools such as `comitia
-        status` can reach the member.  If an operator gives the member a new ID, it stops and calls
-        `restart`, which must start another.  Raises an exception if the data directory is locked
-        or damaged, or if a port is in use.
+        status` can reach the member.  If the member gets a new ID or is displaced, it stops and
+        calls `restart`, which must start another.  Raises an exception if the data directory is
+        locked or damaged, or if a port is in use.
         """
         Logger.to_logging = True
         self.machine = machine
@@ -255,7 +255,7 @@ class EmbeddedMember:
             self._must_restart = not closing.done()
             maintaining.cancel()
             await self._drain()
-            if host.started:
+            if host.started and not host.admission.displaced:
                 await self._snapshots.finish()
         finally:
             for task in (starting, loaded, closing, maintaining, *restarts):
@@ -357,7 +357,8 @@ class EmbeddedMember:
     @property
     def _damaged(self) -> bool:
         """Whether the object is known to be wrong.  Calls then wait for its repair."""
-        return self._host is not None and bool(self._host.repair.damaged)
+        host = self._host
+        return host is not None and (bool(host.repair.damaged) or host.admission.displaced)
 
     def _on_gate(self) -> None:
         if not self._damaged and self.machine.mutation_check is not None:
@@ -531,9 +532,7 @@ class EmbeddedMember:
         """Fail all pending calls, and disconnect the other processes."""
         why = self._failure
         kind = server.MemberClosed if why is None else NotExecuted
-        message = (
-            "the member starts again under a new ID" if self._must_restart else "it was closed"
-        )
+        message = "the member starts again" if self._must_restart else "it was closed"
         if why is not None:
             message = f"the member stopped: {why if isinstance(why, Error) else repr(why)}"
         self._ended = kind, message

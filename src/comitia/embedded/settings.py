@@ -16,7 +16,9 @@ from comitia.node.storage.wal import identity_in
 from comitia.system.settings import settings_of
 
 Members = str | Mapping[int, str]
-NAMES = ("members", "node", "peer", "advertise", "http", "tls", "unprotected")
+NAMES = (
+    "members", "node", "peer", "advertise", "http", "tls", "unprotected", "initial_cluster_state",
+)  # fmt: skip
 
 
 def settings(name: str, directory: Path, given: Mapping[str, object]) -> tuple[Config, bool]:
@@ -39,7 +41,8 @@ def settings(name: str, directory: Path, given: Mapping[str, object]) -> tuple[C
     chosen = {key: value for key in NAMES if (value := _chosen(key, given)) is not None}
     members = chosen.get("members")
     if not members:
-        chosen = {"http": chosen.get("http"), "cluster": name, "data": str(directory)}
+        chosen = {key: chosen.get(key) for key in ("http", "initial_cluster_state")}
+        chosen |= {"cluster": name, "data": str(directory)}
     else:
         initial = pairs(members) if isinstance(members, str) else members
         assert isinstance(initial, Mapping)
@@ -68,8 +71,16 @@ def _chosen(key: str, given: Mapping[str, object]) -> object:
 
 
 def _check(config: Config, directory: Path) -> None:
-    """Raise ValueError if `directory` holds data of another cluster or member than `config`."""
+    """Raise ValueError if `directory` holds data of another cluster or member than `config`.
+
+    A member without peers would wait in vain for data that it must have, so that is an error too.
+    """
     held = identity_in(directory / datadir.WAL)
+    if held is None and not config.members and config.initial_cluster_state == "existing":
+        raise ValueError(
+            f"{directory} holds no data, and initial_cluster_state is existing: mount its disk, or "
+            'begin anew with initial_cluster_state="new"'
+        )
     if held is None:
         return
     if held.cluster != config.cluster:

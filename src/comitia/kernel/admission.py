@@ -15,7 +15,9 @@ other members can detect it:
   others know must be among them.
 - A cluster is bootstrapped by all its initial members or not at all.  An initial member is `ready`
   when all have seen the same disks, and takes part when all are ready.  So members that have lost
-  their disks can never start a new cluster beside a survivor that still has the data.
+  their disks never start a new cluster while an initial member still has the data.  If only members
+  that joined later have it, `may_bootstrap` prevents a second cluster, or `second_cluster.py` stops
+  it.
 
 Protocols that tolerate Byzantine members also tolerate forgetful ones, so there a member that has
 lost its disk rejoins under its old number.  With an empty disk it first `asks` the others which
@@ -104,6 +106,10 @@ class DiskIdentity(Record):
     """The disks that this member had before and has lost, in protocols that let it rejoin."""
     origins: tuple[SourceCluster, ...] = ()
     """The clusters whose data this one was made from, the latest first."""
+    created_ms: int = 0
+    """When a node first started on this empty disk, in ms since 1970; 0 if an earlier version or an
+    operator's command made this identity.
+    """
 
 
 def without_marks(identity: DiskIdentity) -> tuple[object, ...]:
@@ -135,6 +141,8 @@ class Introduction(Record):
     after: tuple[bytes, ...] = ()
     asks: bool = False
     """Whether this member has an empty disk, and waits to learn if it had another one before."""
+    displaced: bool = False
+    """Whether this member has stopped because its cluster is a second one."""
 
 
 class PeerRefusal(Record):
@@ -158,21 +166,38 @@ def short(id: bytes) -> str:
     return id.hex()[:8] or "none"
 
 
+def displacement_advice(id: NodeId) -> str:
+    """Return why the displaced node `id` serves nobody, and the remedy."""
+    return (
+        f"n{id} started with an empty disk and came into a second cluster, while members of the "
+        f"first still run; replace it there, which keeps its data aside: comitia members replace "
+        f"n{id}"
+    )
+
+
 @old_attributes("papers")
 class Admission:
     """Decides for one member which peers it admits, and when its cluster is bootstrapped."""
 
     @old_keywords("papers")
     def __init__(
-        self, id: NodeId, name: str, identity: DiskIdentity, founders: Collection[NodeId] = ()
+        self,
+        id: NodeId,
+        name: str,
+        identity: DiskIdentity,
+        founders: Collection[NodeId] = (),
+        may_bootstrap: bool = True,
     ) -> None:
         """Create the admission state of member `id`.
 
         If it is one of the cluster's initial members, pass the ids of all of them as `founders`.
         Otherwise leave `founders` empty, and the member joins the first cluster that it connects
-        to.
+        to.  Without `may_bootstrap`, an initial member with an empty disk waits for ever.
         """
         self.id, self.name, self.identity = id, name, identity
+        self.may_bootstrap = may_bootstrap
+        self.displaced = False
+        """Whether this member's cluster is a second one: see `second_cluster.py`."""
         self.mark = 0
         """The durable length of this member's own log."""
         self.asks = False
@@ -204,6 +229,11 @@ class Admission:
     def founding(self) -> bool:
         """Whether this member must wait because its cluster is not bootstrapped yet."""
         return bool(self._founders) and not self.identity.cluster
+
+    @property
+    def barred(self) -> bool:
+        """Whether this member could only take part by a bootstrap, which it may not begin."""
+        return self.founding and not self.may_bootstrap and not self.identity.founders
 
     @property
     def missing(self) -> list[NodeId]:
@@ -245,6 +275,7 @@ class Admission:
             identity.lives,
             identity.after,
             self.asks,
+            self.displaced,
         )
 
     def refusal(
@@ -256,6 +287,8 @@ class Admission:
         Otherwise the other side connected, and only claims to be `peer`.
         """
         mine = self.identity
+        if self.displaced or intro.displaced:  # or a node with an empty disk would join its cluster
+            return PeerRefusal(displacement_advice(self.id if self.displaced else peer))
         if (
             not dialled
             and self.founding
@@ -341,8 +374,11 @@ class Admission:
     def _met(self) -> InitialMembers:
         """Return the (member id, disk id) pairs of all initial members of the cluster.
 
-        The result is empty until this member has connected to each of the others.
+        The result is empty until this member has connected to each of the others.  It stays empty
+        if the member may not bootstrap, so that no initial member ever becomes ready.
         """
+        if not self.may_bootstrap:
+            return ()
         disks = {**self._dialled, self.id: self.identity.disk}
         return tuple(sorted(disks.items())) if disks.keys() == self._founders else ()
 

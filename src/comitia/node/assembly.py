@@ -43,6 +43,7 @@ def assemble(
     segment_bytes: int = SEGMENT_BYTES,
     settings: MemberSettings | None = None,
     options: HostOptions | None = None,
+    may_bootstrap: bool = True,
 ) -> Host:
     """Build the `Host` that runs `node`, with its data in `directory`.
 
@@ -50,7 +51,7 @@ def assemble(
     are given, members check each other's disk identities, to detect lost or outdated disks.
     `credentials` are those, if any, with which members authenticate each other by TLS.
     `segment_bytes` is the size of each file of the write-ahead log.  `settings` are compared with
-    those of each peer.
+    those of each peer.  Without `may_bootstrap`, an empty disk never begins a cluster.
 
     Raises DirectoryLocked, AddressBookError, SnapshotError, LawBroken, OSError.
     """
@@ -62,9 +63,12 @@ def assemble(
         storage = Storage(directory, identity, codec, segment_bytes, options.tunes_switch_interval)
         cleanup.callback(storage.close)
         close_to_others(directory, application.files.directories)
+        learned = []
         if founders is not None:
-            forget_old_number(directory, node.id)
+            entries = forget_old_number(directory, node.id, application.files.directories)
+            learned = [entry for entry in entries if entry.id not in founders]  # from survivors
         book = AddressBook(directory / datadir.ADDRESS_BOOK, addresses)
+        book.merge(learned)
         gate = None
         if founders is not None:
             signed = credentials is not None and credentials.byzantine
@@ -73,7 +77,7 @@ def assemble(
                 if protocol.byzantine is not None
                 else 0
             )
-            gate = AdmissionGate(directory, identity, founders, signed, max_faulty)
+            gate = AdmissionGate(directory, identity, founders, signed, max_faulty, may_bootstrap)
         make_links = partial(PeerLinks, identity, book, gate, credentials, settings)
         host = Host(node, protocol, storage, make_links, application, directory, options)
         cleanup.pop_all()

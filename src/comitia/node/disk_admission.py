@@ -1,7 +1,7 @@
 """Decides whether this member's disk may take part in its cluster, at the start and later.
 
-`storage/identity.py` recognises lost and outdated disks, `storage/disk_skew.py` copies of different
-ages, and `tombstones.py` members that the address book wrongly lists as removed.
+`storage/identity.py` recognises lost and outdated disks and second clusters, `storage/disk_skew.py`
+copies of different ages, and `tombstones.py` members that the address book wrongly lists as gone.
 """
 
 from __future__ import annotations
@@ -106,6 +106,11 @@ class DiskAdmission:
         return None if self._gate is None else self._gate.waiting
 
     @property
+    def displaced(self) -> bool:
+        """Whether this member's data are those of a second cluster, which nobody may read."""
+        return self._gate is not None and self._gate.admission.displaced
+
+    @property
     def has_forgotten(self) -> bool:
         """Whether this member returns with an empty disk, and so has lost its votes."""
         return self._gate is not None and self._gate.rejoins and self._storage.values is None
@@ -153,9 +158,9 @@ class DiskAdmission:
             self._stop(skew_advice(owner.id, outdated_peers))
 
     def _on_superseded(self) -> None:
-        """Stop serving, because another cluster has taken over this one's data."""
+        """Stop serving, because another cluster serves in place of this one."""
         assert self._gate is not None
-        if not self._owner.can_restart:
+        if self._gate.successor and not self._owner.can_restart:
             self._stop(self._gate.waiting)
         elif self._owner.started:
             self._owner.restart_needed.set()

@@ -12,6 +12,7 @@ from comitia import extension
 from comitia.kernel.cluster_time import AGREE_MS
 from comitia.node.admin.status import NodeStatus
 from comitia.node.transport.frames import slow_checksums
+from comitia.ops.bootstrap_risk import bootstrap_risks
 from comitia.ops.byzantine.tolerance import Tolerance, describe_size
 from comitia.ops.byzantine.trust import NoAgreement
 from comitia.ops.cluster_health import assess_health, different_versions, extension_usage
@@ -128,6 +129,8 @@ def check_cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
         yield True, line
     for note in health.notes:
         yield False, note
+    for risk in bootstrap_risks(found, health.members):
+        yield False, str(risk)
     observers = {f"n{id}": status for id, status in sorted(found.items())}
     if health.byzantine is not None:
         observers = {"the way from other replicas": reference}

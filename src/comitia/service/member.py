@@ -254,6 +254,7 @@ def _build_host(
         kind.segment_bytes,
         settings,
         dataclasses.replace(kind.host, certificates=certificates, recorder=recorder),
+        may_bootstrap=config.initial_cluster_state == "new",
     )
     record_object(config)
     if not kind.fixed_members:

@@ -61,6 +61,7 @@ class ConnectOptions(TypedDict, total=False):
     http: str | None
     tls: str | os.PathLike[str] | None
     unprotected: bool | None
+    initial_cluster_state: str | None
 
 
 class Connection:

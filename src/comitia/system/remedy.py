@@ -18,6 +18,7 @@ Action = Literal[
     "start empty",
     "start new",
     "stop",
+    "forbid bootstrap",
     "repeat",
     "status",
     "members add",
@@ -28,7 +29,7 @@ Action = Literal[
     "quorums set",
     "rescue",
 ]
-"""The first four act on a machine, and "repeat" stands for the command that has just failed.  The
+"""The first five act on a machine, and "repeat" stands for the command that has just failed.  The
 others are subcommands of `comitia`.
 """
 
@@ -54,6 +55,8 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
                 return f"start n{self.node} with an empty data directory, and keep the old one"
             case "start new":
                 return f"start a new node as n{self.node}"
+            case "forbid bootstrap":
+                return f"restart n{self.node} with --initial-cluster-state existing"
             case "repeat":
                 options = self._arguments()
                 return f"repeat this command{' with ' if options else ''}{shlex.join(options)}"

@@ -132,6 +132,8 @@ def why_not_participating(host: Host) -> str | None:
     The node may have been removed, its peers may refuse it, or it may still await admission.
     """
     links = host.links
+    if host.admission.displaced and host.waiting is not None:
+        return host.waiting  # it says more than the peers' refusals
     if any(place.id == host.id and place.gone for place in links.book.entries):
         return (
             f"n{host.id} was removed from the cluster: stop it; "

@@ -158,6 +158,10 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     def members(self) -> Members:
         """The configuration, as the precondition of a change."""
         return Members.of(self.voters, self.learners, self.rule if self.led else None)
+    bootstraps_with: tuple[int, ...] | None = None
+    """The initial members with which the node would bootstrap a cluster after losing its disk;
+    empty if it would not, and None from an earlier version.
+    """
 
     @property
     def full_version(self) -> str:
@@ -247,6 +251,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         now_ms=host.clocks.wall_ms(),
         outside=why_not_participating(host),
         instead_of=0 if links.gate is None else links.gate.admission.identity.instead_of,
+        bootstraps_with=() if links.gate is None else links.gate.bootstraps_with,
         clocks={f"n{id}": error_ms for id, error_ms in host.clocks.errors().items()},
         files=resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         certificate=None

@@ -86,6 +86,13 @@ class GeneralSettings(SettingGroup):
         local=True,
         metavar="ID=HOST:PORT,...",
     )
+    initial_cluster_state: Literal["new", "existing"] = setting(
+        "new",
+        "With `new`, initial members with empty disks bootstrap a cluster. Set `existing` once it "
+        "runs: a node that has lost its disk then waits to be replaced.",
+        Free("One initial member with `existing` prevents a bootstrap."),
+        local=True,
+    )
     zone: str = setting(
         "",
         "The site, rack or availability zone with which this node joins its cluster.",

@@ -15,6 +15,12 @@ NEXT_IDENTITY: Final = "identity.making"
 """Holds no data, but the space in which the node writes its next `IDENTITY`."""
 SUCCESSOR: Final = "successor"
 """The name of the cluster that has replaced this one.  While the file exists, the node is idle."""
+DISPLACED: Final = "displaced"
+"""While this empty file exists, the node is idle: see `comitia.kernel.second_cluster`."""
+ASIDE: Final = "aside"
+"""The subdirectory with the former data directories of a displaced node, one for each disk id."""
+MOVING: Final = "moving"
+"""The name of a directory in `ASIDE` until it is complete."""
 ADDRESS_BOOK: Final = "book"
 """The members' addresses: see `comitia.node.transport.address_book`."""
 CLOCK: Final = "clock"
@@ -65,7 +71,7 @@ LOG: Final = "log"
 
 ENTRIES: Final = (
     LOCK, IDENTITY, SUCCESSOR, ADDRESS_BOOK, CLOCK, OPTIONS, EVENTS, DAMAGE, DAMAGED, REPAIR, WAL,
-    SNAPSHOTS, EXECUTED, SOCKET, USERS, LOG, CRASHES, OBJECT, NEXT_IDENTITY,
+    SNAPSHOTS, EXECUTED, SOCKET, USERS, LOG, CRASHES, OBJECT, NEXT_IDENTITY, DISPLACED, ASIDE,
 )  # fmt: skip
 """What the directory may contain besides the subdirectories of the services."""
 WRITTEN_IN_PLACE: Final = (LOCK, WAL, SNAPSHOTS, f"{WAL}/[0-9a-f]*{SEGMENT_SUFFIX}")

@@ -12,7 +12,7 @@ logs grow.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
@@ -28,14 +28,16 @@ from comitia.kernel.admission import (
     DiskIdentity,
     Introduction,
     cluster_id,
+    displacement_advice,
     without_marks,
 )
 from comitia.kernel.message import replace
+from comitia.kernel.second_cluster import Caller, Whereabouts, is_survivor, shares_displacement
 from comitia.node.storage import datadir
 from comitia.node.storage.snapshots import FrameFileReader, SnapshotError, framed
 from comitia.node.storage.wal import identity_in
 from comitia.node.storage.wal_segment import Identity
-from comitia.system import random
+from comitia.system import random, time
 from comitia.system.fsync import sync, sync_directory
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
@@ -109,6 +111,7 @@ def read_or_create(directory: Path) -> DiskIdentity:
             random.token_bytes(ID_BYTES),
             random.token_bytes(ID_BYTES) if has_log else b"",
             settled=not has_log,
+            created_ms=0 if has_log else time.time_ns() // 1_000_000,
         )
         write(directory, disk_identity)
     return disk_identity
@@ -126,13 +129,14 @@ class AdmissionGate:
         founders: Collection[NodeId],
         signed: bool = False,
         max_faulty: int = 0,
+        may_bootstrap: bool = True,
     ) -> None:
         """Load the disk identity in `directory`, or create one.  Raises SnapshotError, OSError.
 
         `founders` are the initial members.  `max_faulty` is the number of Byzantine peers to
         tolerate.  `signed` is true if peers authenticate with signing keys.  In that case a new
         cluster starts without waiting for all its initial members, and what one peer says about
-        another is ignored.
+        another is ignored.  Without `may_bootstrap`, an empty disk never begins a cluster.
         """
         self._directory = directory
         self._signed = signed
@@ -159,7 +163,15 @@ class AdmissionGate:
             disk_identity = replace(disk_identity, cluster=cluster_id(identity.cluster, ()))
         self.disks_at_start = disk_identity.known
         """The other members' disks as this member knew them when the process started."""
-        self.admission = Admission(identity.node, identity.cluster, disk_identity, awaited_founders)
+        self.admission = Admission(
+            identity.node, identity.cluster, disk_identity, awaited_founders, may_bootstrap
+        )
+        self.admission.displaced = (directory / datadir.DISPLACED).exists() and not signed
+        is_initial = (disk_identity.instead_of or identity.node) in founders
+        would_bootstrap = is_initial and may_bootstrap and not signed
+        self.bootstraps_with = tuple(sorted(founders)) if would_bootstrap else ()
+        """The members with which this node would bootstrap a cluster after losing its disk."""
+        self._may_only_rejoin = signed and is_initial and not may_bootstrap
         self._saved = saved
         self._magic = (directory / datadir.IDENTITY).read_bytes()[: len(MAGIC)]
         self._closed = False
@@ -203,11 +215,12 @@ class AdmissionGate:
         created.  Raises OutdatedDisk if the data directory is known to be a stale copy.
 
         If peers reveal that later, `on_outdated` gets the reason.  `on_superseded` is called when
-        another cluster has taken over the data.  In both cases this node must not serve any more.
+        another cluster has taken over the data, or has displaced this one.  In both cases this node
+        must not serve any more.
         """
         # An empty log means a new member or a lost disk, and only the peers know which.
-        must_ask_peers = new_log and not self.rejoins and self._witnesses_needed != 0
-        if not must_ask_peers:
+        needs_witnesses = self._witnesses_needed != 0 or self._may_only_rejoin
+        if not (new_log and not self.rejoins and needs_witnesses):
             self.admission.asks = False
             self._admit_if_ready()
         refusal = self.admission.start(mark, random.token_bytes(INCARNATION_BYTES))
@@ -226,6 +239,25 @@ class AdmissionGate:
                 f"{self.successor}: stop it; if these data are to go on instead, stop the other "
                 f"cluster, and remove {self._directory / datadir.SUCCESSOR} on each node of "
                 "this one"
+            )
+        id = self.admission.id
+        if self.admission.displaced:
+            return (
+                f"{displacement_advice(id)}; if the second cluster is to go on instead, stop both, "
+                f"and remove {self._directory / datadir.DISPLACED} on each of its nodes"
+            )
+        if self.admission.barred:
+            return (
+                f"n{id} has an empty disk, and initial_cluster_state is existing: if its disk is "
+                f"lost, and not just unmounted, replace it: comitia members replace n{id}; if it "
+                "is to be added, remove it from --members; if the cluster is new, start it with "
+                "--initial-cluster-state new"
+            )
+        if self.admission.asks and self._may_only_rejoin:
+            return (
+                f"n{id} has an empty disk, and initial_cluster_state is existing: it waits for "
+                f"{self._max_faulty + 1} members that knew its earlier disk; if it never had one, "
+                "start it with --initial-cluster-state new"
             )
         if self.admission.asks:
             outstanding = self._witnesses_needed - len(self._witnesses)
@@ -261,8 +293,12 @@ class AdmissionGate:
         if self._signed:
             self._learn_cluster_id(peer, introduction)
             self._detect_lost_disk(peer, introduction)
-            introduction = replace(introduction, known=(), founders=(), founding=False)
+            introduction = replace(
+                introduction, known=(), founders=(), founding=False, displaced=False
+            )
         admission = self.admission
+        if shares_displacement(introduction, admission):
+            self._displace(peer)
         refusal = admission.refusal(peer, introduction, dialled)
         if refusal is not None:
             if refusal.outdated == admission.id:
@@ -286,6 +322,33 @@ class AdmissionGate:
         if _announced_fields(admission.introduction()) != _announced_fields(before):
             self._introduction_changed()
         return None
+
+    def check_caller(self, caller: Caller, book: Mapping[NodeId, Whereabouts]) -> None:
+        """Stop serving if `caller` has survived from a cluster in which this node lost its disk.
+
+        `book` is this node's own address book.
+        """
+        if not self._signed and is_survivor(caller, self.admission, book):
+            self._displace(caller.id)
+
+    def _displace(self, witness: NodeId) -> None:
+        """Stop serving for good, and tell the other founders."""
+        if self.admission.displaced or self.renumbered.is_set():
+            return
+        self.admission.displaced = True
+        log.error("this is a second cluster", node=self.admission.id, told_by=witness)
+        self._introduction_changed()
+
+        def write_marker() -> None:
+            (self._directory / datadir.DISPLACED).touch()
+            sync_directory(self._directory)
+
+        try:
+            self.io_thread.run_blocking(write_marker)
+        except OSError as error:  # after a restart in this process, the node would serve again
+            self._on_outdated(f"{displacement_advice(self.admission.id)} ({error})")
+        else:
+            self._on_superseded()
 
     def _note_peer_restart(self, peer: NodeId, disk: Disk) -> None:
         """Record that `peer` has restarted, if it still has the same disk and its write-ahead log
@@ -400,7 +463,7 @@ class AdmissionGate:
         if len(loss_reports) > self._max_faulty:
             admission.identity = replace(admission.identity, after=tuple(sorted(lost_disks)))
             log.warning("disk lost", node=admission.id, known_by=len(loss_reports))
-        elif len(self._witnesses) < self._witnesses_needed:
+        elif len(self._witnesses) < self._witnesses_needed or self._may_only_rejoin:
             return
         if self.save() is None:
             admission.asks = False
@@ -440,11 +503,22 @@ class AdmissionGate:
         disk_identity = DiskIdentity(
             random.token_bytes(ID_BYTES), number=new_id, instead_of=instead_of
         )
+        if self.admission.displaced:
+            self.io_thread.run_blocking(self._copy_identity_aside)
         self.io_thread.run_blocking(lambda: self._write(disk_identity))
         self.renumbered.set()
 
+    def _copy_identity_aside(self) -> None:
+        """Begin the directory to which the next start moves the data: see `node_id_change.py`."""
+        aside = self._directory / datadir.ASIDE / datadir.MOVING
+        aside.mkdir(0o750, parents=True, exist_ok=True)
+        write(aside, self._saved, self._magic)
+        sync_directory(aside.parent)
+        sync_directory(self._directory)
+
     def _admit_if_ready(self) -> None:
-        if not self.admission.founding and not self.admission.asks and not self.successor:
+        admission = self.admission
+        if not (admission.founding or admission.asks or admission.displaced or self.successor):
             self.admitted.set()
 
     def save(self) -> str | None:

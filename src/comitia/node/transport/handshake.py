@@ -4,10 +4,13 @@ connection.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import msgspec
 
 from comitia.kernel import NodeId
 from comitia.kernel.message import Record
+from comitia.kernel.second_cluster import Caller, Whereabouts
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.keyring import name_of
 from comitia.node.transport.address_book import AddressEntry
@@ -70,6 +73,29 @@ def disk_of(handshake: Handshake) -> bytes | None:
 def is_misdirected(refusal: str, peer: NodeId) -> bool:
     """Return whether `refusal` is the `objection` of another node than the dialled `peer`."""
     return refusal.startswith(f"{name_of(peer)} {_MISDIRECTED}")
+
+
+def whereabouts(entries: Iterable[AddressEntry]) -> dict[NodeId, Whereabouts]:
+    """Return the places of the nodes in an address book that were not removed."""
+    return {
+        entry.id: Whereabouts(entry.listed or entry.id, str(entry.peer.numeric), entry.stamp)
+        for entry in entries
+        if not entry.gone
+    }
+
+
+def caller_of(hello: Handshake, local: Identity, now_ms: int) -> Caller | None:
+    """Return the sender of `hello`, if its cluster has the name and the protocol of `local`.
+
+    `now_ms` is the time of this node's wall clock.
+    """
+    peer, report = hello.identity, hello.report
+    if (peer.cluster, peer.protocol) != (local.cluster, local.protocol):
+        return None
+    if report is None or report.introduction is None or report.linked is None:
+        return None  # its version says too little
+    book, ahead_ms = whereabouts(hello.addresses), report.now_ms - now_ms
+    return Caller(peer.node, report.introduction, hello.to, book, report.linked, ahead_ms)
 
 
 def objection(handshake: Handshake, local: Identity) -> str | None:

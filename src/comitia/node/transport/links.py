@@ -555,6 +555,19 @@ class PeerLinks:
         self.predecessors[reason] = asyncio.get_running_loop().time()
         return reason, self.identity.cluster if origin.lost else ""
 
+    def check_survivor(self, hello: Handshake) -> None:
+        if self.gate is None:
+            return
+        now_ms = self._owner.report().now_ms  # which also tells the gate who the members are
+        if (caller := handshake.caller_of(hello, self.identity, now_ms)) is None:
+            return
+        book, admission = handshake.whereabouts(self.book.entries), self.gate.admission
+        self.gate.check_caller(caller, book)
+        if (admission.displaced or admission.barred) and caller.wanted in dict(caller.intro.known):
+            # An operator who asks this node must find the cluster that can replace it.
+            known = {caller.wanted, *book}
+            self.book.merge(entry for entry in hello.addresses if entry.id not in known)
+
     def on_successor(self, peer: NodeId, name: str) -> None:
         if self.gate is not None:
             self.gate.on_successor_claim(peer, name)

@@ -62,6 +62,9 @@ class ConnectionOwner(Protocol):
         name, which is sent to the old node to make it stop serving.
         """
 
+    def check_survivor(self, hello: Handshake) -> None:
+        """Stop this node if `hello` shows that its cluster is a second one beside the sender's."""
+
     def on_successor(self, peer: NodeId, name: str) -> None:
         """Called when the node at the address of `peer` says that this cluster is obsolete: the
         cluster `name` was restored from its data, and has replaced it.
@@ -254,9 +257,11 @@ class InboundConnection(PeerConnection):
         origin = self._links.check_predecessor(hello, address)
         if origin is not None and origin[1] and hello.supports_successor:
             self.transport.write(frames.frame(frames.SUCCESSOR, origin[1].encode()))
+        unauthenticated = self._links.authentication_error(hello, self.transport)
+        if unauthenticated is None:  # a survivor may ask for an ID that went with the lost disk
+            self._links.check_survivor(hello)
         reason = origin[0] if origin else handshake.objection(hello, self._links.identity)
-        reason = reason or self._links.authentication_error(hello, self.transport)
-        reason = reason or self._links.check_hello(hello.identity.node, hello)
+        reason = reason or unauthenticated or self._links.check_hello(hello.identity.node, hello)
         if reason is not None:
             self._links.on_refusing(hello.identity.node, address, reason)
             self._refuse(reason)

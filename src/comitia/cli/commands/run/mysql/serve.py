@@ -88,6 +88,11 @@ def _group_name(text: str) -> str:
     help="This controller's ID, from 1.",
 )
 @click.option("--members", metavar="1=HOST:PORT,...", help="All controllers' peer addresses.")
+@click.option(
+    "--initial-cluster-state",
+    type=click.Choice(["new", "existing"]),
+    help="With `existing`, a controller that has lost its disk bootstraps no new group.",
+)
 @click.option("--data", help="This controller's data directory.")
 @click.option("--peer", metavar="HOST:PORT", help="Where it listens, if not as in --members.")
 @click.option("--http", metavar="HOST:PORT", help="The address for operators and proxies.")
