@@ -116,6 +116,8 @@ class AdviceFollower:
                 return commands.SetPriority(id, step.priority or 0)
             case "quorums set":
                 return commands.SetQuorums(None)
+            case "forbid bootstrap":
+                raise AssertionError("only warnings advise this, never the status or a refusal")
             case _:
                 assert_never(step.action)
         return None

@@ -153,15 +153,15 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     """Whether the node passes operators' requests to its peers."""
     checks_changes: bool = False
     """Whether the node takes a change with a precondition and successors, and reserves IDs."""
+    bootstraps_with: tuple[int, ...] | None = None
+    """The initial members with which the node would bootstrap a cluster after losing its disk;
+    empty if it would not, and None from an earlier version.
+    """
 
     @property
     def members(self) -> Members:
         """The configuration, as the precondition of a change."""
         return Members.of(self.voters, self.learners, self.rule if self.led else None)
-    bootstraps_with: tuple[int, ...] | None = None
-    """The initial members with which the node would bootstrap a cluster after losing its disk;
-    empty if it would not, and None from an earlier version.
-    """
 
     @property
     def full_version(self) -> str:
