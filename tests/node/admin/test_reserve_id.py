@@ -20,15 +20,15 @@ def test_of_two_requests_for_an_id_one_is_refused(tmp_path, protocol, learners):
         await cluster.start_all()
         await cluster.propose([b"first"])
         leader = await cluster.leader()
-        planned = status(leader, {}).members
-        requests = (leader.operations.reserve_id(4, cluster.addresses[4], planned) for _ in "ab")
+        planned, address = status(leader, {}).members, cluster.addresses[3]
+        requests = (leader.operations.reserve_id(4, address, planned) for _ in "ab")
         first, second = await asyncio.gather(*requests, return_exceptions=True)
         assert first is bool(learners) and leader.view.learners == learners
         assert isinstance(second, OperationRefused) and second.remedies == (REPEAT,)
 
         await leader.operations.reconfigure(planned.voters, frozenset())
         with pytest.raises(OperationRefused, match="has been taken"):
-            await leader.operations.reserve_id(4, cluster.addresses[4], planned)
+            await leader.operations.reserve_id(4, address, planned)
         await eventually(lambda: all(status(h, {}).free == 5 for h in cluster.hosts.values()))
         await cluster.stop_all()
 
