@@ -116,6 +116,25 @@ def test_a_chain_of_frozen_records_keeps_its_references_and_takes_linear_space()
     assert one.digest() == other.digest() and len(b"".join(one.snapshot())) < 50_000
 
 
+@pytest.mark.heavy
+@pytest.mark.parametrize("level", [4, 5])
+def test_an_audit_accepts_a_long_chain_once_all_replicas_can_save_it(level, monkeypatch):
+    def keep(self, value):
+        for number in range(600):
+            self.kept = [Block(number, self.kept)]
+
+    monkeypatch.setattr(Shop, "keep", comitia.command(keep))
+    one, other = started(), started()
+    one.feature_level = lambda: level
+    if level < 5:
+        with pytest.raises(comitia.NotExecuted, match="could not be saved"):
+            call(one, "keep", 0)
+    else:
+        call(one, "keep", 0)
+    other.restore(one.snapshot())
+    assert one.digest() == other.digest() and bool(other.object.kept) == (level == 5)
+
+
 def test_a_snapshot_merges_only_the_frozen_records_that_nothing_tells_apart():
     one, other = started(), started()
     data = [1, 1.0, True, 0.0, -0.0, (1,), (True,), Decimal("1"), Decimal("1.0"), [], []]

@@ -13,7 +13,7 @@ CURRENT_NAMES = {
     "comitia.coordination.backend:Place": "comitia.coordination.backends.interface:Place",
     "comitia.embedded.door:Closed": "comitia.embedded.ipc.server:MemberClosed",
     "comitia.embedded.machine:TooOld": "comitia.embedded.machine:OutdatedCode",
-    "comitia.embedded.values:Unkept": "comitia.embedded.serialization:SerializationError",
+    "comitia.embedded.values:Unkept": "comitia.embedded.serialization.errors:SerializationError",
     "comitia.net.config:ConfigError": "comitia.node.config:ConfigError",
     "comitia.net.disk.papers:Outdated": "comitia.node.storage.identity:OutdatedDisk",
     "comitia.net.disk.segment:Corrupt": "comitia.node.storage.wal_segment:CorruptLog",

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 
+from comitia.node.application_interface import UnsavableState
 from comitia.system.fork import forked, write
 from comitia.system.io_thread import IOThread
 
@@ -61,7 +62,7 @@ def _read_pieces(child: int, fd: int) -> Iterator[bytes]:
                 message.append(data)
                 yield b""
         if not done:
-            raise OSError(b"".join(message).decode())
+            raise UnsavableState(b"".join(message).decode())
     finally:
         os.close(fd)  # this ends a child that is still writing
         IOThread("copy").submit(lambda: _reap(child))

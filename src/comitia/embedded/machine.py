@@ -55,6 +55,7 @@ from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.locks import LockMachine
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, OnReplies
+from comitia.node.application_interface import UnsavableState
 from comitia.system import gc
 from comitia.system.logging import Logger
 
@@ -147,16 +148,7 @@ class ObjectMachine:
         try:
             return self.serializer.pack(self.object)
         except SerializationError as error:
-            for name, value in (
-                vars(self.object).items() if hasattr(self.object, "__dict__") else ()
-            ):
-                try:
-                    self.serializer.pack(value)
-                except SerializationError as reason:
-                    raise SerializationError(
-                        f"{self.kind.__qualname__}.{name}: {reason}"
-                    ) from error
-            raise
+            raise self.serializer.blame_attribute(self.object, error) from error
 
     # -- see `StateMachine` --
 
@@ -295,7 +287,7 @@ class ObjectMachine:
         try:
             args, kwargs = self.arguments(command)
             packed = [
-                self.serializer.pack(each, without=lacking) for each in (args, kwargs or None)
+                self.serializer.pack_arguments(each, lacking) for each in (args, kwargs or None)
             ]
         except SerializationError as error:
             raise NotExecuted(
@@ -535,17 +527,13 @@ class ObjectMachine:
         A large object is serialized in a forked child.  The iterator then yields an empty chunk
         whenever the next one is not ready yet.
         """
+        pack = partial(self.serializer.pack_checked, self.object)
         try:
-            data = self.serializer.pack(
-                self.object, MAX_INLINE_ENTRIES if self.can_fork else math.inf
-            )
+            data = pack(MAX_INLINE_ENTRIES if self.can_fork else math.inf)
         except TooManyEntries:
-            return chain(self._header_chunks(), run_in_fork(self.pack_object))
-        except SerializationError:
-            try:
-                data = self.pack_object()  # names the attribute
-            except SerializationError as error:  # as with a full disk: the log grows meanwhile
-                raise OSError(str(error)) from error
+            return chain(self._header_chunks(), run_in_fork(pack))
+        except SerializationError as error:
+            raise UnsavableState(str(error)) from error
         return chain(
             self._header_chunks(), (data[at : at + CHUNK] for at in range(0, len(data), CHUNK))
         )

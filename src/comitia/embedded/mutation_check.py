@@ -11,14 +11,16 @@ query is checked.  A large object is checked in a forked child, and its changes 
 from __future__ import annotations
 
 import asyncio
+import reprlib
 import signal
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from comitia.embedded.fork_snapshot import CAN_FORK, run_in_fork
-from comitia.embedded.serialization import SerializationError, TooManyEntries
+from comitia.embedded.serialization import UNREADABLE, SerializationError, TooManyEntries
 from comitia.machines.state_machine import Command
 from comitia.system.logging import Logger
 
@@ -104,7 +106,8 @@ class MutationCheck:
             return call()
         reply = call()
         if self._state() != before:
-            machine.object = machine.serializer.unpack(before)
+            with suppress(*UNREADABLE):  # the next snapshot reports that, too
+                machine.object = machine.serializer.unpack(before)
             self._report(command)
         return reply
 
@@ -149,9 +152,8 @@ class MutationCheck:
         self._mutating.add(command[0])
         self.found = True
         args, kwargs = self._machine.arguments(command)
-        given = ", ".join(
-            [*map(repr, args), *(f"{name}={each!r}" for name, each in kwargs.items())]
-        )
+        brief = reprlib.repr  # also of a long chain
+        given = ", ".join([*map(brief, args), *(f"{k}={brief(v)}" for k, v in kwargs.items())])
         name = f"{self._machine.kind.__qualname__}{command[0].decode()}"
         log.error(
             f"{name} is a query, and changed the object when it was called with ({given:.200}): "

@@ -55,7 +55,7 @@ class ObjectAccess(Protocol):
 class CallCodec(Protocol):
     """The encoding of arguments and replies."""
 
-    def pack(self, value: Any) -> bytes:
+    def pack_arguments(self, value: Any) -> bytes:
         """Encode arguments."""
 
     def unpack(self, data: bytes) -> Any:
@@ -134,7 +134,8 @@ class MethodProxy(BoundQuery[Any, Any]):
             )
         if kwargs or len(args) != self._count:
             self._signature.bind(None, *args, **kwargs)  # raises TypeError, as Python does
-        words = [self._word, self._serializer.pack(args), self._serializer.pack(kwargs or None)]
+        pack = self._serializer.pack_arguments
+        words = [self._word, pack(args), pack(kwargs or None)]
         if (size := sum(map(len, words))) > MAX_BYTES:
             raise ValueError(f"{self._name}: arguments of {size:,} bytes; at most {MAX_BYTES:,}")
         return self._access.submit(kind, words, within_s, on_reply)

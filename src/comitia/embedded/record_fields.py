@@ -11,7 +11,8 @@ import sys
 import types
 import typing
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
+from functools import cache, cached_property
+from inspect import getattr_static
 from typing import Any
 
 import msgspec
@@ -77,6 +78,31 @@ def _of_pydantic(field: Any) -> Default | None:
     if getattr(field, "default_factory_takes_validated_data", False):
         return lambda instance: field.default_factory(vars(instance))
     return lambda instance: field.get_default(call_default_factory=True)
+
+
+def attributes_of(value: Any) -> dict[str, Any]:
+    """Return the declared fields of `value`, and then its other attributes."""
+    kind: Any = type(value)
+    found = {
+        name: getattr(value, name) for name in declared_attributes(kind) if hasattr(value, name)
+    }
+    for name, attribute in getattr(value, "__dict__", {}).items():
+        if name not in found and not isinstance(getattr_static(kind, name, None), cached_property):
+            found[name] = attribute
+    return found
+
+
+@cache
+def declared_attributes(kind: Any) -> tuple[str, ...]:
+    """Return the names of the fields and slots of the class `kind`."""
+    slots = [
+        name
+        for base in kind.__mro__
+        if "__slots__" in vars(base)
+        for name, member in vars(base).items()
+        if isinstance(member, types.MemberDescriptorType) and not name.startswith("__")
+    ]
+    return tuple(dict.fromkeys([*fields(kind), *slots]))
 
 
 def fill_defaults(instance: Any, kind: type) -> None:

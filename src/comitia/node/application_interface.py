@@ -25,6 +25,10 @@ from comitia.node.transport.peer_status import MemoryReport
 from comitia.system.operator_statistics import Reporter, Usage
 
 
+class UnsavableState(OSError):
+    """The state holds a value that no snapshot can store.  The node goes on, and keeps its log."""
+
+
 class PartialCopies(Protocol):
     """Makes snapshots that leave services out, and say so to whoever restores them."""
 

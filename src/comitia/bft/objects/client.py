@@ -33,6 +33,8 @@ class ClientCodec:
         """Encode arguments.  Raises SerializationError."""
         return self._arguments.pack(value)
 
+    pack_arguments = pack
+
     def unpack(self, data: bytes) -> Any:
         """Decode a result or an exception.  Raises ValueError."""
         return self._replies.unpack(data)

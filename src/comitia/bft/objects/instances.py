@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import cache, cached_property
 from inspect import getattr_static
-from types import MemberDescriptorType
 from typing import Any
 
 import msgspec
 
-from comitia.embedded.record_fields import fields
+from comitia.embedded.record_fields import declared_attributes, fields
 
 
 class SortedSet(set[Any]):
@@ -58,28 +56,6 @@ def consists_of_attributes(kind: Any) -> bool:
     return bool(fields(kind)) or kind.__new__ is object.__new__ or issubclass(kind, msgspec.Struct)
 
 
-def attributes_of(value: Any) -> dict[str, Any]:
-    """Return the declared fields of `value`, and then its other attributes."""
-    kind: Any = type(value)
-    found = {name: getattr(value, name) for name in _declared(kind) if hasattr(value, name)}
-    for name, attribute in getattr(value, "__dict__", {}).items():
-        if name not in found and not isinstance(getattr_static(kind, name, None), cached_property):
-            found[name] = attribute
-    return found
-
-
-@cache
-def _declared(kind: Any) -> tuple[str, ...]:
-    slots = [
-        name
-        for base in kind.__mro__
-        if "__slots__" in vars(base)
-        for name, member in vars(base).items()
-        if isinstance(member, MemberDescriptorType) and not name.startswith("__")
-    ]
-    return tuple(dict.fromkeys([*fields(kind), *slots]))
-
-
 def build(kind: Any, attributes: dict[str, Any]) -> Any:
     """Return an instance of `kind` with `attributes`.  Raises ValueError and TypeError."""
     if missing := fields(kind).keys() - attributes.keys():
@@ -101,7 +77,7 @@ def build(kind: Any, attributes: dict[str, Any]) -> Any:
 
 def may_set(kind: Any, name: str) -> bool:
     """Return whether the attribute `name` would hide no method, property or constant of `kind`."""
-    if name in _declared(kind):
+    if name in declared_attributes(kind):
         return True
     if name.startswith("__"):
         return False

@@ -29,7 +29,7 @@ from comitia.bft.objects.classes import KnownClasses
 from comitia.bft.objects.history import CallHistory
 from comitia.bft.objects.methods import Method, methods_of
 from comitia.bft.objects.recursion import stack_budget
-from comitia.bft.objects.state import StateSerializer
+from comitia.bft.objects.state import ReleasedStateSerializer, StateSerializer
 from comitia.embedded.determinism import ExecutionContext
 from comitia.embedded.errors import NotDeterministic
 from comitia.embedded.fork_snapshot import CAN_FORK, run_in_fork
@@ -39,6 +39,7 @@ from comitia.embedded.serialization import SerializationError, TooManyEntries
 from comitia.kernel import DecodeError, NodeId
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, OnReplies
+from comitia.node.application_interface import UnsavableState
 from comitia.node.tls.keyring import name_of
 from comitia.system import gc, seams
 from comitia.system.logging import Logger
@@ -47,6 +48,8 @@ METHOD_FRAMES = 1000
 AUDITED_FIRST, AUDIT_INTERVAL = 20, 4096
 """Replicas audit the first calls of each method, and later one in this many."""
 MAX_AUDITED_ENTRIES = 10_000
+ANY_GRAPH_LEVEL = 5
+"""From this feature level on, all replicas can save long chains, any cycle, and `VALUE_TYPES`."""
 REPLY_BUDGET = 16 << 20
 """After this many bytes of replies, a request's further calls are not executed."""
 AUDIT_COST = 16
@@ -126,6 +129,9 @@ class BftObjectMachine(OpaqueObjectMachine):
         self.own_version = version if type(version) is int else 1
         self._classes = KnownClasses(self.kind)
         self._serializer = StateSerializer(self.kind, self._classes.all)
+        self._released_serializer = ReleasedStateSerializer(self.kind, self._classes.all)
+        self.feature_level: Callable[[], int] = lambda: ANY_GRAPH_LEVEL
+        """Returns the feature level of the cluster."""
         self.initial = self._serializer.save(self.object)
         """The object for which this replica votes in a new cluster."""
         if len(self.initial) > MAX_BYTES:
@@ -241,6 +247,8 @@ class BftObjectMachine(OpaqueObjectMachine):
     def _audit(self, command: Command, caller: str) -> tuple[bytes, list[bytes]]:
         """Execute a call on the object and on a copy; return its reply and the two digests."""
         method, serializer = self._methods[command[0]], self._serializer
+        if self.feature_level() < ANY_GRAPH_LEVEL:
+            serializer = self._released_serializer
         try:
             before = serializer.save(self.object, MAX_AUDITED_ENTRIES)
             copy = serializer.load(before)
@@ -296,11 +304,11 @@ class BftObjectMachine(OpaqueObjectMachine):
         if not self.header.version:
             return iter([header])
         try:
-            pieces = iter([self._serializer.save(self.object, inline_entries)])
+            pieces = iter([self._serializer.save_checked(self.object, inline_entries)])
         except TooManyEntries:
-            pieces = run_in_fork(lambda: self._serializer.save(self.object))
+            pieces = run_in_fork(lambda: self._serializer.save_checked(self.object))
         except SerializationError as error:  # as with a full disk: the log grows meanwhile
-            raise OSError(str(error)) from error
+            raise UnsavableState(str(error)) from error
         return chain([header], _equal_chunks(pieces))
 
     def restore(self, chunks: Iterable[bytes]) -> None:

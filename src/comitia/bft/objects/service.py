@@ -60,6 +60,7 @@ class ObjectMultiplexer(AgreedTimeMultiplexer):
         machine = self.machine(APPLICATION)
         assert isinstance(machine, BftObjectMachine)
         self._keys, self.object_machine = keys, machine
+        machine.feature_level = lambda: self.level
 
     def apply(
         self,

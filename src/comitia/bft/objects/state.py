@@ -4,20 +4,25 @@ from __future__ import annotations
 
 import enum
 import math
-from collections.abc import Callable, Collection, Mapping
+import sys
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 import msgspec
 
-from comitia.bft.objects.frozen_records import RecordInterner
 from comitia.bft.objects.instances import SortedFrozenset, SortedSet
 from comitia.bft.objects.recursion import stack_budget
-from comitia.embedded.serialization import Field, SerializationError, Serializer, TooManyEntries
+from comitia.embedded.serialization import SerializationError, Serializer, TooManyEntries
+from comitia.embedded.serialization.layout import PIECES
+from comitia.embedded.serialization.value_types import ReleasedTypes
 from comitia.kernel import DecodeError
 
 MAX_STATE_BYTES = 1 << 30
 SAVE_FRAMES, LOAD_FRAMES = 1000, 3000
-"""Loading gets more of the stack, so that whatever was saved can be loaded."""
+"""The room for the program's own methods, such as `__hash__`; it is equal at all replicas."""
+RELEASED_LEVELS = SAVE_FRAMES // (3 if sys.version_info < (3, 12) else 2) - 2
+"""The depth at which the recursive encoder had used up its frames."""
 
 _SETS = {"SortedSet": SortedSet, "SortedFrozenset": SortedFrozenset}
 
@@ -25,7 +30,7 @@ _SETS = {"SortedSet": SortedSet, "SortedFrozenset": SortedFrozenset}
 class StateSerializer(Serializer):
     """The serializer of `comitia.open`, made canonical and confined to known classes."""
 
-    single_nan = True
+    for_signing = True
 
     def __init__(self, root: type, classes: Mapping[str, type]) -> None:
         super().__init__(root)
@@ -34,12 +39,19 @@ class StateSerializer(Serializer):
 
     def save(self, instance: Any, entries: float = math.inf) -> bytes:
         """Return the bytes of the object.  Raises SerializationError and TooManyEntries."""
+        return self._save(partial(self.pack, instance, entries))
+
+    def save_checked(self, instance: Any, entries: float = math.inf) -> bytes:
+        """Like `save`, for a snapshot: see `Serializer.pack_checked`."""
+        return self._save(partial(self.pack_checked, instance, entries))
+
+    def _save(self, pack: Callable[[], bytes]) -> bytes:
         try:
             with stack_budget(SAVE_FRAMES):
-                data = self.pack(instance, entries)
+                data = pack()
         except TooManyEntries:
             raise
-        except Exception as error:  # also of the program's `__getstate__`, and RecursionError
+        except Exception as error:  # also MemoryError
             raise SerializationError(f"{self._root.__name__} cannot be saved: {error}") from error
         if len(data) > MAX_STATE_BYTES:
             raise SerializationError(f"{self._root.__name__} exceeds {MAX_STATE_BYTES:,} bytes")
@@ -57,20 +69,6 @@ class StateSerializer(Serializer):
         if type(instance) is not self._root:
             raise DecodeError(f"no {self._root.__name__}, but a {type(instance).__name__}")
         return instance
-
-    def pack(
-        self,
-        value: Any,
-        entries: float = math.inf,
-        without: Collection[Field] = (),
-        by_value: bool = True,
-        classes: set[Any] | None = None,
-    ) -> bytes:
-        """Serialize by value, also where the encoder sorts a set by the bytes of its items."""
-        return super().pack(value, entries, without, by_value, classes)
-
-    def record_interner(self) -> Callable[[Any], Any]:
-        return RecordInterner().intern
 
     def name(self, kind: type) -> str:
         if kind not in self._names:
@@ -91,3 +89,23 @@ class StateSerializer(Serializer):
             return True
         reduces = (kind.__reduce__, kind.__reduce_ex__) != (object.__reduce__, object.__reduce_ex__)
         return reduces and super().may_call(kind)
+
+
+class ReleasedStateSerializer(StateSerializer):
+    """Refuses what replicas below feature level 5 cannot save.
+
+    An audit undoes a call after which the object cannot be saved, and all replicas must agree.
+    """
+
+    def __init__(self, root: type, classes: Mapping[str, type]) -> None:
+        super().__init__(root, classes)
+        self.types = ReleasedTypes(object)
+
+    def save(self, instance: Any, entries: float = math.inf) -> bytes:
+        data = self._save(partial(self.pack, instance, entries, levels=RELEASED_LEVELS))
+        if data.startswith(bytes([0x92, PIECES])):  # a list of two, and its tag
+            raise SerializationError(
+                f"{self._root.__name__} has a long chain or a cycle through a set, which needs "
+                "feature level 5"
+            )
+        return data

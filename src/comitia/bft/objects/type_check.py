@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from typing import Any, get_args, get_origin
 
-from comitia.bft.objects.instances import attributes_of
+from comitia.embedded.record_fields import attributes_of
 
 SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 _PROMOTIONS = {float: (float, int), complex: (complex, float, int), bytes: (bytes, bytearray)}

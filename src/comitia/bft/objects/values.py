@@ -30,6 +30,7 @@ from comitia.bft.objects.standard_values import (
 )
 from comitia.bft.objects.type_check import SCALARS
 from comitia.embedded.machine import MAX_BYTES
+from comitia.embedded.record_fields import attributes_of
 from comitia.embedded.serialization import SerializationError
 
 MAX_DEPTH = 50
@@ -187,13 +188,13 @@ class _Encoder(_Walk):
         if isinstance(value, enum.Enum):
             return name, [value.value if isinstance(value, enum.Flag) else value.name]
         if isinstance(value, Exception) and not isinstance(value, ExceptionGroup):
-            attributes = instances.attributes_of(value).items()
+            attributes = attributes_of(value).items()
             kept = _flat(each for each in attributes if instances.may_set(kind, each[0]))
             args = tuple(map(_without_addresses, value.args))
             return name, [args, *map(_without_addresses, kept)]
         if not instances.consists_of_attributes(kind):
             raise SerializationError(f"a {kind.__qualname__} cannot be sent: use a dataclass")
-        return name, _flat(instances.attributes_of(value).items())
+        return name, _flat(attributes_of(value).items())
 
 
 def _flat(pairs: Iterable[tuple[Any, Any]]) -> list[Any]:

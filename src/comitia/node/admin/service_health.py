@@ -19,6 +19,11 @@ def summaries(host: Host) -> dict[str, Summary]:
             summary.alarms[UNAVAILABLE] = reason
         if (stall := host.application.stalls.reports.get(name)) is not None:
             summary.alarms[UNAVAILABLE] = f"{stall.reason}; {stall.remedy}"
+    if reason := host.snapshots.compaction.unsavable:
+        found.setdefault("object", Summary()).alarms["UNSAVABLE"] = (
+            f"{reason}; the log grows, and backups and repairs are impossible, until a command "
+            "removes that value"
+        )
     return found
 
 

@@ -25,7 +25,7 @@ from typing import Protocol, TypeVar
 
 from comitia.kernel import Compact, Replica, Slot
 from comitia.kernel.lagging_members import LaggingMembers
-from comitia.node.application_interface import Application
+from comitia.node.application_interface import Application, UnsavableState
 from comitia.node.host_options import HostOptions
 from comitia.node.local_node import NodeControl
 from comitia.node.state_repair import StateRepair
@@ -226,6 +226,8 @@ class Compaction:
         self.with_directory: set[Slot] = set()
         """The slots of the checkpoints that have files of their own."""
         self.snapshot_count = self._attempts = 0
+        self.unsavable = ""
+        """Why the application could not save its state at the latest attempt, or ""."""
         self.last_duration_s = 0.0
         self._laggard_deadline_s = 0.0
         self._pinned_slots: list[Slot] = []
@@ -407,7 +409,17 @@ class Compaction:
         if self._closed:
             return  # the write could outlast this process's lock on the directory
         if slot > self._local.snapshot_slot and not self._busy and not self._laggard_needs_log():
-            self.begin((slot, self._application.snapshot()))
+            try:
+                chunks = self._application.snapshot()
+            except (OSError, MemoryError) as error:
+                self._on_failure(slot, error)
+            else:
+                self.begin((slot, chunks))
+
+    def _on_failure(self, slot: Slot, error: Exception) -> None:
+        log.error("snapshot not taken", slot=slot, error=str(error) or "out of memory")
+        self._not_before_s = time.monotonic() + RETRY_S
+        self.unsavable = str(error) if isinstance(error, UnsavableState) else ""
 
     def begin(
         self,
@@ -453,9 +465,9 @@ class Compaction:
             chunks = captured[1] if captured else cpu_timer.measure(make_chunks)
             writer = await self._write(slot, chunks, cpu_timer, prioritized, files)
         except (OSError, MemoryError) as error:
-            log.error("snapshot not taken", slot=slot, error=str(error) or "out of memory")
-            self._not_before_s = time.monotonic() + RETRY_S
+            self._on_failure(slot, error)
         else:
+            self.unsavable = ""
             self.snapshot_count += 1
             self.last_duration_s = time.monotonic() - began_s
             if not complete:  # the log is in memory, and must not grow to the size of the files

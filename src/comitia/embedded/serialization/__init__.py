@@ -1,0 +1,26 @@
+"""Serializes Python values so that the copy behaves exactly like the original.
+
+| module | job |
+|---|---|
+| `serializer` | the entry point, and the names of classes |
+| `layout` | the format of the bytes |
+| `encoder`, `decoder` | walk a value and its encoding, without recursion |
+| `reduction` | takes an instance apart, as `copy` does |
+| `value_types` | the types of libraries, and those that a class declares |
+| `set_order`, `graph_ranks` | order sets alike in all processes |
+| `frozen_records` | finds equal frozen records |
+| `cycle_repair` | completes what a cycle has left unfinished in the decoder |
+"""
+
+from comitia.embedded.serialization.errors import UNREADABLE, SerializationError, TooManyEntries
+from comitia.embedded.serialization.layout import Field, SchemaUsage
+from comitia.embedded.serialization.serializer import Serializer
+
+__all__ = [
+    "UNREADABLE",
+    "Field",
+    "SchemaUsage",
+    "SerializationError",
+    "Serializer",
+    "TooManyEntries",
+]

@@ -1,0 +1,61 @@
+"""The format of serialized values.
+
+MessagePack alone would turn tuples into lists, and an object that is referenced twice into two
+objects: a restored member would then behave differently from the others.  So every value other than
+text or a number is a *node*: a list that begins with its tag.  Mutable values and instances are
+numbered in the order in which their nodes begin, and a second occurrence is written as `REF`.
+
+A value has one of two layouts.  In the *nested* layout, nodes contain each other.  All releases
+read it, and members compare and sign its bytes, so these must never change.  The releases without
+`PIECES` recursed, and could write neither very deep values nor cycles through sets.  Exactly such
+values get the layout in *pieces*: `[PIECES, nodes]`, where the first node is the value, and
+`[PIECE, n]` stands for the node n.  No piece is deep, so MessagePack can read it.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Protocol
+
+from comitia.embedded.serialization.value_types import ValueTypes
+
+REF, LIST, TUPLE, SET, FROZEN, MAP, DICT = range(7)
+SHAPE, OBJECT, MADE, CLASS, INT, TEXT, PIECES, PIECE = range(7, 15)
+
+NEW, CALL, NAMED, CONVERTED = range(4)
+"""How `MADE` builds: cls.__new__(cls, *args), cls(*args), cls(**args), or with a `Converter`."""
+
+SCALARS = frozenset({str, int, float, bool, bytes, type(None)})
+"""Types that are written unchanged."""
+NOTE_PLACES = 3
+"""The number of reference slots that field names take: a deque, its arguments and the names."""
+
+NESTED_LEVELS = 500
+"""The nested layout has at most this depth; a recursive encoder took two frames for each level."""
+ARGUMENT_LEVELS = 200
+"""Deeper arguments are written in pieces.  A recursive decoder refuses these, and does not stop."""
+PIECE_LEVELS = 32
+MAX_LEVELS = 5_000_000
+"""Ends the walk if a class's `__reduce__` returns new objects without end."""
+
+Field = tuple[str, str]
+"""The name of a class, and of one of its fields."""
+
+
+class SchemaUsage:
+    """Collects the classes, fields and enum members that a value uses, while it is deserialized."""
+
+    def __init__(self) -> None:
+        self.names: set[tuple[str, ...]] = set()
+        """Each class with its fields, and each enum with the member used."""
+        self.unknown_fields: set[Field] = set()
+        """The fields in the data that this program's classes do not have."""
+
+
+class Classes(Protocol):
+    """The classes that the bytes may name; `Serializer` documents the methods."""
+
+    types: ValueTypes
+
+    def name(self, kind: type) -> str: ...
+    def named(self, name: str) -> type: ...
+    def may_call(self, kind: Any) -> bool: ...

@@ -1,0 +1,131 @@
+"""Takes instances apart in the same way as `copy`, and knows how classes keep their state."""
+
+from __future__ import annotations
+
+import enum
+from functools import cache
+from typing import Any
+
+import msgspec
+
+from comitia.embedded.record_fields import fields
+from comitia.embedded.serialization.errors import SerializationError
+from comitia.embedded.serialization.layout import CALL, CONVERTED, NAMED, NEW, Classes
+from comitia.embedded.serialization.value_types import STANDARD_MODULES
+
+Reduction = tuple[int, str, Any, Any, Any, Any]
+"""How to build an instance, the name of its class, its arguments, state, items and pairs."""
+
+
+def reduce(value: Any, classes: Classes) -> Reduction:
+    """Take `value` apart with its converter or its `__reduce_ex__`.  Raises SerializationError."""
+    kind: Any = type(value)
+    try:
+        if (converter := classes.types.converter_for(kind)) is not None:
+            return CONVERTED, converter.name, [converter.save(value)], None, None, None
+        reduced = value.__reduce_ex__(4)
+    except (RecursionError, MemoryError):
+        raise
+    except Exception as error:  # any exception of its own methods
+        raise _unserializable(kind, error) from error
+    if isinstance(reduced, str):
+        raise _unserializable(kind)
+    function: Any
+    arguments: Any
+    function, arguments, state, items, pairs = (*reduced, None, None, None)[:5]
+    way, name = CALL, getattr(function, "__name__", "")
+    if name == "__newobj__":
+        way, (function, *arguments) = NEW, arguments
+    elif isinstance(value, BaseException):
+        way, function = NEW, kind  # __init__ may expect other arguments than it passed on
+    elif name == "rebuild" and isinstance(value, msgspec.Struct):
+        way, (function, arguments) = NAMED, arguments
+    elif function is getattr and isinstance(value, enum.Enum):  # Python before 3.11.4
+        function, arguments = kind, (value.value,)
+    elif name == "_unpickle" and kind.__module__ == "zoneinfo":
+        function, arguments = kind, arguments[:1]
+    if not isinstance(function, type) or (way != NEW and not classes.may_call(function)):
+        raise SerializationError(f"{_unserializable(kind)}, unless VALUE_TYPES declares it")
+    return way, classes.name(function), arguments, state, items, pairs
+
+
+def _unserializable(kind: type, why: Exception | None = None) -> SerializationError:
+    reason = "" if why is None or isinstance(why, TypeError) else f": {type(why).__name__}: {why}"
+    return SerializationError(
+        f"a {kind.__module__}.{kind.__qualname__} cannot be written down{reason}"
+    )
+
+
+@cache
+def is_row(kind: Any) -> bool:
+    """Return whether `kind` is a named tuple class or a msgspec struct class."""
+    if issubclass(kind, tuple):
+        return getattr(getattr(kind, "__getnewargs__", None), "__module__", "") == "collections"
+    return issubclass(kind, msgspec.Struct)
+
+
+@cache
+def lists_fields(kind: Any) -> bool:
+    """Return whether the class `kind` pickles its fields as a sequence, without their names.
+
+    Frozen dataclasses with slots do, and so do slotted classes of attrs before 22.2.
+    """
+    state = kind.__getstate__
+    module = getattr(state, "__module__", None)
+    return module == "dataclasses" or (
+        hasattr(kind, "__attrs_attrs__") and state.__name__ == "slots_getstate"
+    )
+
+
+@cache
+def is_simple(kind: Any) -> bool:
+    """Return whether an instance of `kind` can be rebuilt from its `__dict__` alone."""
+    ways = ("__reduce_ex__", "__reduce__", "__getstate__", "__new__")
+    others = ("__setstate__", "__getnewargs__", "__getnewargs_ex__")
+    if (
+        any("__slots__" in vars(base) for base in kind.__mro__)
+        or any(getattr(kind, way, None) is not getattr(object, way, None) for way in ways)
+        or any(hasattr(kind, way) for way in others)
+    ):
+        return False
+    try:
+        one: Any = object.__new__(kind)
+        one.__reduce_ex__(4)  # raises for types with a state in C
+    except TypeError:
+        return False
+    return hasattr(one, "__dict__")
+
+
+def complete_attributes(value: Any) -> dict[str, Any]:
+    """Return the attributes of `value` by name: its declared fields, then the rest of `__dict__`.
+
+    A declared field is included even if its value is only a default on the class.
+    """
+    kind: Any = type(value)
+    declared = {name: getattr(value, name) for name in fields(kind) if hasattr(value, name)}
+    return {**declared, **value.__dict__}
+
+
+@cache
+def is_constant(kind: Any) -> bool:
+    """Return whether `kind` is immutable, so that the identity of its objects does not matter."""
+    frozen = getattr(getattr(kind, "__dataclass_params__", None), "frozen", False)
+    frozen |= getattr(getattr(kind, "__struct_config__", None), "frozen", False)
+    return bool(frozen) or is_atom(kind) or issubclass(kind, tuple)
+
+
+@cache
+def is_atom(kind: Any) -> bool:
+    """Return whether `kind` is an immutable type without parts, such as a date or an enum."""
+    library = kind.__module__ in STANDARD_MODULES and kind.__module__ != "collections"
+    return library or issubclass(kind, (enum.Enum, complex, range))
+
+
+@cache
+def is_unordered(kind: Any) -> bool:
+    """Return whether `kind` is a subclass of a set that is reduced in the order of hashes."""
+    ways = ("__iter__", "__reduce__", "__reduce_ex__")
+    return any(
+        issubclass(kind, base) and all(getattr(kind, way) is getattr(base, way) for way in ways)
+        for base in (set, frozenset)
+    )

@@ -1,0 +1,271 @@
+"""Turns the values of one replicated class into bytes and back, and names their classes."""
+
+from __future__ import annotations
+
+import enum
+import importlib
+import math
+import sys
+import sysconfig
+import threading
+from collections.abc import Collection
+from importlib.machinery import PathFinder
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from comitia._deprecated.stored_names import CURRENT_NAMES, STORED_NAMES
+from comitia.embedded.record_fields import attributes_of
+from comitia.embedded.serialization.decoder import decode
+from comitia.embedded.serialization.encoder import Encoder, Options
+from comitia.embedded.serialization.errors import (
+    UNREADABLE,
+    NeedsPieces,
+    SerializationError,
+    TooManyEntries,
+)
+from comitia.embedded.serialization.layout import (
+    ARGUMENT_LEVELS,
+    NESTED_LEVELS,
+    SCALARS,
+    TUPLE,
+    Field,
+    SchemaUsage,
+)
+from comitia.embedded.serialization.set_order import SetOrder
+from comitia.embedded.serialization.stack_room import with_more_frames
+from comitia.embedded.serialization.value_types import VALUE_MODULES, ValueTypes
+from comitia.system import gc
+
+SAVE_FRAMES, LOAD_FRAMES = 2000, 3000
+"""Further room on the stack, for MessagePack and for a class's own `__hash__`.
+
+Loading gets more, so that a value which was read back after saving loads from any depth of calls.
+"""
+MAX_FLAT_ITEMS = 16
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder().decode
+
+
+class Serializer:
+    """Serializes and deserializes the state, arguments and results of one replicated class."""
+
+    for_signing = False
+    """Whether to write by value, equal frozen records once, and every NaN alike."""
+
+    def __init__(self, root: type) -> None:
+        """Create a serializer for the state, arguments and results of the replicated class `root`.
+
+        The serialized data contains neither the name of `root` nor the name of its module.  So the
+        class can be renamed, and one process may know the module as `__main__`.
+        """
+        self._root, self._home = root, root.__module__
+        self._inner: dict[str, type] = {}  # exceptions defined in functions, as in tests
+        self.types = ValueTypes(root)
+
+    # Writing.
+
+    def pack(
+        self,
+        value: Any,
+        entries: float = math.inf,
+        without: Collection[Field] = (),
+        by_value: bool = False,
+        classes: set[Any] | None = None,
+        levels: int = NESTED_LEVELS,
+    ) -> bytes:
+        """Serialize `value`.  Raises SerializationError if that is impossible.
+
+        `entries` limits the total number of items in `value`; above it, TooManyEntries is raised.
+        The fields in `without` are omitted, and must have their default values.  With `by_value`,
+        the encoding is canonical: equal values give equal bytes, even if one of them was restored
+        from a snapshot.  The classes of the instances in it are then added to `classes`.  A value
+        that is deeper than `levels` is written in pieces.
+        """
+        if not self.for_signing and (data := _pack_flat(value)):
+            return data
+        signs = self.for_signing
+        options = Options(entries, without, by_value or signs, classes, levels, False, signs)
+        try:
+            return with_more_frames(SAVE_FRAMES, self._pack, value, options)
+        except (SerializationError, TooManyEntries, MemoryError):
+            raise
+        except Exception as error:  # of the program's own methods
+            if _may_be_of_a_signal(error):
+                raise
+            raise SerializationError(f"{type(error).__name__}: {error}") from error
+
+    def pack_arguments(self, value: Any, without: Collection[Field] = ()) -> bytes:
+        """Serialize the arguments of a call, which members of earlier releases may have to read."""
+        return self.pack(value, without=without, levels=ARGUMENT_LEVELS)
+
+    def _pack(self, value: Any, options: Options) -> bytes:
+        try:
+            return self._pack_with(SetOrder(self, value, self._sort_key), value, options)
+        except NeedsPieces:
+            options = options._replace(in_pieces=True)
+        if options.entries < math.inf:  # count first, because ordering the sets takes longer
+            Encoder(self, options, list).encode(value)
+        return self._pack_with(SetOrder(self, value, None), value, options)
+
+    def _pack_with(self, order: SetOrder, value: Any, options: Options) -> bytes:
+        try:
+            return _encode(Encoder(self, options, order.sorted).encode(value))
+        except (OverflowError, UnicodeEncodeError):  # large numbers, invalid Unicode
+            careful = options._replace(careful=True)
+            return _encode(Encoder(self, careful, order.sorted).encode(value))
+
+    def _sort_key(self, order: SetOrder, element: Any) -> bytes:
+        options = Options(by_value=self.for_signing, for_signing=self.for_signing)
+        return self._pack_with(order, element, options)
+
+    def pack_checked(self, instance: Any, entries: float = math.inf) -> bytes:
+        """Serialize the replicated object for a snapshot, and prove that the bytes can be read.
+
+        Raises TooManyEntries, and a SerializationError that names the attribute at fault.
+        """
+        try:
+            with gc.paused():  # the collector would examine all objects again and again
+                data = self.pack(instance, entries)
+                self._read_back(data)
+        except (TooManyEntries, MemoryError):
+            raise
+        except Exception as error:
+            raise self.blame_attribute(instance, error) from error
+        return data
+
+    def _read_back(self, data: bytes) -> None:
+        try:
+            self._unpack(SAVE_FRAMES, data, None)
+        except UNREADABLE as error:
+            raise SerializationError(f"its copy cannot be read: {error}") from error
+
+    def blame_attribute(self, instance: Any, error: Exception) -> SerializationError:
+        """Return the `error` of saving `instance`, with the name of the attribute at fault."""
+        owner = type(instance).__qualname__
+        for name, value in attributes_of(instance).items():
+            encoder = Encoder(self, Options(in_pieces=True, careful=True), list)
+            encoder.places[id(instance)] = 0  # so that no other attribute is reached
+            try:
+                self._read_back(_encode(encoder.encode([value])))
+            except Exception as reason:  # noqa: BLE001 - the program's methods may raise anything
+                return SerializationError(f"{owner}.{name}: {reason}")
+        return SerializationError(f"{owner}: {error}")
+
+    # Reading.
+
+    def unpack(self, data: bytes, usage: SchemaUsage | None = None) -> Any:
+        """Deserialize `data` and return the value.
+
+        If `data` uses a class or field that this program lacks, one of the exceptions in
+        `UNREADABLE` is raised.  If `usage` is given, unknown fields are recorded there and raise
+        nothing.
+        """
+        return self._unpack(LOAD_FRAMES, data, usage)
+
+    def _unpack(self, frames: int, data: bytes, usage: SchemaUsage | None) -> Any:
+        try:
+            return with_more_frames(frames, self._decode, data, usage)
+        except (*UNREADABLE, msgspec.MsgspecError, MemoryError):
+            raise
+        except Exception as error:  # of a constructor, or of a class's own methods
+            if _may_be_of_a_signal(error):
+                raise
+            raise ValueError(f"{type(error).__name__}: {error}") from error
+
+    def _decode(self, data: bytes, usage: SchemaUsage | None) -> Any:
+        node = _decode(data)
+        if type(node) is not list:
+            return node
+        if node[0] == TUPLE and list not in map(type, node[1]):
+            return tuple(node[1])
+        return decode(node, self, usage)
+
+    # Classes.
+
+    def name(self, kind: type) -> str:
+        """Return the name under which the class `kind` is stored.  Raises SerializationError."""
+        if kind is self._root:
+            return ":"
+        module, name = kind.__module__, kind.__qualname__
+        if "<locals>" in name:
+            if not issubclass(kind, BaseException):
+                raise SerializationError(
+                    f"{name} is defined inside a function, where a process that starts "
+                    "later does not find it: define it in a module"
+                )
+            self._inner[name] = kind
+        current = f"{'' if module == self._home else module}:{name}"
+        return STORED_NAMES.get(current, current)
+
+    def named(self, name: str) -> type:
+        """Return the class that is stored under `name`.  Raises LookupError."""
+        if name == ":":
+            return self._root
+        module, _, path = CURRENT_NAMES.get(name, name).partition(":")
+        module = module or self._home
+        if path in self._inner:
+            return self._inner[path]
+        if module not in sys.modules and not (name in CURRENT_NAMES or self._may_import(module)):
+            raise LookupError(
+                f"{module}.{path} is not there any more, or not imported: import {module} in the "
+                f"module of {self._root.__qualname__}"
+            )
+        try:
+            found: Any = sys.modules.get(module) or importlib.import_module(module)
+            for part in path.split("."):
+                found = getattr(found, part)
+        except (ImportError, AttributeError) as error:
+            raise LookupError(f"{module}.{path} is not there any more: {error}") from error
+        if not isinstance(found, type):
+            raise LookupError(f"{module}.{path} is no class")
+        return found
+
+    def _may_import(self, module: str) -> bool:
+        """Return whether `module` has only value types, or is a part of the program.
+
+        A program need not have imported all of its own modules when it opens its object.
+        """
+        package, home = module.partition(".")[0], self._home.partition(".")[0]
+        if module.endswith("__main__"):
+            return False
+        if module in VALUE_MODULES or package == home:
+            return True
+        if (file := getattr(sys.modules.get(self._home), "__file__", None)) is None:
+            return False
+        depth = self._home.count(".") + (Path(file).stem == "__init__")
+        source = str(Path(file).absolute().parents[depth])
+        is_installed = source in sysconfig.get_paths().values()
+        return not is_installed and PathFinder.find_spec(package, [source]) is not None
+
+    def may_call(self, kind: Any) -> bool:
+        """Return whether deserialization may call the constructor of the class `kind`.
+
+        Only the program's own classes, enums, msgspec structs and value types are allowed.
+        """
+        return (
+            self.types.may_call(kind)
+            or kind.__module__.partition(".")[0] == self._home.partition(".")[0]
+            or issubclass(kind, (enum.Enum, msgspec.Struct))
+        )
+
+
+def _may_be_of_a_signal(error: Exception) -> bool:
+    """Return whether `error` may come from a signal handler, as Celery's time limit does."""
+    in_main_thread = threading.current_thread() is threading.main_thread()
+    return in_main_thread and not isinstance(error, RecursionError)
+
+
+def _pack_flat(value: Any) -> bytes | None:
+    """Encode the scalars and short tuples that most calls have, faster than `Encoder`."""
+    try:
+        if type(value) in SCALARS:
+            return _encode(value)
+        is_short = type(value) is tuple and len(value) <= MAX_FLAT_ITEMS
+        if is_short and SCALARS.issuperset(map(type, value)):
+            return _encode((TUPLE, value))
+    except (OverflowError, UnicodeEncodeError):
+        return None
+    return None

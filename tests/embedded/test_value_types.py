@@ -1,0 +1,105 @@
+"""The values of libraries, those that a class declares, and the modules that reading imports."""
+
+import array
+import datetime
+import fractions
+import importlib
+import re
+import sys
+import time
+import types
+
+import msgspec
+import pytest
+
+from comitia.embedded.serialization import SerializationError, Serializer
+
+values = Serializer(types.new_class("Root"))
+
+
+def assert_comes_back(value, serializer=values):
+    found = serializer.unpack(serializer.pack(value))
+    assert (type(found), found, repr(found)) == (type(value), value, repr(value))
+    return found
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        types.SimpleNamespace(a=[1]),
+        types.MappingProxyType({"a": 1}),
+        array.array("d", [1.5]),
+        re.compile("a+", re.IGNORECASE),
+        time.gmtime(0),
+    ],
+    ids=lambda value: type(value).__name__,
+)
+def test_containers_of_the_standard_library_come_back(value):
+    assert_comes_back(value)
+
+
+@pytest.mark.heavy
+def test_the_time_zones_of_pydantic_come_back():
+    parse = pytest.importorskip("pydantic").TypeAdapter(datetime.datetime).validate_python
+    for zone in ("Z", "+01:00", "-09:30"):
+        assert_comes_back(parse(f"2027-01-05T09:00:00{zone}"))
+
+
+def test_the_time_zones_of_pytz_come_back_as_the_same_objects():
+    pytz = pytest.importorskip("pytz")
+    for zone in (
+        pytz.utc,
+        pytz.FixedOffset(90),
+        *map(pytz.timezone, ["Europe/Berlin", "Etc/GMT+3"]),
+    ):
+        summer = zone.localize(datetime.datetime(2027, 7, 1))
+        assert assert_comes_back(summer).tzinfo is summer.tzinfo
+
+
+def test_sorted_containers_come_back():
+    library = pytest.importorskip("sortedcontainers")
+    assert_comes_back(
+        [library.SortedDict(b=1, a=2), library.SortedList("ba"), library.SortedSet("ba")]
+    )
+
+
+class Money:
+    __module__ = "json"  # any library
+
+    def __init__(self, cents):
+        self.cents = cents
+
+    def __reduce__(self):
+        return Money, (self.cents,)
+
+
+def test_a_class_declares_further_types(monkeypatch):
+    monkeypatch.setattr(importlib.import_module("json"), "Money", Money, raising=False)
+
+    class Declaring:
+        VALUE_TYPES = (Money, (memoryview, bytes, memoryview))
+
+    declaring = Serializer(Declaring)
+    money, view = declaring.unpack(declaring.pack([Money(5), memoryview(b"ab")]))
+    assert (money.cents, type(view), view) == (5, memoryview, b"ab")
+    with pytest.raises(SerializationError, match="unless VALUE_TYPES declares it"):
+        values.pack(Money(5))
+    for value in (Money(5), memoryview(b"ab")):
+        with pytest.raises(LookupError):
+            values.unpack(declaring.pack(value))
+    Declaring.VALUE_TYPES = (fractions,)
+    with pytest.raises(TypeError, match="want a class"):
+        Serializer(Declaring)
+
+
+def test_reading_imports_the_modules_of_the_program_and_no_others(tmp_path, monkeypatch):
+    for path in ("program/lazy_root.py", "program/lazy_own.py", "library/lazy_foreign.py"):
+        (tmp_path / path).parent.mkdir(exist_ok=True)
+        (tmp_path / path).write_text("class Thing: pass")
+        monkeypatch.syspath_prepend((tmp_path / path).parent)
+    serializer = Serializer(importlib.import_module("lazy_root").Thing)
+    assert serializer.unpack(msgspec.msgpack.encode([10, "lazy_own:Thing"])).__name__ == "Thing"
+    with pytest.raises(LookupError, match="import lazy_foreign in the module of Thing"):
+        serializer.unpack(msgspec.msgpack.encode([10, "lazy_foreign:Thing"]))
+    assert "lazy_foreign" not in sys.modules
+    del sys.modules["lazy_root"], sys.modules["lazy_own"]
