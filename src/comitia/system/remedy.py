@@ -62,7 +62,10 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
                 return f"repeat this command{' with ' if options else ''}{shlex.join(options)}"
             case "rescue":
                 names = ", ".join(f"n{id}" for id in self.survivors)
-                return f"stop all nodes, and give the data directories of {names} to comitia rescue"
+                return (
+                    f"stop all nodes, and give the data directories of {names}, and any others that "
+                    "are left, to comitia rescue"
+                )
         return shlex.join(["comitia", *self.action.split(), *self._arguments()])
 
     def _arguments(self) -> list[str]:
