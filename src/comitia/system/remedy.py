@@ -63,8 +63,8 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
             case "rescue":
                 names = ", ".join(f"n{id}" for id in self.survivors)
                 return (
-                    f"stop all nodes, and give the data directories of {names}, and any others that "
-                    "are left, to comitia rescue"
+                    f"stop all nodes, and give the data directories of {names}, and any others "
+                    "that are left, to comitia rescue"
                 )
         return shlex.join(["comitia", *self.action.split(), *self._arguments()])
 
