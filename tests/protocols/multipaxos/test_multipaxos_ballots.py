@@ -378,7 +378,8 @@ def test_a_scout_that_is_told_much_has_the_time_to_hear_it() -> None:
     assert world.timers[3]["patience"][1] == options.lease_ms
     world.stand(2, settle=False)
     world.pass_on(P1a)
-    for id in (2, 3, 4, 5):  # who told it must not try in its place meanwhile
+    assert world.timers[2]["patience"][0] == 400 + options.lease_ms
+    for id in (3, 4, 5):  # who told it must not try in its place meanwhile
         assert world.timers[id]["patience"] == (
             400 + options.heartbeat_ms,
             400 + options.lease_ms,

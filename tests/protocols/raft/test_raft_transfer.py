@@ -53,6 +53,16 @@ def test_no_proposals_are_taken_during_a_transfer_but_all_after_it_failed() -> N
     assert world.values(1) == ["a", "c"]
 
 
+def test_the_election_of_a_target_that_caught_up_late_gets_a_whole_timeout() -> None:
+    world = led()
+    world.propose(1, "a", settle=False)
+    world.transfer(1, 1, 3, settle=False)
+    world.time_ms += 200
+    while not world.find(TimeoutNow):
+        world.deliver(world.flying[0])
+    assert world.armed_ms[1, "transfer"] == world.time_ms
+
+
 def test_a_transfer_to_oneself_is_done_and_to_a_stranger_refused() -> None:
     world = led()
     world.transfer(1, 1, 1)

@@ -12,6 +12,9 @@ from comitia.kernel import BYTES_A_MS, ZERO, Ballot, NodeId, Out, fired, receive
 from comitia.protocols.multipaxos.messages import P1a, P1b, P2a, P2b, Preempted, PValue, size_of
 from comitia.protocols.multipaxos.section import Section
 
+MAX_BACKOFF = 3
+"""The election timeout grows with each quorum that a leader loses, up to this many."""
+
 
 class Acceptor(Section):
     """The acceptor role of Multi-Paxos: it promises ballots in phase 1, and accepts commands in
@@ -40,7 +43,8 @@ class Acceptor(Section):
             held = self.accepted.slice(first, self.accepted.last)
             pvalues = tuple(pvalue for pvalue in held if pvalue is not None)
         if src != self.id:
-            self.wait(out, sum(map(size_of, pvalues)))
+            wait = self.wait if message.given_up == ZERO else self.wait_for_phase_1
+            wait(out, sum(map(size_of, pvalues)))
         out.send(src, P1b(ballot_num, message.first, self.performed, pvalues))
 
     def promise(self, ballot_num: Ballot, out: Out) -> None:
@@ -79,6 +83,8 @@ class Acceptor(Section):
         if ballot_num < self.ballot_num:
             out.send(src, Preempted(self.ballot_num))
             return False
+        if self.scouting and ballot_num == self.given_up:
+            return False  # that leader has asked this member to take over, and leads until it has
         self.promise(ballot_num, out)
         if self.scouting:
             self.step_down(f"n{src} leads", out)
@@ -118,6 +124,7 @@ class Acceptor(Section):
         """
         self.lease_holder = None
         if self.active:
+            self.quorums_lost = min(self.quorums_lost + 1, MAX_BACKOFF)
             self.step_down("this leader has lost its quorum", out)
         self.wait(out)
 
@@ -127,10 +134,28 @@ class Acceptor(Section):
 
         The timeout grows with `size`, the bytes of accepted proposals that phase 1 has to transfer.
         """
+        self.wait_longer(size // BYTES_A_MS, out)
+
+    def wait_for_phase_1(self, out: Out, size: int) -> None:
+        """Start the election timer so that a phase 1 can end first.  That takes a round trip, which
+        may be longer than a heartbeat interval, but not than a lease.
+
+        Except in a transfer, only the scout waits so long.  A scout that reaches no quorum could
+        otherwise keep the acceptors that it does reach from ever trying themselves.
+        """
+        more_ms = self.options.lease_ms - self.options.heartbeat_ms
+        self.wait_longer(more_ms + size // BYTES_A_MS, out)
+
+    def wait_longer(self, more_ms: int, out: Out) -> None:
+        """Start the election timer with `more_ms` added to its timeout.
+
+        A member that has lost its quorum lets the others try first, once their leases are over.  It
+        may still reach a quorum of phase 1, and would win ballot after ballot and decide nothing.
+        """
         self.patient = True
-        more = size // BYTES_A_MS
-        soonest, latest = self.options.heartbeat_ms + more, self.options.lease_ms + more
-        out.set_timer("patience", after=(soonest, latest))
+        backoff_ms = 2 * self.options.lease_ms * self.quorums_lost
+        soonest, latest = self.options.heartbeat_ms + more_ms, self.options.lease_ms + more_ms
+        out.set_timer("patience", after=(soonest + backoff_ms, latest + 2 * backoff_ms))
 
     def wake_acceptor(self, out: Out) -> None:
         """After a restart, grant a new, full-length lease to the leader whose ballot this acceptor

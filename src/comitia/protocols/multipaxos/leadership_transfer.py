@@ -50,6 +50,8 @@ class LeadershipTransfer(Section):
         """
         self.transfer_told = True
         self.lease_given_up = True
+        # The target's phase 1 gets a whole timeout, however long the transfer has taken so far.
+        out.set_timer("transfer", after=(self.options.lease_ms, self.options.lease_ms))
         out.send(request.to, TakeOver(self.leader_ballot_num))
         out.answer(request, None)
 

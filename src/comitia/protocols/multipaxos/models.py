@@ -45,7 +45,7 @@ class Timeless(MultiPaxos):
     def hear(self, leader: NodeId, out: Out) -> None:
         """Do nothing: acceptors grant no leases in this model."""
 
-    def wait(self, out: Out, size: int = 0) -> None:
+    def wait_longer(self, more_ms: int, out: Out) -> None:
         """Set the election timer, unless this member has already tried to lead.  The duration is
         irrelevant, since the model checker may fire a timer at any moment.
         """

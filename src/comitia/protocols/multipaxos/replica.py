@@ -52,6 +52,7 @@ class Performer(Section):
         """
         slot = self.slot_out
         self.slot_out += 1
+        self.quorums_lost = 0
         # Early: every P2b that a leader counts, its own too, has waited for its acceptor's disk.
         out.deliver_early(slot, command.value)
         configuration = command.configuration

@@ -48,7 +48,7 @@ class Scout(Section):
         self.promised = frozenset()
         self.pmax, self.pmax_last, self.ahead = Map(), 0, 0
         # other acceptors hold about as many bytes
-        self.wait(out, self.bytes_before(self.accepted.last + 1))
+        self.wait_for_phase_1(out, self.bytes_before(self.accepted.last + 1))
         self.send_p1a(out)
         self.try_adopt(out)
 

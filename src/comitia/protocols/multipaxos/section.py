@@ -42,6 +42,10 @@ class Section(State, ABC):
     def wait(self, out: Out, size: int = 0) -> None:
         """Start the election timer, after which this member tries to become leader."""
 
+    @abstractmethod
+    def wait_for_phase_1(self, out: Out, size: int) -> None:
+        """Start the election timer so that a phase 1 with `size` bytes of proposals can end."""
+
     # replica.py
 
     @abstractmethod

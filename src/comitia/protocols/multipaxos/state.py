@@ -108,6 +108,7 @@ class State(LeasingReplica):
         # The acceptor's lease (Paxos Made Live, section 5.2).
         self.lease_holder: NodeId | None = None  # the acceptor promises nothing to others
         self.patient = False  # the election timer, "patience", is running
+        self.quorums_lost = 0  # as the leader, since this member last performed a slot
 
         # The replica: figure 1.
         self.slot_out = 1  # the next slot to perform

@@ -42,6 +42,8 @@ class LeadershipTransfer(Section):
             # Voters will grant their votes in this election, whenever TimeoutNow arrives: so this
             # leader must not use a lease for the rest of this term.
             self.lease_given_up = True
+            # The election gets a whole timeout: a new entry would make the target's log too old.
+            out.set_timer("transfer", after=(self.options.election_timeout_ms,) * 2)
             out.send(request.to, TimeoutNow(self.current_term))
             out.answer(request, None)
 
