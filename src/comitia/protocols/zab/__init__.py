@@ -7,9 +7,9 @@ DIFF, TRUNC and SNAP, reconfiguration with observers (Shraer and others, USENIX 
 linearizable reads, leadership transfer, snapshots and compaction.
 
 Read `messages.py`, `state.py` and `zab.py`, then the phases in order: `election.py`,
-`discovery.py`, `synchronisation.py`, `broadcast.py`; then `compaction.py`, `reads.py`,
-`membership.py`, `leadership_transfer.py`.  `section.py` lists the methods by which they call each
-other.
+`discovery.py`, `synchronisation.py`, `broadcast.py`; then `candidacy.py`, `compaction.py`,
+`reads.py`, `membership.py`, `leadership_transfer.py`.  `section.py` lists the methods by which they
+call each other.
 
 Readers who know Raft will notice that winning an election does not yet make a leader.  An election
 promises nothing and writes nothing.  A leader needs an epoch that a quorum accepts (f.p), and whose
@@ -27,7 +27,8 @@ channels may lose, repeat and reorder messages, so each message names its predec
 that misses one reports it, while the papers return to phase 0; a leader begins a later epoch when a
 member has accepted a later one, while ZooKeeper leaves that member out; proposals may be sent
 before they are on the leader's disk; a server that is being removed loses ties in an election;
-followers accept no other leader's epoch for one timeout, which leases need.
+followers accept no other leader's epoch for one timeout, which leases need; a server that reaches
+no quorum withdraws from the election.
 """
 
 from __future__ import annotations

@@ -89,18 +89,22 @@ class Discovery(Section):
         begin synchronisation once a quorum has (step l.1.2).
 
         If a voter reports a more recent history before then, return to leader election instead.
+        If that voter has done so before, it may be unable to lead: wait for a quorum without it.
         """
         if self.role != LEADING or message.epoch != self.epoch:
             return
-        self.active |= {src}
         if self.discovered:
+            self.active |= {src}
             self.synchronise(src, message.last_zxid, out)
             return
         theirs = message.current_epoch, message.last_zxid
         if src in self.configuration.electors() and (theirs > (self.current_epoch, self.last_zxid)):
-            self.look(out)  # that server's vote will win
+            if src not in self.ahead:
+                self.ahead |= {src}
+                self.look(out)  # that server's vote will win, unless it withdraws
             return
+        self.active |= {src}
         self.acks_e = self.acks_e.set(src, message.last_zxid)
         if self.configuration.is_election_quorum(frozenset(self.acks_e.keys())):
-            self.discovered = True
+            self.discovered, self.ahead = True, frozenset()
             self.begin_synchronisation(out)

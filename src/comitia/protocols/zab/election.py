@@ -8,7 +8,7 @@ makes it the leader.
 
 Unlike in ZooKeeper, a server that has just failed to keep a quorum (`vain`) gets no votes for a
 while.  Otherwise, in a partial partition, a server that most others cannot reach could win every
-round and never lead.
+round and never lead.  If the election lasts, such a server withdraws (`candidacy.py`).
 
 The flag `loyal` is an addition for reads under a leader lease.  While it is set, a server accepts
 no other leader's epoch.  A server sets the flag whenever it confirms to a leader that it follows
@@ -29,9 +29,9 @@ class Election(Section):
 
     def own_vote(self) -> Vote:
         """Return the vote by which this server proposes itself as the leader.  If it has recently
-        failed to keep a quorum as the leader, return the lowest possible vote instead.
+        failed to keep a quorum as the leader, or has withdrawn, return the lowest possible vote.
         """
-        if self.id in self.vain:
+        if self.id in self.vain or self.withdrawn:
             return Vote(0, 0, False, self.id)
         voter = self.id in self.configuration.voters
         return Vote(self.current_epoch, self.last_zxid, voter, self.id)
@@ -58,6 +58,7 @@ class Election(Section):
                 self.vain = frozenset()
         self.leave_phase("no leader is known", out)
         self.begin_to_look(out)
+        self.measure_contacts(out)
         self.round += 1
         self.received, self.referred = Map(), frozenset()
         self.vote = self.own_vote()
@@ -86,7 +87,7 @@ class Election(Section):
         vote = self.vote
         if self.role != LOOKING and self.leader_id is not None:
             vote = Vote(self.current_epoch, self.last_zxid, True, self.leader_id)
-        return Notification(self.round, vote, self.role)
+        return Notification(self.round, vote, self.role, self.unheard)
 
     def others(self) -> tuple[NodeId, ...]:
         """Return all other voters."""
@@ -99,6 +100,7 @@ class Election(Section):
 
     @received(Notification)
     def on_notification(self, src: NodeId, message: Notification, out: Out) -> None:
+        self.note_contact(src, message, out)
         if message.state == LEADING:
             # A leader's own word is enough: it gives up by itself if no quorum follows it.
             if self.role == LOOKING:
@@ -271,6 +273,7 @@ class Election(Section):
         """
         self.loyal = True
         self.vain = frozenset()
+        self.forget_contacts(out)
         out.set_timer("silence", after=(self.withholding_ms,) * 2)
 
     @fired("silence")

@@ -79,6 +79,8 @@ class Notification(Message):
     round: int
     vote: Vote
     state: str
+    unheard: tuple[NodeId, ...] = ()
+    """The voters that the sender has not heard for a timeout, while it had no leader."""
 
 
 # Phase 1, discovery.

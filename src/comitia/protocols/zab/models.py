@@ -49,7 +49,7 @@ class OracleServer(ZabServer):
     def look(self, out: Out) -> None:
         self.looked += 1
         self.leave_phase("no leader is known", out)
-        self.role = LOOKING
+        self.role, self.ahead = LOOKING, frozenset()
         for leader in self.leaders:
             out.set_timer(str(leader), after=(1, 1))
 

@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 
 from comitia.kernel import NodeId, Out, Slot
 from comitia.protocols.zab.configuration import Configuration
-from comitia.protocols.zab.messages import Diff, Notification, Ping, Proposal, Zxid
+from comitia.protocols.zab.messages import Diff, Notification, Ping, Proposal, Vote, Zxid
 from comitia.protocols.zab.state import Learner, State
 
 
@@ -38,6 +38,18 @@ class Section(State, ABC):
         """
 
     @abstractmethod
+    def own_vote(self) -> Vote:
+        """Return the vote by which this server proposes itself as the leader."""
+
+    @abstractmethod
+    def tell_vote(self, out: Out) -> None:
+        """Broadcast this server's vote, and repeat it while the election lasts."""
+
+    @abstractmethod
+    def others(self) -> tuple[NodeId, ...]:
+        """Return all other voters."""
+
+    @abstractmethod
     def send_cepoch(self, out: Out) -> None:
         """Tell the leader which epoch this server accepted last."""
 
@@ -53,6 +65,20 @@ class Section(State, ABC):
         A follower calls this before it answers its leader, because the leader's read lease relies
         on this promise.
         """
+
+    # candidacy.py
+
+    @abstractmethod
+    def measure_contacts(self, out: Out) -> None:
+        """Begin to measure which servers this one reaches, unless it does so already."""
+
+    @abstractmethod
+    def forget_contacts(self, out: Out) -> None:
+        """Stop that measurement, because a leader is established."""
+
+    @abstractmethod
+    def note_contact(self, src: NodeId, message: Notification, out: Out) -> None:
+        """Record that `src` is heard, and whether it hears this server."""
 
     # discovery.py
 

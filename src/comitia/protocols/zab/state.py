@@ -146,6 +146,18 @@ class State(LeasingReplica):
         self.referred: frozenset[NodeId] = frozenset()
         """Servers that followers named as leader, and that were asked since the last vote."""
 
+        # Candidacy, while no leader is established.
+        self.measuring = False
+        self.heard: frozenset[NodeId] = frozenset()
+        """The servers whose notifications have arrived since the timer "contacts" was set."""
+        self.contacts: frozenset[NodeId] = frozenset()
+        """Those of them that hear this server too."""
+        self.unheard: tuple[NodeId, ...] = ()
+        self.ahead: frozenset[NodeId] = frozenset()
+        """The voters whose better history has ended a discovery that this server led."""
+        self.withdrawn = 0
+        """For how many timeouts this server has not proposed itself; 0 if it does."""
+
         # Leaders: these attributes mean nothing in any other role.
         self.cepochs: Map[NodeId, int] = Map()
         self.acks_e: Map[NodeId, Zxid] = Map()

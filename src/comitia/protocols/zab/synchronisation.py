@@ -180,6 +180,7 @@ class Synchronisation(Section):
         every follower that has acknowledged NEWLEADER (step l.2.2).
         """
         self.established = True
+        self.forget_contacts(out)
         for peer, learner in sorted(self.learners.items()):
             if learner.acked >= 0 and peer != self.id:
                 out.send(peer, CommitLd(self.epoch, self.initial))

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from comitia.kernel import Message, Out
 from comitia.protocols.zab.broadcast import Broadcast
+from comitia.protocols.zab.candidacy import Candidacy
 from comitia.protocols.zab.compaction import Compaction
 from comitia.protocols.zab.discovery import Discovery
 from comitia.protocols.zab.election import Election
@@ -19,6 +20,7 @@ from comitia.protocols.zab.synchronisation import Synchronisation
 
 class ZabServer(
     Election,
+    Candidacy,
     Discovery,
     Synchronisation,
     Broadcast,
