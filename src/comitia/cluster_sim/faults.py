@@ -11,11 +11,12 @@ from comitia.cluster_sim.application_faults import PREFIX, inject_into_applicati
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.forced_faults import ForcedInjection
 from comitia.cluster_sim.injection import Fault
-from comitia.cluster_sim.shared_troubles import TroubleInjection
+from comitia.cluster_sim.lasting_links import LastingInjection
+from comitia.sim.faults.kinds import LASTING
 
 
 class FaultKind(NamedTuple):
-    """How seeds draw a kind of fault.  `TroubleInjection` has a method with its name."""
+    """How seeds draw a kind of fault.  `LastingInjection` has a method with its name."""
 
     lasts_s: tuple[float, float]
     weight: int = 1
@@ -63,6 +64,8 @@ FAULTS = {
     "no-memory": FaultKind((0.5, 15)),
     "no-space": FaultKind((0.5, 15)),
     "disk-hang": FaultKind((2, 20)),
+    "lasting-cut": FaultKind((0, 0)),
+    "distance": FaultKind((0, 0)),
 }
 TROUBLES = ("read-errors", "late-volume", "no-memory", "no-space", "disk-hang")
 """These strike several members at once.  A seed draws at most one, besides its other faults."""
@@ -80,7 +83,7 @@ BEGIN_AT_EVENTS = (
     "backup",
 )  # fmt: skip
 """These may wait for an event in a member.  Crashes and I/O errors even strike within one."""
-LAST = ("lag", "changed-data", *TROUBLES, "restore")
+LAST = ("lag", *LASTING, "changed-data", *TROUBLES, "restore")
 """These come once, when the cluster has recovered from all others."""
 LOADS = ("flood", "rush", "slow-reader")
 """The faults that only clients commit, which excuse no delay of other clients' renewals."""
@@ -90,7 +93,7 @@ class FaultInjector:
     """Injects the faults of a plan, each at its time."""
 
     def __init__(
-        self, cluster: SimulatedCluster, injection: type[ForcedInjection] = TroubleInjection
+        self, cluster: SimulatedCluster, injection: type[ForcedInjection] = LastingInjection
     ) -> None:
         self.cluster, self._injection = cluster, injection
         self.active: list[str] = []

@@ -48,6 +48,8 @@ class Link:
         self.rng = Random(f"{source.world.seed} link {source.name} {target.name}")
         self.slowdown = 1.0
         """The factor by which delays are longer than usual."""
+        self.distance_s = 0.0
+        """The time that is added to every delay."""
         self.loss = 0.0
         """The probability that a segment of data is lost, and its connection reset."""
         self._cuts = 0 if source is target else source.isolations + target.isolations
@@ -58,7 +60,7 @@ class Link:
         `after_s`, but not before `not_before_s`; return the time of arrival.
         """
         delay_s = self.rng.uniform(*DELAY_S) * (20 if self.rng.random() < 0.01 else 1)
-        at = max(after_s + delay_s * self.slowdown, not_before_s)
+        at = max(after_s + delay_s * self.slowdown + self.distance_s, not_before_s)
         self._world.schedule(at, self._arrive, call[0], call[1:])
         return at
 

@@ -23,6 +23,7 @@ from comitia.cluster_sim.thresholds import Threshold, draw_thresholds
 from comitia.cluster_sim.zone_faults import PRIORITIES
 from comitia.options import as_text
 from comitia.sim.faults.catalogue import Tool, select_faults
+from comitia.sim.faults.kinds import LASTING
 from comitia.sim.run import Settings
 from comitia.torture.workloads import (
     BYZANTINE_WORKLOADS,
@@ -49,6 +50,8 @@ TROUBLED_SHARE = 0.1
 """The same for the seeds that end with one of the `TROUBLES`."""
 OPERATED_SHARE = 0.0
 """The same for the seeds with operators, unless the user has chosen a service or a size."""
+LASTING_SHARE = 0.05
+"""The same for the seeds with a lasting cut or with distance."""
 LAYOUTS = ("abc", "aabb", "aabc", "aabbc", "aabbc", "aaabc")
 """The zones of n1, n2 and so on."""
 
@@ -152,8 +155,9 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
     is_ordinary = has_all and settings.service is None and settings.nodes is None
     if settings.operators or (is_ordinary and Random(f"{seed} operated").random() < OPERATED_SHARE):
         return _draw_operated_plan(seed, settings)
-    others = replace(settings, faults=tuple(f for f in settings.faults if f not in TROUBLES))
-    plan = _draw_zoned_plan(seed, others, ZONED_SHARE if has_all else 1)
+    others = tuple(f for f in settings.faults if f not in (*TROUBLES, *LASTING))
+    plan = _draw_zoned_plan(seed, replace(settings, faults=others), ZONED_SHARE if has_all else 1)
+    plan = _with_lasting_links(plan, settings, LASTING_SHARE if has_all else 1)
     troubles = [kind for kind in settings.faults if kind in TROUBLES]
     if plan.service == EMBEDDED:
         troubles = [kind for kind in troubles if kind not in SERVER_FAULTS]
@@ -165,6 +169,18 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
     (kind,) = rng.choices(troubles, [FAULTS[kind].weight for kind in troubles])
     trouble = _draw_fault(rng, kind, settings.seconds)._replace(at_s=settings.seconds)
     return plan._replace(faults=(*plan.faults, trouble))
+
+
+def _with_lasting_links(plan: Plan, settings: ClusterSettings, share: float) -> Plan:
+    """Add one of the faults `LASTING`, with the probability `share`.  The protocol then keeps its
+    default options, since a leader need not stay with others.
+    """
+    kinds, rng = [kind for kind in LASTING if kind in settings.faults], Random(f"{plan.seed} links")
+    if not kinds or rng.random() >= share:
+        return plan
+    fault = Fault(settings.seconds, rng.choice(kinds), 0, rng.getrandbits(32))
+    drawn = tuple(each for each in plan.drawn_settings if not each.name.startswith(OPTION))
+    return plan._replace(faults=(*plan.faults, fault), drawn_settings=drawn)
 
 
 def _draw_zoned_plan(seed: int, settings: ClusterSettings, share: float) -> Plan:

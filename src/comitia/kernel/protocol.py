@@ -115,6 +115,8 @@ class Protocol:
     """Defaults for real members only, such as background work that would clutter a simulation."""
     quorum_needs: QuorumNeeds | None = None
     """The protocol's demands on a quorum system; None if it does not serve `SetQuorums`."""
+    needed_under_cuts: tuple[str, ...] = ()
+    """The options whose defaults make a leader stay; runs with lasting cuts draw no other value."""
 
     @property
     def equal_options(self) -> tuple[str, ...]:

@@ -1,6 +1,6 @@
 """Checks liveness: after all faults are healed, the cluster must recover and stay stable.
 
-These three invariants apply to every protocol, and no single step can violate them:
+These invariants apply to every protocol, and no single step can violate them:
 
 - **Liveness**: within a limit of virtual time, every client is served and all members have applied
   the same values.  In runs with quorum systems, any members that can elect and commit suffice.
@@ -8,6 +8,7 @@ These three invariants apply to every protocol, and no single step can violate t
   heartbeats, or any candidate can disrupt a live leader, clients are still served, a little late;
   only the frequent elections reveal the bug.
 - **CatchesUp**: a lagging member catches up while clients write (`faults/lagging_member.py`).
+- **TransferSucceeds**: the leadership reaches a distant target (`faults/lasting_links.py`).
 """
 
 from __future__ import annotations
@@ -17,14 +18,15 @@ from typing import Final
 
 from comitia.kernel import NodeId, View
 from comitia.quorums.rules import system_in
-from comitia.sim.faults.kinds import MEMBERSHIP_FAULTS
+from comitia.sim.faults.kinds import LASTING, MEMBERSHIP_FAULTS
 from comitia.sim.faults.lagging_member import check_catch_up
+from comitia.sim.faults.lasting_links import LastingLinks
 from comitia.sim.faults.quorum_systems import draw_survivors
 from comitia.sim.log_invariants import Violation
 from comitia.sim.rng import Rng
 from comitia.sim.simulation import Simulation
 
-LIVENESS_INVARIANTS: Final = ("Liveness", "LeaderStays", "CatchesUp")
+LIVENESS_INVARIANTS: Final = ("Liveness", "LeaderStays", "CatchesUp", "TransferSucceeds")
 """The invariants that only a whole run can violate, and no single step."""
 
 LIVENESS_BOUND: Final = 200
@@ -65,7 +67,9 @@ def check_recovery(
             live_ids = [id for id in members if id not in sim.injector.dead | sim.byzantine_ids]
         sim.members = live_ids
         if converged(sim, live_ids):
-            if sim.seed % STABILITY_SEED_PERIOD == 0 and not sim.workload.without_log:
+            if not set(LASTING).isdisjoint(sim.plan.faults):
+                LastingLinks(sim, leader_view).check()
+            elif sim.seed % STABILITY_SEED_PERIOD == 0 and not sim.workload.without_log:
                 check_leader_stability(sim, leader_view)
             elif sim.seed % STABILITY_SEED_PERIOD == 1 and not sim.workload.without_log:
                 check_catch_up(sim, leader_view, _step_limit(sim))

@@ -19,7 +19,7 @@ from comitia.options import as_text, parse_stored
 from comitia.quorums.rules import rule_describing
 from comitia.sim.faults.byzantine import Adversary, draw_byzantine_nodes
 from comitia.sim.faults.catalogue import Tool, current_name, released_name
-from comitia.sim.faults.kinds import ALL, MEMBERSHIP_FAULTS, OPERATOR, Plan, draw_plan
+from comitia.sim.faults.kinds import ALL, LASTING, MEMBERSHIP_FAULTS, OPERATOR, Plan, draw_plan
 from comitia.sim.faults.quorum_operator import QuorumOperator
 from comitia.sim.liveness_check import check_recovery
 from comitia.sim.log_invariants import Violation
@@ -219,9 +219,11 @@ def _applicable_faults(
     excluded = {current_name(name, Tool.SIMULATOR) for name in protocol.excluded_faults}
     if protocol.quorum_needs is None:
         excluded.add("quorums")
+    if protocol.byzantine is not None:  # a Byzantine member of the quorum may keep silent
+        excluded.update(LASTING)
     faults = tuple(fault for fault in settings.faults if fault not in excluded)
     if protocol.make_request is not None or without_clients:  # no log to compact, no leader to move
-        impossible = {*OPERATOR, *MEMBERSHIP_FAULTS}
+        impossible = {*OPERATOR, *MEMBERSHIP_FAULTS, *LASTING}
         may_change = not without_clients and "system" not in settings.options
         if may_change and hasattr(protocol.make(1, (1, 2, 3)), "members"):
             impossible -= {*MEMBERSHIP_FAULTS}
@@ -235,7 +237,8 @@ def _draw_options(
     """Draw the protocol's options for one run.  Return (each host's initial options, those that are
     equal on all hosts, the values among which a rolling upgrade chooses).
     """
-    stress_options = _accepted_options(protocol, protocol.stress)
+    kept = () if set(LASTING).isdisjoint(plan.faults) else protocol.needed_under_cuts
+    stress_options = _accepted_options(protocol, protocol.stress, kept)
     drawn_options = {name: rng.choose(values) for name, values in sorted(stress_options.items())}
     if rng.below(2):
         drawn_options = {}  # half of the seeds test the default options
@@ -247,7 +250,7 @@ def _draw_options(
     initial_options = dict.fromkeys(range(1, plan.voters + plan.spares + 1), drawn_options)
     options_rng = Rng(seed, "options")
     if drawn_options and protocol.mixed and options_rng.below(2):
-        upgrade_options |= _accepted_options(protocol, protocol.mixed)
+        upgrade_options |= _accepted_options(protocol, protocol.mixed, kept)
         free_options = [
             name for name in upgrade_options if isinstance(protocol.uniformity.get(name), Free)
         ]
@@ -274,15 +277,17 @@ def serves_clients(protocol: Protocol, settings: Settings) -> bool:
     )
 
 
-def _accepted_options(protocol: Protocol, table: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return `table` without the declared options that `make` does not take.
+def _accepted_options(
+    protocol: Protocol, table: Mapping[str, Any], kept: tuple[str, ...]
+) -> Mapping[str, Any]:
+    """Return `table` without `kept`, and without the declared options that `make` does not take.
 
     A user's variant of a protocol may replace `make` with a function that fixes them.
     """
     parameters = inspect.signature(protocol.make).parameters
-    if any(each.kind is each.VAR_KEYWORD for each in parameters.values()):
-        return table
-    fixed = protocol.uniformity.keys() - parameters.keys()
+    fixed = {*kept}
+    if not any(each.kind is each.VAR_KEYWORD for each in parameters.values()):
+        fixed |= protocol.uniformity.keys() - parameters.keys()
     return {name: values for name, values in table.items() if name not in fixed}
 
 

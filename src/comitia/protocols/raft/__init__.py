@@ -82,6 +82,7 @@ PROTOCOL = Protocol(
         "max_inflight_bytes": (50, 16 << 20, 16 << 20),
         "check_quorum": (True, True, True, False),
     },
+    needed_under_cuts=("pre_vote", "check_quorum"),
     specification=SPECIFICATION,
     uniformity=UNIFORMITY,
     quorum_needs=QUORUM_NEEDS,

@@ -45,6 +45,8 @@ CATALOGUE: Final = {
     "oneway": {Tool.SIMULATOR},
     "bridge": {Tool.SIMULATOR, Tool.SERVERS},
     "flap": {Tool.SIMULATOR},
+    "lasting-cut": {Tool.SIMULATOR, Tool.CLUSTER},
+    "distance": {Tool.SIMULATOR, Tool.CLUSTER},
     "isolation": {Tool.CLUSTER, Tool.SERVERS, Tool.APPLICATIONS},
     "lag": {Tool.CLUSTER},
     "failovers": {Tool.CLUSTER},

@@ -169,12 +169,15 @@ class FaultInjector:
 
     def cut_links(self, pairs: set[tuple[NodeId, NodeId]], duration: int) -> None:
         """Cut the links `pairs`, and no others, for `duration` microseconds."""
-        sim = self.sim
+        self.cut_for_good(pairs)
+        self.schedule(duration, "heal_partition", self.partition_number)
+
+    def cut_for_good(self, pairs: set[tuple[NodeId, NodeId]]) -> None:
+        """Cut the links `pairs`, and no others, until another partition replaces this one."""
         self.partitioned_links = pairs
         self.update_links()
         self.partition_number += 1
-        sim.note("partition", 0, ", ".join(f"n{src} to n{to}" for src, to in sorted(pairs)))
-        self.schedule(duration, "heal_partition", self.partition_number)
+        self.sim.note("partition", 0, ", ".join(f"n{src} to n{to}" for src, to in sorted(pairs)))
 
     def update_links(self) -> None:
         """Recompute which links are blocked: those that a fault has cut, those between hosts with

@@ -37,7 +37,9 @@ EXTREME: Final = ("amnesia", "backwards")
 """Faults that crash-tolerant protocols need not survive; `all` does not include them."""
 SITES: Final = ("quorums", "zone-loss")
 """Other quorum systems than majorities, and lost zones; `all` does not include them."""
-ON_REQUEST: Final = (*EXTREME, *SITES)
+LASTING: Final = ("lasting-cut", "distance")
+"""Links that stay cut or long after all other faults (`lasting_links.py`); not in `all` either."""
+ON_REQUEST: Final = (*EXTREME, *SITES, *LASTING)
 """The faults that every seed injects if they are allowed."""
 
 INDEPENDENT_FAULTS: Final = (*NETWORK, *PROCESS, *DISK, *OPERATOR)
@@ -51,6 +53,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
     "operator": OPERATOR,
     "identity": IDENTITY,
     "sites": SITES,
+    "lasting": LASTING,
 }
 
 

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from comitia.kernel.error_origin import USER_ERRORS
 from comitia.sim.events import CLIENT
-from comitia.sim.faults.kinds import MEMBERSHIP_FAULTS
+from comitia.sim.faults.kinds import LASTING, MEMBERSHIP_FAULTS
 from comitia.sim.liveness_check import STABILITY_SEED_PERIOD, LeaderView, check_recovery
 from comitia.sim.log_invariants import Violation
 from comitia.sim.replay.replayer import Replay
@@ -69,8 +69,8 @@ class HealingReplay(Replay):
         further faults.  Messages that are in flight now are lost.
         """
         original = self.recording
-        # `check_recovery` depends on whether members and quorum systems may have changed.
-        changes = tuple(name for name in original.plan.faults if name == "quorums")
+        # `check_recovery` depends on these faults, and on whether the members may have changed.
+        changes = tuple(name for name in original.plan.faults if name in ("quorums", *LASTING))
         if not set(MEMBERSHIP_FAULTS).isdisjoint(original.plan.faults):
             changes += ("membership",)
         plan = replace(
