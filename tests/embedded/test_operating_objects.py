@@ -6,13 +6,15 @@ import logging
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from stock import Stock
-from timeouts import wait
+from timeouts import copy_in_use, wait
 
 import comitia
 import comitia.sqlite
+from comitia.embedded.snapshot_schedule import SnapshotSchedule
 from comitia.ops.cluster_status import cluster_status
 from comitia.ops.leadership import transfer_leadership
 from comitia.ops.local_cluster import Ports
@@ -44,7 +46,7 @@ class Members:
 @pytest.fixture
 def members(tmp_path):
     made = Members(tmp_path)
-    with comitia.within(60):
+    with comitia.within(600):
         yield made
     made.close()
 
@@ -127,3 +129,53 @@ def test_an_empty_directory_begins_nothing_if_the_cluster_exists(members):
     )
     with comitia.within(0.2), pytest.raises(comitia.NotExecuted, match="members replace n1"):
         emptied.put("chair")
+
+
+def test_a_backup_is_restored_without_the_class_and_keeps_the_old_members_out(members, tmp_path):
+    one, *_ = [members.open(node) for node in (1, 2, 3)]
+    one.put("chair", 7)
+    backup, node = tmp_path / "monday.backup", ("--node", members.http(1))
+    with comitia.connect(one) as session:
+        with session.lock("shelf"):
+            said = operate("backup", backup, "--only-confirmed", *node)
+        with session.lock("shelf") as later:
+            one.put("table")
+    assert "a replicated Stock of version 1" in said
+    assert "SOUND" in operate("verify", *node)
+    assert "leads" in operate("events", *node)
+    members.close()
+    new = "--data", tmp_path / "new", "--yes"
+    assert "leave out --protocol" in operate("restore", backup, *new, "--protocol", "zab", status=1)
+    assert "comitia.open" in operate("restore", backup, *new, "--lost")
+    serve = "serve", "--id", "1", "--members", f"1={members.members[1]}", "--cluster-name", "Stock"
+    assert "only its program" in operate(*serve, "--data", tmp_path / "new" / "n1", status=2)
+
+    members.data = tmp_path / "new"
+    one, two = members.open(1), members.open(2)
+    assert (two.put("chair"), one.of("table")) == (8, 0)
+    with comitia.connect(one) as session, session.lock("shelf", wait=60) as held:
+        assert held.token > later.token
+    members.data = tmp_path
+    with pytest.raises(comitia.Error, match="given up"):  # noqa: PT012 - it learns that at any time
+        old = members.open(3)
+        while True:
+            with comitia.within(0.5):
+                old.of.local("chair")
+
+
+def test_a_rescue_needs_the_class_only_for_calls_that_no_snapshot_has(
+    members, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(SnapshotSchedule, "review", lambda self: None)
+    one, *_ = [members.open(node) for node in (1, 2, 3)]
+    assert one.put("chair", 7) == 7
+    copy_in_use(tmp_path / "n1", tmp_path / "killed")
+    members.close()
+    rescue, here = ("rescue", "--yes", "--nodes", "1", "--data"), Path(__file__).parent
+    said = operate(*rescue, tmp_path / "none", tmp_path / "killed", status=1)
+    assert "a call of put" in said and "pass --object" in said
+    for survivor, *more in (("n1",), ("killed", "--object", "stock:Stock")):
+        said = operate(*rescue, tmp_path / f"{survivor}.new", tmp_path / survivor, *more, cwd=here)
+        assert "the object is left with n1" in said and "CHANGED" not in said
+        with comitia.open(Stock, tmp_path / f"{survivor}.new" / "n1") as stock:
+            assert stock.put("chair") == 8

@@ -132,7 +132,9 @@ def test_a_program_that_holds_the_interpreter_costs_no_election_and_is_named(sto
 
 def test_a_port_that_is_taken_is_an_error_at_once(tmp_path, stocks):
     taken = access_to(stocks[0]).member._config.peer
-    with pytest.raises(OSError, match=r"cannot listen on 127.0.0.1:\d+: .*COMITIA_PEER"):
+    with pytest.raises(
+        OSError, match=r"cannot listen on 127.0.0.1:\d+: .*with peer=.*COMITIA_PEER"
+    ):
         comitia.open(Stock, tmp_path, members={1: taken})
 
 
@@ -181,7 +183,9 @@ def test_a_member_may_listen_elsewhere_than_where_others_reach_it(tmp_path):
 
 
 def test_a_member_listens_for_other_machines_only_with_certificates(tmp_path):
-    with pytest.raises(ValueError, match="It lacks encryption: comitia tls init"):
+    with pytest.raises(
+        ValueError, match=r"(?s)encryption: comitia tls init.* tls=.*unprotected=True"
+    ):
         comitia.open(Stock, tmp_path / "data", members={1: "app1:7101", 2: "app2:7101"}, node=1)
     assert not (tmp_path / "data").exists()
 

@@ -149,7 +149,7 @@ def test_an_object_is_backed_up_without_its_class_and_rescued_with_it(tmp_path: 
         assert "replicated object" in run("backup", file, "--node", f"127.0.0.1:{cluster.http[2]}")
     assert "would lose" in run("restore", file, "--dry-run", "--protocol", "raft", code=1)
     assert "--object" in comitia("rescue", str(old), "--data", str(new), "--yes", code=1)
-    with read_surviving_data((old,), tmp_path, load_class=lambda protocol: Ledger) as surviving:
+    with read_surviving_data((old,), tmp_path, load_class=lambda *_: Ledger) as surviving:
         assert b"c3" in b"".join(surviving.backup.chunks())
     output = comitia("restore", str(file), "--data", str(new), "--keys", f"{old}/keys", "--yes")
     name = stored_identities(new)[1].cluster

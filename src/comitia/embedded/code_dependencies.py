@@ -262,7 +262,7 @@ class _Search:
     def _describe_class(self, kind: Any, inner: Describe) -> str:
         """Describe a class that the code names, and may therefore instantiate."""
         if not self._is_own(kind.__module__):
-            return kind.__name__
+            return str(kind.__name__)
         self._add_class(kind)
         if kind in self._kind.__mro__:
             return ""

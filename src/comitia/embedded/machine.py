@@ -92,7 +92,7 @@ class _Head(Record):
 
 
 _encode_head = msgspec.msgpack.Encoder().encode
-_decode_head = msgspec.msgpack.Decoder(_Head).decode
+decode_head = msgspec.msgpack.Decoder(_Head).decode
 
 
 class ObjectMachine:
@@ -149,6 +149,14 @@ class ObjectMachine:
             return self.serializer.pack(self.object)
         except SerializationError as error:
             raise self.serializer.blame_attribute(self.object, error) from error
+
+    def unpack_object(self, data: bytes) -> Any:
+        """Return the object that `pack_object` has serialized.  Raises one of `UNREADABLE`."""
+        return self.serializer.unpack(data)
+
+    def resume(self) -> None:
+        """After a restore from a backup, let the fencing tokens of the locks leap ahead."""
+        self.coordination.resume()
 
     # -- see `StateMachine` --
 
@@ -326,7 +334,7 @@ class ObjectMachine:
         if level > self.supported_level:
             raise OutdatedCode(self._too_new_message(level))
         if not self.level:
-            self.object, self.shape = self.serializer.unpack(begin), shape
+            self.object, self.shape = self.unpack_object(begin), shape
         elif level > self.level:
             self.needs_snapshot = True
         if self.shape < level and not self._upgrade(level, signature):
@@ -352,7 +360,7 @@ class ObjectMachine:
             return True
         if before is None:
             raise OutdatedCode(f"{failure}: correct it, and start the member again")
-        self.object = self.serializer.unpack(before)
+        self.object = self.unpack_object(before)
         self.give_up_upgrade(failure)
         return False
 
@@ -548,12 +556,12 @@ class ObjectMachine:
         """Replace the whole state with a snapshot.  Raises DecodeError."""
         rest = iter(chunks)
         try:
-            head = _decode_head(next(rest, b""))
+            head = decode_head(next(rest, b""))
             if max(head.level, head.shape) > self.supported_level:
                 raise DecodeError(self._too_new_message(max(head.level, head.shape)))
             self.coordination.restore(islice(rest, head.beside))
             with gc.paused():  # the collector would examine all objects again and again
-                instance = self.serializer.unpack(b"".join(rest))
+                instance = self.unpack_object(b"".join(rest))
         except (msgspec.MsgspecError, *UNREADABLE) as error:
             raise DecodeError(f"no {self.kind.__qualname__}: {error}") from error
         self.object = instance

@@ -38,10 +38,12 @@ from comitia.embedded.upgrades import UpgradeFailed, examine
 from comitia.errors import Error
 from comitia.machines.exactly_once import NOT_KEPT
 from comitia.machines.reply import Reply
+from comitia.node.admin.event_log import EventLog
 from comitia.node.config import Config
 from comitia.node.host import Host
 from comitia.node.host_options import HostOptions
 from comitia.node.listen_addresses import listening_socket
+from comitia.node.storage import datadir
 from comitia.protocols.raft import PROTOCOL
 from comitia.service import outcome
 from comitia.service.batching.group_commit import CallerRounds
@@ -93,7 +95,7 @@ class EmbeddedMember:
         machine.can_fork = fork_snapshot.CAN_FORK
         machine.alone = not config.members
         machine.mutation_check = MutationCheck(machine)
-        self._service = ObjectService(machine, lambda slot: self._snapshots.require(slot))
+        self._service = ObjectService(machine, lambda slot: self._snapshots.never_replay(slot))
         self._service.gate.on_change.append(self._on_gate)
         self._config, self._operated = config, operated
         self._restart, self._must_restart = restart, False
@@ -107,6 +109,7 @@ class EmbeddedMember:
         self._connections: set[server.IPCConnection] = set()
         self._waking = False
         self._host: Host | None = None
+        self._events: EventLog | None = None
         self._serving = self._unconfirmed = self._examined = False
         self._ended: tuple[type[NotExecuted], str] | None = None
         """Once the member has stopped: the exception class and the message for later calls."""
@@ -223,10 +226,13 @@ class EmbeddedMember:
             opened.push_async_callback(member.close)
             listen = None
             if config.members:
-                listen = listening_socket("peer", config.peer)
+                listen = listening_socket("peer", config.peer, flags=False)
                 ports.callback(listen.close)
             if self._operated:
-                member.serve_operators(listening_socket("http", config.http))
+                events = self._events = EventLog(member.host, Path(config.data) / datadir.EVENTS)
+                opened.callback(events.close)
+                http = listening_socket("http", config.http, flags=False)
+                member.serve_operators(http, events=events)
             await self._serve(member, listen)
 
     async def _serve(self, member: ClusterMember, listen: socket.socket | None) -> None:
@@ -312,6 +318,8 @@ class EmbeddedMember:
 
     async def _start(self, member: ClusterMember, listen: socket.socket | None) -> None:
         await member.start(listen)
+        if self._events is not None:
+            self._events.start()
         self._service.attach(member.host)
         self._service.start_timers()
         if self._config.members:

@@ -56,7 +56,7 @@ def settings(name: str, directory: Path, given: Mapping[str, object]) -> tuple[C
         chosen.setdefault("peer", own)
         chosen |= {"members": named, "cluster": name, "data": str(directory)}
     config = load(None, {}, chosen)
-    check_protected(config, password="")  # an embedded member has no password
+    check_protected(config, password="", flags=False)  # an embedded member has no password
     if not config.address("http", config.http).here_only:
         raise ConfigError(
             f"http: {config.http}: other machines would reach it, and no password is asked for"

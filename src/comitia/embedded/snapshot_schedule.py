@@ -14,6 +14,7 @@ from comitia.kernel import Slot
 from comitia.node.local_node import NodeControl
 from comitia.node.snapshots import Snapshots
 from comitia.node.storage.durable_state import Storage
+from comitia.protocols.raft.raft import Raft
 from comitia.system import time
 from comitia.system.logging import Logger
 
@@ -42,12 +43,22 @@ class SnapshotSchedule:
         self._snapshots, self._compaction = snapshots, snapshots.compaction
         self._seen_calls = 0  # `machine.calls` at the last review
         self._postponed_calls = -1
+        self.barrier_slot: Slot = 0
+        """The last slot that this process has passed to `never_replay`."""
         self._unsaved_slot: Slot = 0  # no call lies beyond it, as of the last review
         self._unsaved_since_s = math.inf
         self._count, self._pause_until_s = 0, 0.0
 
-    def require(self, slot: Slot) -> None:
-        """Take a snapshot that includes `slot` as soon as possible."""
+    def never_replay(self, slot: Slot) -> None:
+        """Take a snapshot that includes `slot` at once, and send it to every peer that lacks it."""
+        self.barrier_slot = self._compaction.withheld_slot = slot
+        self._require(slot)
+
+    def _require(self, slot: Slot) -> None:
+        node = self._local.node
+        assert isinstance(node, Raft)
+        if not node.log.first:  # a new member would execute the whole history with today's code
+            self._compaction.withheld_slot = slot
         self._compaction.required_slot = slot
         self._local.wake()
 
@@ -74,7 +85,7 @@ class SnapshotSchedule:
         self._unsaved_since_s = min(self._unsaved_since_s, now_s)
         due_s = max(self._pause_until_s, self._unsaved_since_s + BUSY_S * is_busy)
         if now_s >= due_s and not compaction.required_slot and self._does_no_harm():
-            self.require(self._unsaved_slot)
+            self._require(self._unsaved_slot)
 
     def _does_no_harm(self) -> bool:
         """A snapshot must not fill the disk, nor outdate the one that a peer is receiving."""
@@ -91,7 +102,7 @@ class SnapshotSchedule:
         warning = asyncio.get_running_loop().call_later(
             WARN_AFTER_S, log.warning, "the shutdown waits for a snapshot: the object is large"
         )
-        self.require(slot)
+        self._require(slot)
         while local.snapshot_slot < slot and time.monotonic() < until_s:
             if local.failure.done() or self._storage.stuck or compaction.is_hindered:
                 break  # the reason has been logged

@@ -314,7 +314,7 @@ class Admission:
                 return PeerRefusal(
                     f"n{one} has an empty disk and is to bootstrap a cluster, and n{other} has the "
                     f"data of one: if n{one} lost its disk, replace it: comitia members replace "
-                    f"n{one}; if it is new, start it under a new number that is not among --members"
+                    f"n{one}; if it is new, start it under a new number that no initial member has"
                 )
         return None
 

@@ -20,11 +20,11 @@ class PortTaken(Error, OSError):
     """A node cannot listen on a port; the text names the port and the setting."""
 
 
-def listening_socket(setting: str, text: str) -> socket.socket:
+def listening_socket(setting: str, text: str, flags: bool = True) -> socket.socket:
     """Return a TCP socket that listens on the address `text`.
 
     Raises PortTaken; its message names `setting`, the configuration key from which the address
-    came.
+    came: as a flag, or without `flags` as the argument of a library.
     """
     address = Address.parse(text)
     try:
@@ -46,9 +46,10 @@ def listening_socket(setting: str, text: str) -> socket.socket:
             sock.close()
             raise
     except OSError as error:
+        spelled = f"--{setting} HOST:PORT" if flags else f'{setting}="HOST:PORT"'
         raise PortTaken(
             f"cannot listen on {address}: {error.strerror}; "
-            f"stop the program that uses it, or choose another with --{setting} HOST:PORT "
+            f"stop the program that uses it, or choose another with {spelled} "
             f"(COMITIA_{setting.upper()})"
         ) from error
     sock.setblocking(False)

@@ -14,11 +14,13 @@ class Unprotected(Error, ValueError):
     """
 
 
-def check_protected(config: Config, password: str | None, signed: bool = False) -> None:
+def check_protected(
+    config: Config, password: str | None, signed: bool = False, flags: bool = True
+) -> None:
     """Raise Unprotected if a port that is open to other machines lacks encryption or a password.
 
     `signed` means that peers authenticate with signing keys, as in PBFT.  The peer port then needs
-    no TLS certificates.
+    no TLS certificates.  Without `flags`, the error names the arguments of a library.
     """
     if config.unprotected:
         return
@@ -27,17 +29,16 @@ def check_protected(config: Config, password: str | None, signed: bool = False) 
     exposed = {name for name, at in listeners.items() if not at.here_only}
     missing = []
     if (not config.tls or config.tls_optional) and exposed - ({"peer"} if signed else set()):
-        missing.append(
-            "encryption: comitia tls init certs n1=HOST n2=HOST ..., then --tls certs/n1 (tls)"
-        )
+        tls = "--tls certs/n1 (tls)" if flags else 'tls="certs/n1" (COMITIA_TLS)'
+        missing.append(f"encryption: comitia tls init certs n1=HOST n2=HOST ..., then {tls}")
     if password is None and exposed - {"peer"}:
         missing.append("a password: --password-file FILE (password_file), or COMITIA_PASSWORD")
     if not missing:
         return
     ports = ", ".join(f"{name} ({listeners[name]})" for name in listeners if name in exposed)
+    trusting = "--unprotected (unprotected = true, or " if flags else "unprotected=True ("
     raise Unprotected(
         f"other machines reach {ports}, and anybody on them could read and change everything.\n"
         + "".join(f"  It lacks {each}\n" for each in missing)
-        + "  In a network where everybody is trusted: --unprotected (unprotected = true, or "
-        "COMITIA_UNPROTECTED=1)"
+        + f"  In a network where everybody is trusted: {trusting}COMITIA_UNPROTECTED=1)"
     )

@@ -23,6 +23,8 @@ from msgspec.structs import replace
 from comitia import protocols
 from comitia.bft import ReplicaService
 from comitia.clients.admin import credentials, http_connection
+from comitia.embedded.object_service import ObjectService
+from comitia.embedded.opaque_object import OpaqueObjectMachine, is_of_embedded_member
 from comitia.frontends.registry import FRONTENDS, server_factory
 from comitia.kernel import DecodeError, QuorumRule
 from comitia.machines.cluster_state import UnsupportedLevel
@@ -107,6 +109,8 @@ class BackupSummary(msgspec.Struct, kw_only=True):
     """The Byzantine replicas whose signatures were verified."""
     has_object: bool = False
     """Whether it contains the `--object` of Byzantine replicas."""
+    object_version: int | None = None
+    """The version of the class, if the members are programs with `comitia.open`; else None."""
     rule: QuorumRule | None = None
     """The cluster's quorum system; None for majorities."""
     placements: dict[str, str] = {}
@@ -117,8 +121,11 @@ class BackupSummary(msgspec.Struct, kw_only=True):
         voters = ", ".join(f"n{id}" for id in self.voters)
         each = ", ".join(f"{name} {count:,}" for name, count in self.services.items())
         files = ", ".join(f"{name} {size:,}" for name, size in self.files.items())
+        held = f"{self.keys:,} key{'s' * (self.keys != 1)}"
+        if self.object_version is not None:
+            held = f"a replicated {self.cluster} of version {self.object_version}"
         return [
-            f"{self.file}: {self.keys:,} key{'s' * (self.keys != 1)}, {self.size:,} bytes of state",
+            f"{self.file}: {held}, {self.size:,} bytes of state",
             *[f"  keys by service: {each}"] * bool(each),
             *["  and a replicated object"] * self.has_object,
             *[f"  bytes in files: {files}"] * bool(files),
@@ -403,7 +410,8 @@ def _load(
     header = backup.header
     try:
         _, front = server_factory(protocols.load(header.protocol), opaque_object=True)
-        service = front().application
+        is_embedded = is_of_embedded_member(backup.chunks())
+        service = ObjectService(OpaqueObjectMachine()) if is_embedded else front().application
         assert isinstance(service, ReplicatedService), "only protocols with a log write backups"
         service.files.open(scratch, OFFLINE)
         cleanup.callback(service.files.close)
@@ -475,6 +483,7 @@ def verify_backup(
         )
         digest = whole_digest(service.digest(), service.files.digest()())
         facts, files = service.machine.facts(), service.files.sizes
+        object_version = max(1, service.level) if isinstance(service, ObjectService) else None
         placed = service.sessions.placements.members
     if not backup.sealed:
         backup.write_seal(digest, certificate.encode() if certificate else b"")
@@ -507,6 +516,7 @@ def verify_backup(
         stalled=stalled,
         without=without,
         has_object=has_object,
+        object_version=object_version,
         rule=header.rule,
         placements={
             f"n{id}": describe_placement(each) for id, each in placed if id in header.voters

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from comitia.embedded.object_service import ObjectService
 from comitia.frontends.registry import frontends_of, secondary_frontends
 from comitia.kernel import Protocol
 from comitia.kernel.admission import SourceCluster
@@ -21,6 +22,7 @@ from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.state_machine import Restorable
 from comitia.machines.store import DIRECTORY as STORE_FILES
 from comitia.machines.store import StoreConvertible, StoreName
+from comitia.node.storage import datadir
 from comitia.node.storage.backup_file import Backup, BackupError
 from comitia.ops.backup import (
     BackupSummary,
@@ -56,16 +58,25 @@ class NewCluster(NamedTuple):
     """Where it keeps its Redis keys, if not where the old cluster did."""
     without: tuple[str, ...] = ()
     """The services that begin empty: stalled ones, or those that the data leave out."""
+    embedded: bool = False
+    """Whether its members are programs with `comitia.open`."""
 
 
 def new_cluster(
-    name: str, protocol: Protocol, size: int, data: Path, store: StoreName | None = None
+    name: str,
+    protocol: Protocol,
+    size: int,
+    data: Path,
+    store: StoreName | None = None,
+    embedded: bool = False,
 ) -> NewCluster:
     """Return the description of a new cluster of `size` nodes.  A random suffix is added to `name`
-    to make it unique.
+    to make it unique, unless the nodes are `embedded`: their program knows the object by its name,
+    and the cluster's ID keeps the old members out.
     """
     unique = f"{re.sub(r'[+][0-9a-f]{8}$', '', name)[:55]}+{secrets.token_hex(4)}"
-    return NewCluster(unique, protocol, tuple(range(1, size + 1)), data, store)
+    ids = tuple(range(1, size + 1))
+    return NewCluster(name if embedded else unique, protocol, ids, data, store, embedded=embedded)
 
 
 def open_backup(file: Path) -> Backup:
@@ -86,6 +97,11 @@ def verify_restorable(
     `store` is that of `NewCluster`.  Raises OperationError.
     """
     summary = verify_backup(backup, configured.trust)
+    if summary.object_version is not None and (store or protocol.name != summary.protocol):
+        raise RestoreFailed(
+            f"a replicated object runs on {summary.protocol}, in memory: leave out --protocol and "
+            "--store; nothing was made"
+        )
     if summary.has_object and protocol.byzantine is None:
         raise RestoreFailed(
             f"{protocol.name} would lose the backup's replicated object: leave out --protocol; "
@@ -180,8 +196,13 @@ def bootstrap_from(
     def state() -> Iterator[bytes]:
         return filter(None, service.snapshot())
 
-    members = Bootstrap(cluster.protocol, cluster.name, cluster.ids, into)
-    return members.run(state, RESTORED, origins)
+    async def write() -> None:
+        members = Bootstrap(cluster.protocol, cluster.name, cluster.ids, into)
+        await members.run(state, RESTORED, origins)
+        for id in cluster.ids if isinstance(service, ObjectService) else ():
+            (into / f"n{id}" / datadir.EXECUTED).touch(0o640)  # see `is_embedded`
+
+    return write()
 
 
 def create_directories(data: Path, bootstrap: Callable[[Path], Coroutine[Any, Any, None]]) -> None:

@@ -20,6 +20,7 @@ from comitia.node.host_options import HostOptions
 from comitia.node.listen_addresses import listening_socket
 from comitia.node.storage import datadir
 from comitia.node.storage.file_modes import create_privately
+from comitia.node.storage.object_record import check_not_embedded
 from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.service.auth import PasswordFile
 from comitia.service.cluster_info import ClusterInfo
@@ -55,6 +56,7 @@ class ServerMember:
 
         Raises PortTaken, and any exception of the constructor of `ClusterMember`.
         """
+        check_not_embedded(config)
         self.config, self.protocol = config, protocol
         self.server = make_server()
         doors = config.addresses_to_open(self.server.listeners)

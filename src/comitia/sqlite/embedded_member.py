@@ -49,9 +49,9 @@ async def serve(settings: MemberSettings) -> None:
     kind = MemberKind(HostOptions(can_restart=True), operated=settings.operated)
     member = ClusterMember(config, protocol, server.application, kind)
     host, stopped = member.host, stop_signal_event()
-    peers = listening_socket("peer", config.peer) if config.members else None
+    peers = listening_socket("peer", config.peer, flags=False) if config.members else None
     if settings.operated:
-        member.serve_operators(listening_socket("http", config.http))
+        member.serve_operators(listening_socket("http", config.http, flags=False))
     sockets = {"sql": open_listener(directory)}  # last, so that the program learns of errors above
     _watch_users(directory, stopped)
 

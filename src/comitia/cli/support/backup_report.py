@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any
 import click
 
 if TYPE_CHECKING:
-    from comitia.kernel import Protocol
     from comitia.ops.backup import BackupSummary
     from comitia.ops.restore import NewCluster
 
@@ -40,7 +39,7 @@ def print_plan(cluster: NewCluster, old: str, *, lost: bool, err: bool = False) 
     lines = [
         f"plan: make {nodes} of the new cluster {name} in {cluster.data}",
         *(f"  LOST: all data of {name}, whose counters begin again" for name in cluster.without),
-        *_effect_on_numbers(cluster.protocol),
+        *_effect_on_numbers(cluster),
         *_advice_on_old_cluster(old, cluster.name, lost),
     ]
     click.echo("\n".join(lines), err=err)
@@ -48,6 +47,12 @@ def print_plan(cluster: NewCluster, old: str, *, lost: bool, err: bool = False) 
 
 def print_next_steps(cluster: NewCluster) -> None:
     """Print the commands that start the new cluster."""
+    if cluster.embedded:
+        click.echo(
+            f"made; give each directory in {cluster.data} to the program of its member, n1 to "
+            "node=1 and so on, as the data directory of comitia.open"
+        )
+        return
     click.echo(f"made; on this machine:  comitia up --data {cluster.data}")
     serve = f"comitia serve --cluster-name {cluster.name} --id ..."
     if cluster.protocol.byzantine is not None:
@@ -61,7 +66,7 @@ def print_next_steps(cluster: NewCluster) -> None:
         click.echo("replicas of an object need the same --object as before")
 
 
-def _effect_on_numbers(protocol: Protocol) -> list[str]:
+def _effect_on_numbers(cluster: NewCluster) -> list[str]:
     """Return lines of text that tell the user how a restore affects counters, such as fencing
     tokens.
 
@@ -69,6 +74,12 @@ def _effect_on_numbers(protocol: Protocol) -> list[str]:
     """
     from comitia.frontends.registry import keeps_log, secondary_frontends
 
+    protocol = cluster.protocol
+    if cluster.embedded:
+        return [
+            "  leap ahead: fencing tokens and counters of comitia.connect, if it had been used",
+            "  may be given again: numbers that the object's commands count",
+        ]
     if not keeps_log(protocol):
         return ["  given again, if writes are missing: the numbers of INCR"]
     leaping = "fencing tokens, counters of comitia.connect, IDs that XADD chooses"

@@ -40,11 +40,16 @@ def protocol_named(name: str) -> Protocol:
         raise click.UsageError(f"{error}; or {own or 'MODULE:NAME, one of your own'}") from error
 
 
-def replicated_class(target: str, protocol: Protocol) -> Callable[[], Any] | None:
-    """Return what `--object` names, or None if `target` is empty.  Raises UsageError."""
+def replicated_class(
+    target: str, protocol: Protocol, embedded: bool = False
+) -> Callable[[], Any] | None:
+    """Return what `--object` names, or None if `target` is empty.  Raises UsageError.
+
+    `embedded` means that the class is one for `comitia.open`, and not for PBFT.
+    """
     if not target:
         return None
-    if protocol.keys is None:
+    if protocol.keys is None and not embedded:
         raise click.UsageError(
             f"--object needs --protocol pbft, not {protocol.name}; on raft, programs replicate "
             "an object themselves, with comitia.open"
@@ -52,10 +57,14 @@ def replicated_class(target: str, protocol: Protocol) -> Callable[[], Any] | Non
     if not all(target.rpartition(":")):
         raise click.UsageError(f"--object {target}: want MODULE:CLASS, such as stock:Stock")
     from comitia.bft.objects.machine import BftObjectMachine
+    from comitia.embedded.lifecycle import check_class
 
     make: Callable[[], Any] = load_object(target)
     try:
-        BftObjectMachine(make)
+        if embedded:
+            check_class(type(make()))
+        else:
+            BftObjectMachine(make)
     except Exception as error:  # also those of the user's constructor
         raise click.UsageError(f"--object {target}: {type(error).__name__}: {error}") from error
     return make

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import sys
 import threading
 import time
@@ -18,6 +19,8 @@ SAMPLE_S: Final = 0.005
 def set_log_level(level: str) -> None:
     """Log messages of `level` or above from this moment."""
     Logger.level = level
+    if Logger.to_logging:  # inside a program, whose handlers decide where the messages go
+        logging.getLogger("comitia").setLevel(level.upper())
 
 
 def sample_stacks(seconds: float) -> str:

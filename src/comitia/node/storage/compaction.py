@@ -23,7 +23,7 @@ from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeVar
 
-from comitia.kernel import Compact, Replica, Slot
+from comitia.kernel import Compact, Replica, Slot, replace
 from comitia.kernel.lagging_members import LaggingMembers
 from comitia.node.application_interface import Application, UnsavableState
 from comitia.node.host_options import HostOptions
@@ -199,6 +199,8 @@ class Compaction:
         """A slot that no restart may replay, or 0.  The log is cut behind it as soon as possible,
         even if a lagging member then needs the snapshot.
         """
+        self.withheld_slot: Slot = 0
+        """No peer may get the log up to this slot, or 0: its snapshot keeps no trailing entries."""
         self._required_cut: Slot = 0  # the last snapshot that `required_slot` has caused
         self._due_bytes = self._bytes_at_snapshot = self._bytes_at_rewrite = 0
         self._early_bytes = self._early_s = math.inf  # the cost of the first snapshot is unknown
@@ -332,6 +334,8 @@ class Compaction:
 
     def _cut(self, request: Compact) -> None:
         """Let the node drop the log before the snapshot that was taken last."""
+        if 0 < self.withheld_slot <= request.slot:
+            request, self.withheld_slot = replace(request, trailing=False), 0
         self._local.request(request)
         self._pending_cut, self._uncut_bytes = None, 0
         if self.required_slot:

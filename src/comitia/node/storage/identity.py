@@ -276,7 +276,7 @@ class AdmissionGate:
         missing = _format_ids(self.admission.missing) or "the others"
         return (
             f"waiting for the initial members {missing}. If one of them will join later, "
-            "remove it from --members and add it afterwards"
+            "remove it from their list and add it afterwards"
         )
 
     def check_peer(

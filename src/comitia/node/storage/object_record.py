@@ -1,6 +1,6 @@
-"""Remembers that a data directory belongs to a replica with `--object`.
+"""Remembers that a data directory belongs to a replica with `--object`, or to `comitia.open`.
 
-Without its class, such a replica would replay its calls as unknown commands, and lose the object.
+Without its class, such a member would replay its calls as unknown commands, and lose the object.
 """
 
 from __future__ import annotations
@@ -9,13 +9,27 @@ import os
 from pathlib import Path
 
 from comitia.node.config import Config, ConfigError
-from comitia.node.storage.datadir import OBJECT
+from comitia.node.storage.datadir import EXECUTED, OBJECT
 from comitia.node.tls.keyring import write_atomically
 
 
 def recorded_object(data: Path) -> str:
     """Return the setting `object` with which the replica in `data` last ran, or ""."""
     return (data / OBJECT).read_text("utf-8") if os.path.isfile(data / OBJECT) else ""
+
+
+def is_embedded(data: Path) -> bool:
+    """Return whether `data` belongs to a member that a program runs with `comitia.open`."""
+    return os.path.isfile(data / EXECUTED)
+
+
+def check_not_embedded(config: Config) -> None:
+    """Raise ConfigError if a server would start on the data of an embedded member."""
+    if is_embedded(Path(config.data)):
+        raise ConfigError(
+            f"data: {config.data} holds a replicated object, which only its program can run, by "
+            "comitia.open: start that program, or give the server another --data"
+        )
 
 
 def check_object(config: Config) -> None:

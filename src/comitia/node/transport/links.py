@@ -733,5 +733,5 @@ def tls_advice(peer: NodeId, error: ssl.SSLError) -> str:
             f"{clock_advice(error)}make a new one of the same authority: comitia tls init"
         )
     if error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
-        return f"n{peer} does not encrypt, and this node does: start it with --tls"
+        return f"n{peer} does not encrypt, and this node does: give it certificates too (tls)"
     return f"n{peer}: no encrypted connection: {error.reason or error}"

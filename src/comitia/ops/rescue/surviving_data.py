@@ -12,6 +12,9 @@ from functools import partial
 from pathlib import Path
 
 from comitia import __version__, protocols
+from comitia.embedded.machine import ObjectMachine
+from comitia.embedded.object_service import ObjectService
+from comitia.embedded.opaque_object import OpaqueObjectMachine
 from comitia.frontends.registry import keeps_log, server_factory
 from comitia.kernel import Node, NodeId, Protocol, Replica, Slot
 from comitia.kernel.admission import Admission, DiskIdentity, SourceCluster
@@ -28,6 +31,7 @@ from comitia.node.storage import identity as identity_file
 from comitia.node.storage.backup_file import Backup, BackupHeader, write
 from comitia.node.storage.compaction import SnapshotBusy
 from comitia.node.storage.durable_state import DirectoryLocked, Storage
+from comitia.node.storage.object_record import is_embedded
 from comitia.node.storage.snapshots import SnapshotError, read_chunks, snapshot_path
 from comitia.node.storage.wal import identity_in
 from comitia.node.storage.wal_segment import CorruptLog, Identity
@@ -60,10 +64,11 @@ from comitia.ops.rescue.voter_sets import (
 from comitia.ops.restore import NewCluster, create_directories, restore_backup
 from comitia.protocols.pbft.pbft import PbftReplica
 from comitia.quorums.survival import could_have_committed
+from comitia.service.member_application import MemberApplication
 from comitia.service.partial_copies import doubts_users
 
-ClassLoader = Callable[[Protocol], Callable[[], object] | None]
-"""Returns the class that the replicas of a protocol have run, if any."""
+ClassLoader = Callable[[Protocol, bool], Callable[[], object] | None]
+"""Returns the class that the members have run, if any, given their protocol and `is_embedded`."""
 
 
 class RescueFailed(OperationError):
@@ -75,7 +80,7 @@ def read_surviving_data(
     directories: tuple[Path, ...],
     scratch_parent: Path,
     load_protocol: Callable[[str], Protocol] = protocols.load,
-    load_class: ClassLoader = lambda protocol: None,
+    load_class: ClassLoader = lambda protocol, embedded: None,
     without: Collection[str] = (),
 ) -> Iterator[SurvivingData]:
     """Recover a cluster's state from its surviving data `directories`, for use in a `with` block.
@@ -100,7 +105,7 @@ class SurvivingData:
         directories: tuple[Path, ...],
         scratch: Path,
         load_protocol: Callable[[str], Protocol] = protocols.load,
-        load_class: ClassLoader = lambda protocol: None,
+        load_class: ClassLoader = lambda protocol, embedded: None,
         without: Collection[str] = (),
     ) -> None:
         """Copy `directories` to `scratch`, and recover the state.  Raises OperationError.
@@ -116,6 +121,7 @@ class SurvivingData:
         self._agreeing = AgreeingReplicas({}, [], drops_batches=False)
         self._stalled: list[str] = []
         self._omitted: list[str] = []
+        self._changed_code: list[str] = []
         self._placements: dict[str, str] = {}
         self.unreadable: list[str] = []
         """One line for each directory that was left out because it is damaged."""
@@ -170,10 +176,12 @@ class SurvivingData:
         # Keep the plain protocol: the variant that `server_factory` returns for Byzantine servers
         # rejects commands without a client's signature.
         self.protocol = self._load_protocol(self.identity.protocol)
-        _, self._new_server = server_factory(
-            self.protocol, make_object=self._load_class(self.protocol), opaque_object=True
-        )
-        files = self._new_server().application.files
+        self.embedded = any(is_embedded(directory) for directory, _ in identities.values())
+        """Whether the members were programs with `comitia.open`."""
+        if self.embedded and self._without:
+            raise ValueError("a replicated object has no separate services: leave out --without")
+        self._make_object = self._load_class(self.protocol, self.embedded)
+        files = self._new_application().files
         self._state_directories = (datadir.SNAPSHOTS, *files.directories)
         self._service_of_directory = files.services
         self._initial_ids = _initial_members([directory for directory, _ in identities.values()])
@@ -197,6 +205,16 @@ class SurvivingData:
                 nodes[id] for id in self._current_quorum or self.survivors
             )
 
+    def _new_application(self) -> MemberApplication:
+        """Return an empty state machine of the kind that the members ran."""
+        make = self._make_object
+        if not self.embedded:
+            _, new_server = server_factory(self.protocol, make_object=make, opaque_object=True)
+            return new_server().application
+        self._object = OpaqueObjectMachine() if make is None else ObjectMachine(make())
+        self._object.code.begin_replay()
+        return ObjectService(self._object)
+
     def _compare_replicas(self, nodes: dict[int, Node]) -> AgreeingReplicas:
         """Return those of the Byzantine `nodes` that confirm each other.  Raises ValueError."""
 
@@ -210,7 +228,7 @@ class SurvivingData:
 
     def _replayed(self, replica: PbftReplica) -> tuple[Application, Slot]:
         """Return a service with the snapshot and the log of `replica`, and its last slot."""
-        service = self._new_server().application
+        service = self._new_application()
         if replica.snapshot:
             directory = self._scratch / f"n{replica.id}" / datadir.SNAPSHOTS
             service.restore(read_chunks(snapshot_path(directory, replica.snapshot)))
@@ -320,6 +338,8 @@ class SurvivingData:
         summary = verify_backup(self.backup)
         self.keys, self._stalled = summary.keys, summary.stalled
         self._omitted = summary.without
+        if self.embedded:
+            self._changed_code = self._object.code.end_replay()
         self._placements = summary.placements
 
     def _choose_source(self, nodes: dict[int, Node]) -> Node:
@@ -367,7 +387,7 @@ class SurvivingData:
             newest,
             missing_voters(self._system, [newest.id]),
             directory,
-            lambda: self._new_server().application,
+            self._new_application,
             self._without,
         )
         asyncio.run(recovery.write_backup(path, os.urandom(16)))
@@ -395,10 +415,12 @@ class SurvivingData:
     def lines(self) -> list[str]:
         """Return lines that tell the operator which data are recovered, and which may be lost."""
         keys = len(self._registers) if self.backup is None else self.keys
+        kept = "the object is" if self.embedded else f"{keys:,} keys are"
         left = node_names(self.survivors)
         lines = [
             f"cluster {self.identity.cluster} ({self.identity.protocol}, voters "
-            f"{node_names(self.voters)}): {keys:,} keys are left with {left}",
+            f"{node_names(self.voters)}): {kept} left with {left}",
+            *(f"  CHANGED CODE: {line}" for line in self._changed_code),
             *(f"  {reason}" for reason in self.unreadable),
             *(f"  {line}" for line in self._agreeing.lines),
             *stalled_lines(self._stalled),

@@ -45,7 +45,7 @@ from comitia.cli.support.renamed_option import RenamedOption
     "object_class",
     default="",
     metavar="MODULE:CLASS",
-    help="The class that the replicas of pbft run, such as stock:Stock.",
+    help="The class of a replicated object, such as stock:Stock.",
 )
 @without_option
 @yes_option
@@ -76,7 +76,9 @@ def command(
     with read_surviving_data(folders, scratch, protocol_named, load_class, without) as surviving:
         click.echo("\n".join(surviving.lines()))
         old, size = surviving.identity.cluster, nodes or len(surviving.voters)
-        new = new_cluster(cluster or old, surviving.protocol, size, data)._replace(without=without)
+        protocol, embedded = surviving.protocol, surviving.embedded
+        new = new_cluster(cluster or old, protocol, size, data, embedded=embedded)
+        new = new._replace(without=without)
         print_plan(new, old, lost=True)
         confirm(yes)
         surviving.rebuild(new)

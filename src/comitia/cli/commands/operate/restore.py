@@ -95,7 +95,8 @@ def command(
             print_summary(summary, output)
             return
         size = nodes or len(header.voters)
-        new = restore.new_cluster(cluster or header.cluster, chosen, size, data, store)
+        embedded = summary.object_version is not None
+        new = restore.new_cluster(cluster or header.cluster, chosen, size, data, store, embedded)
         new = new._replace(without=tuple(sorted({*without, *summary.without})))
         click.echo("\n".join(summary.lines()), err=output == "json")
         print_plan(new, header.cluster, lost=lost, err=True)

@@ -1,0 +1,71 @@
+"""Lets operators' tools load and save an embedded member's state without the program's class."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
+from typing import Any
+
+import msgspec
+
+from comitia.embedded.divergence import OBJECT
+from comitia.embedded.machine import CHUNK, ObjectMachine, OutdatedCode, decode_head
+from comitia.machines.reply import Reply
+from comitia.machines.state_machine import Command
+
+NEEDS_CLASS = (
+    "the log has {} that no snapshot has saved, and only the program's class can execute that: "
+    "pass --object MODULE:CLASS, with the code that the members ran last"
+)
+
+
+class OpaqueObjectMachine(ObjectMachine):
+    """Holds the object as bytes.  It executes the commands of the locks, but none of the class."""
+
+    def __init__(self) -> None:
+        super().__init__(b"")
+        self._skipped = ""  # the first entry of the log that needs the class
+
+    @property
+    def supported_level(self) -> int:
+        """Any version of the class will do."""
+        return sys.maxsize
+
+    def pack_object(self) -> bytes:
+        """Return the object as it was loaded.  Raises OutdatedCode if the log has changed it."""
+        if self._skipped:
+            raise OutdatedCode(NEEDS_CLASS.format(self._skipped))
+        return bytes(self.object)
+
+    def unpack_object(self, data: bytes) -> Any:
+        """Return `data` unchanged."""
+        return data
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Return the chunks of a snapshot, as a member would write them."""
+        data = self.pack_object()
+        parts = (data[at : at + CHUNK] for at in range(0, len(data), CHUNK))
+        return chain(self._header_chunks(), parts)
+
+    def _execute(self, command: Command) -> Reply:
+        if command[0].startswith(b"."):
+            self._skipped = self._skipped or f"a call of {command[0][1:].decode()}"
+        elif command[0] == OBJECT:
+            self._skipped = self._skipped or "a repair"
+        else:
+            return super()._execute(command)
+        return b""
+
+    def _upgrade(self, level: int, signature: bytes) -> bool:
+        self._skipped = self._skipped or f"an upgrade to version {level}"
+        return False
+
+
+def is_of_embedded_member(snapshot: Iterable[bytes]) -> bool:
+    """Return whether the chunks `snapshot` are those of a member that `comitia.open` runs."""
+    try:  # the first chunk has the members' sessions
+        decode_head(next(islice(snapshot, 1, None), b""))
+    except msgspec.MsgspecError:
+        return False
+    return True
