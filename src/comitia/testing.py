@@ -226,6 +226,7 @@ def replicas() -> Iterator[Replicas]:
     simulated time.  Each replica stands for one program.  For a replica `one`,
     `replicas.connect(one)` gives that program access to locks and other coordination primitives.
     `replicas.pause(one, 30)` simulates a pause of that program, during which it may lose its locks.
+    `replicas.deploy(one, NextStock)` gives all replicas the next version of the class.
     """
     from comitia.coordination.testing import Replicas
 

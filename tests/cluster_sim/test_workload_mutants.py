@@ -6,6 +6,8 @@ from comitia import protocols
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan, parse_faults
 from comitia.cluster_sim.run import run
 from comitia.cluster_sim.thresholds import Threshold
+from comitia.embedded.member import EmbeddedMember
+from comitia.embedded.snapshot_schedule import SnapshotSchedule
 from comitia.engine.couchdb.trees import Trees
 from comitia.engine.sql.shadow import Shadow
 from comitia.frontends.couchdb.auth import Caller
@@ -41,6 +43,10 @@ MUTANTS = {
         ("couchdb", "none", Watchers, "_changed", "watcher.woken.set()", "pass"),
     "any user is a member":
         ("couchdb", "none", Caller, "_belongs_to", "in group.names", "and group.names"),
+    "no snapshot follows the last command":
+        (EMBEDDED, "hotfix", SnapshotSchedule, "review", "now_s >= due_s", "False"),
+    "a failing upgrade is reported to the others":
+        (EMBEDDED, "deploy", EmbeddedMember, "_examine_once", "self._examined or", "True or"),
     "rqlite's reads are stale":
         ("sql", "isolation", rqlite_api, "serve", '== "none" and', '!= "strong" and'),
 }  # fmt: skip
@@ -61,8 +67,9 @@ def test_correct_servers_satisfy_all_clients(service, mix):
 
 @pytest.mark.slow
 def test_an_embedded_object_matches_its_model_under_faults():
-    result = simulate(1, EMBEDDED, "crash,isolation,restart", 6)
+    result = simulate(1, EMBEDDED, "crash,isolation,restart,backup,deploy,hotfix", 6)
     assert result.violation is None and result.answered
+    assert "version=2" in str(result.log) and "rate=21" in str(result.log)
 
 
 @pytest.mark.campaign

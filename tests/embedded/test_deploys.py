@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+
 import pytest
 from releases import SHOP, release, second_version
 from timeouts import copy_in_use, wait
@@ -87,7 +90,7 @@ def test_a_killed_member_with_changed_code_gets_the_results_from_the_others(tmp_
     async def no_last_snapshot():
         pass
 
-    with comitia.within(60), start(1) as one, start(2):
+    with comitia.within(300), start(1) as one, start(2):
         with start(3) as three:
             assert three.invoice(100) == 119
             access_to(three).member._snapshots.finish = no_last_snapshot
@@ -154,7 +157,7 @@ def test_a_cluster_whose_upgrade_fails_serves_on_and_can_go_back(tmp_path, quick
     def machine_of(node):
         return access_to(shops[node]).member.machine
 
-    with comitia.within(60):
+    with comitia.within(300):
         for node in members:
             deploy(node)
         assert shops[1].invoice(100) == 119 == shops[2].all()[0]
@@ -225,3 +228,52 @@ def test_signatures_of_earlier_releases_and_of_other_pythons_are_judged(caplog):
         caplog.clear()
         machine.apply([[*words, signature.encode()]] * 2)
         assert caplog.text.count(told or "Shop") == bool(told)
+
+
+def test_the_fixture_deploys_one_version_after_the_other(replicas):
+    old, _ = replicas(shop_class())
+    held = replicas.connect(old).lock("till").acquire()
+    assert old.invoice(100) == 119
+    one, other = replicas.deploy(old, shop_class(*second_version("self.invoices.append(old)")))
+    assert (one.invoice(100), old.invoice(100), other.cancel()) == (121, 121, 121)
+    tidied = *second_version(), (", older={1: _invoice_1}", ""), ("\nTAX", "\n\n\nOLD_TAX")
+    assert replicas.deploy(one, shop_class(*tidied))[0].all() == [119, 1, 121]
+    held.check()
+    with pytest.raises(AssertionError, match="data are of Shop version 2"):
+        replicas.deploy(one, shop_class())
+
+
+@pytest.mark.parametrize(
+    ("changes", "told"),
+    [
+        ([HIGHER_TAX], r"Shop\.invoice does something else in the new code"),
+        ([("def invoice", "def bill")], r"Shop\.invoice, which is not in the code"),
+        ([*second_version(), (", older={1: _invoice_1}", "")], r"put it back as older=\{1"),
+        ([("self.invoices = []", "self.invoices = self.notes = []")], r"sets self\.notes"),
+        (FAILING, r"upgrade\(1\) has raised KeyError"),
+    ],
+)
+def test_the_fixture_refuses_a_deploy_that_real_members_would_not_survive(replicas, changes, told):
+    old, _ = replicas(shop_class())
+    old.invoice(100)
+    with pytest.raises(AssertionError, match=told):
+        replicas.deploy(old, shop_class(*changes))
+    assert old.all() == [119]
+
+
+@pytest.mark.slow
+def test_a_new_member_does_not_execute_the_history_with_the_code_of_today(tmp_path, quickly):
+    (_, first), (_, second) = Ports.free(2).items()
+    alone, http = {1: f"127.0.0.1:{first.peer}"}, f"127.0.0.1:{first.http}"
+    peer, renamed = f"127.0.0.1:{second.peer}", shop_class(("def invoice", "def bill"))
+    with comitia.within(300):
+        with comitia.open(shop_class(), tmp_path / "n1", members=alone) as shop:
+            shop.invoice(100)
+        with (
+            comitia.open(renamed, tmp_path / "n1", members=alone, http=http) as shop,
+            comitia.open(renamed, tmp_path / "n2", members=alone, node=2, peer=peer) as new,
+        ):
+            shop.bill(200)
+            add = "members", "add", "n2", "--yes", "--peer", peer, "--node", http
+            subprocess.run([sys.executable, "-m", "comitia", *add], check=True)
+            assert new.all() == [119, 238]

@@ -61,7 +61,7 @@ def test_the_first_program_and_its_successors_do_what_the_page_says(tmp_path):
     end = "import asyncio\nasyncio.run(main())\nassert stock.of('chair') == 2\n"
     (tmp_path / "calls.py").write_text(f"{three}\nstock = one\n{calls}\n{end}")
     run(tmp_path, "calls.py")
-    run(tmp_path, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_stock.py")
+    run(tmp_path, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_stock.py", "test_deploy.py")
     add = """
 import subprocess, sys
 words = f"members add n2 --yes --address {second_at} --node {first_at}".split()

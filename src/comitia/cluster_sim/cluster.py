@@ -30,6 +30,7 @@ from comitia.cluster_sim.member_settings import settings_of
 from comitia.cluster_sim.network_guard import guard_applications
 from comitia.cluster_sim.process import describe
 from comitia.cluster_sim.raft_checks import RaftChecks
+from comitia.cluster_sim.releases import Deployment
 from comitia.cluster_sim.service_checks import ServiceChecks
 from comitia.cluster_sim.state_checks import StateChecks
 from comitia.cluster_sim.thresholds import Threshold, bind, bindings
@@ -123,6 +124,8 @@ class SimulatedCluster:
         self.ids = [self.add_machine() for _ in range(nodes)]
         """The IDs of the present members."""
         self.name, self.founders = "comitia", tuple(self.ids)
+        self.deployment = Deployment()
+        """The program that the machines run after `embed`."""
         self.applications: list[Application] = []
         self.history = ClusterHistory()
         self.checks_members = False
@@ -287,7 +290,7 @@ class SimulatedCluster:
             protocol, front = self._server_factory(config)
             while not stop.is_set():
                 server = (
-                    EmbeddedProgram(config)
+                    EmbeddedProgram(config, self.deployment)
                     if EMBEDDED in self._frontends
                     else ServerMember(config, protocol, front, self.hardware.segment_bytes)
                 )

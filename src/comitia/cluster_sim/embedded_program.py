@@ -11,6 +11,7 @@ import contextlib
 import dataclasses
 import json
 
+from comitia.cluster_sim.releases import Deployment
 from comitia.embedded.call import PendingCall
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.machine import ObjectMachine
@@ -22,7 +23,7 @@ from comitia.node.listen_addresses import listening_socket
 from comitia.service.member import ClusterMember
 from comitia.system import random
 from comitia.system.logging import Logger
-from comitia.torture.embedded_clients import RAISED, REFUSED, UNKNOWN, Warehouse
+from comitia.torture.embedded_clients import RAISED, REFUSED, UNKNOWN
 from comitia.torture.workloads import EMBEDDED
 
 CALL_TIMEOUTS_S = (0.0005, 0.003, *(2.0,) * 30)
@@ -30,12 +31,13 @@ CALL_TIMEOUTS_S = (0.0005, 0.003, *(2.0,) * 30)
 
 
 class EmbeddedProgram(EmbeddedMember):
-    """Replicates a `Warehouse`."""
+    """Replicates a `Warehouse`, with the code of the release that is deployed at its start."""
 
-    def __init__(self, config: Config) -> None:
-        self._address, self._serializer = config.doors[EMBEDDED], Serializer(Warehouse)
+    def __init__(self, config: Config, deployment: Deployment) -> None:
+        self._deployment, kind = deployment, deployment.release.replicated_class()
+        self._address, self._serializer = config.doors[EMBEDDED], Serializer(kind)
         config = dataclasses.replace(config, doors={})
-        super().__init__(ObjectMachine(Warehouse()), config, operated=True)
+        super().__init__(ObjectMachine(kind()), config, operated=True)
         Logger.to_logging = self.machine.can_fork = False
         self._member = super()._assemble()
         self.host = self._member.host
@@ -44,6 +46,11 @@ class EmbeddedProgram(EmbeddedMember):
     def serves(self) -> bool:
         """Whether the member takes calls."""
         return self._serving
+
+    def has_saved(self, version: int) -> bool:
+        """Return whether the object is of `version`, also in the snapshot that a restart loads."""
+        is_saved = self.host.snapshots.durable_slot >= max(1, self._snapshots.barrier_slot)
+        return self.machine.level == version and is_saved
 
     async def serve_until(self, stop: asyncio.Event) -> None:
         """Run until `stop` is set, and then close the object."""
@@ -73,6 +80,8 @@ class EmbeddedProgram(EmbeddedMember):
                 )
 
     async def _call(self, name: str, *arguments: object) -> object:
+        if name == "change" and self._deployment.drained:
+            return REFUSED
         pack, done = self._serializer.pack, asyncio.Event()
         words = [b"." + name.encode(), pack(arguments), pack(None)]
         if of_locks := name in ("DO", "ASK"):

@@ -9,14 +9,14 @@ from typing import NamedTuple
 from comitia.clients.request_gate import RequestGate
 from comitia.cluster_sim.application_faults import PREFIX, inject_into_application
 from comitia.cluster_sim.cluster import SimulatedCluster
+from comitia.cluster_sim.deploy_faults import DeployInjection
 from comitia.cluster_sim.forced_faults import ForcedInjection
 from comitia.cluster_sim.injection import Fault
-from comitia.cluster_sim.lasting_links import LastingInjection
 from comitia.sim.faults.kinds import LASTING
 
 
 class FaultKind(NamedTuple):
-    """How seeds draw a kind of fault.  `LastingInjection` has a method with its name."""
+    """How seeds draw a kind of fault.  `DeployInjection` has a method with its name."""
 
     lasts_s: tuple[float, float]
     weight: int = 1
@@ -66,12 +66,17 @@ FAULTS = {
     "disk-hang": FaultKind((2, 20)),
     "lasting-cut": FaultKind((0, 0)),
     "distance": FaultKind((0, 0)),
+    "deploy": FaultKind((0, 0.5)),
+    "hotfix": FaultKind((0, 0.5)),
 }
 TROUBLES = ("read-errors", "late-volume", "no-memory", "no-space", "disk-hang")
 """These strike several members at once.  A seed draws at most one, besides its other faults."""
 ZONE_FAULTS = ("zone-loss", "quorums", "priorities")
 """Only the seeds that give their members zones draw these, besides their other faults."""
+DEPLOYS = ("deploy", "hotfix")
+"""Only programs with an embedded object get these, besides their other faults."""
 ONE_AT_A_TIME = (
+    {"deploy"},
     {"membership", "lost-disk", "damaged-sector"},
     {"wrong-clock"},
     {"outage"},
@@ -83,7 +88,7 @@ BEGIN_AT_EVENTS = (
     "backup",
 )  # fmt: skip
 """These may wait for an event in a member.  Crashes and I/O errors even strike within one."""
-LAST = ("lag", *LASTING, "changed-data", *TROUBLES, "restore")
+LAST = ("lag", "hotfix", *LASTING, "changed-data", *TROUBLES, "restore")
 """These come once, when the cluster has recovered from all others."""
 LOADS = ("flood", "rush", "slow-reader")
 """The faults that only clients commit, which excuse no delay of other clients' renewals."""
@@ -93,7 +98,7 @@ class FaultInjector:
     """Injects the faults of a plan, each at its time."""
 
     def __init__(
-        self, cluster: SimulatedCluster, injection: type[ForcedInjection] = LastingInjection
+        self, cluster: SimulatedCluster, injection: type[ForcedInjection] = DeployInjection
     ) -> None:
         self.cluster, self._injection = cluster, injection
         self.active: list[str] = []

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from comitia.cluster_sim.byzantine import drawing
 from comitia.cluster_sim.cluster import Hardware
-from comitia.cluster_sim.faults import FAULTS, TROUBLES, ZONE_FAULTS
+from comitia.cluster_sim.faults import DEPLOYS, FAULTS, TROUBLES, ZONE_FAULTS
 from comitia.cluster_sim.injection import Fault
 from comitia.cluster_sim.member_settings import OPTION, draw_settings
 from comitia.cluster_sim.operators.drawing import SAVINGS, SIZES, Round, draw_rounds
@@ -38,8 +38,8 @@ DEFAULT_SECONDS = 8
 SHARES = (0, 0.3, 0.5, 0.5, 0.7, 0.7, 0.9, 0.9)
 """A seed changes one of these shares of all thresholds and settings."""
 SERVER_FAULTS = (
-    "slow-reader", "flood", "changed-data", "stall", "backup", "restore", "read-errors",
-    "late-volume", "no-memory",
+    "slow-reader", "flood", "changed-data", "stall", "restore", "read-errors", "late-volume",
+    "no-memory",
 )  # fmt: skip
 """These need the services of `comitia serve`."""
 FLOODED_COMMAND_S = 500e-6
@@ -52,6 +52,8 @@ OPERATED_SHARE = 0.0
 """The same for the seeds with operators, unless the user has chosen a service or a size."""
 LASTING_SHARE = 0.05
 """The same for the seeds with a lasting cut or with distance."""
+DEPLOYED_SHARE = 0.6
+"""The same for the embedded objects that get each of the `DEPLOYS`."""
 LAYOUTS = ("abc", "aabb", "aabc", "aabbc", "aabbc", "aaabc")
 """The zones of n1, n2 and so on."""
 
@@ -155,12 +157,13 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
     is_ordinary = has_all and settings.service is None and settings.nodes is None
     if settings.operators or (is_ordinary and Random(f"{seed} operated").random() < OPERATED_SHARE):
         return _draw_operated_plan(seed, settings)
-    others = tuple(f for f in settings.faults if f not in (*TROUBLES, *LASTING))
+    others = tuple(f for f in settings.faults if f not in (*TROUBLES, *LASTING, *DEPLOYS))
     plan = _draw_zoned_plan(seed, replace(settings, faults=others), ZONED_SHARE if has_all else 1)
     plan = _with_lasting_links(plan, settings, LASTING_SHARE if has_all else 1)
     troubles = [kind for kind in settings.faults if kind in TROUBLES]
     if plan.service == EMBEDDED:
         troubles = [kind for kind in troubles if kind not in SERVER_FAULTS]
+        plan = _with_deploys(plan, settings, DEPLOYED_SHARE if has_all else 1)
     if plan.service not in VOLUMES and len(troubles) > 1:  # it would be a mere restart
         troubles = [kind for kind in troubles if kind != "late-volume"]
     rng = Random(f"{seed} troubles")
@@ -181,6 +184,14 @@ def _with_lasting_links(plan: Plan, settings: ClusterSettings, share: float) -> 
     fault = Fault(settings.seconds, rng.choice(kinds), 0, rng.getrandbits(32))
     drawn = tuple(each for each in plan.drawn_settings if not each.name.startswith(OPTION))
     return plan._replace(faults=(*plan.faults, fault), drawn_settings=drawn)
+
+
+def _with_deploys(plan: Plan, settings: ClusterSettings, share: float) -> Plan:
+    """Add each of the allowed `DEPLOYS` to `plan`, with the probability `share`."""
+    rng = Random(f"{plan.seed} deploys")
+    kinds = [kind for kind in DEPLOYS if kind in settings.faults and rng.random() < share]
+    deploys = [_draw_fault(rng, kind, settings.seconds) for kind in kinds]
+    return plan._replace(faults=tuple(sorted((*plan.faults, *deploys))))
 
 
 def _draw_zoned_plan(seed: int, settings: ClusterSettings, share: float) -> Plan:

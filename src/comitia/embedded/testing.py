@@ -21,11 +21,14 @@ from weakref import WeakSet
 import msgspec
 
 from comitia.embedded.call import CallKind, OnReply, PendingCall
+from comitia.embedded.code_digest import ADVICE
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.lifecycle import check_class
 from comitia.embedded.machine import NOT_EXECUTED, ObjectMachine
-from comitia.embedded.proxy import ObjectProxy
+from comitia.embedded.proxy import ObjectProxy, access_to
 from comitia.embedded.replay_process import ReplayProcess, answer_replays
+from comitia.embedded.serialization import UNREADABLE
+from comitia.embedded.upgrades import missing_attributes
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 
@@ -65,25 +68,73 @@ class InMemoryCluster:
         """
         made = make()
         check_class(type(made))
-        self._clock, self._make = clock, make
-        self._machines = [ObjectMachine(made), *(ObjectMachine(make()) for _ in range(members - 1))]
-        self._restored = ObjectMachine(make())
+        self._clock, self._members = clock, members
         self.users: WeakSet[object] = WeakSet()
         self._mutex = threading.Lock()
+        self._begin(made, make, [])
+        self._raise_level("the object as it was made")
+
+    def _begin(self, made: object, make: Callable[[], Any], start: list[bytes]) -> None:
+        """Give all replicas the code of `make`, and the snapshot `start` if it is not empty."""
+        others = (ObjectMachine(make()) for _ in range(self._members - 1))
+        self._machines, self._restored = [ObjectMachine(made), *others], ObjectMachine(make())
+        for machine in (*self._machines, self._restored) if start else ():
+            machine.restore(start)
+        self.start = start
+        """The snapshot with which the present code began; empty for the first code."""
         self.log: list[tuple[int, list[bytes]]] = []
-        """The executed commands, with their times."""
-        self.after: list[bytes] = []
+        """The commands that the present code has executed, with their times."""
+        self.after: list[tuple[bytes, bytes]] = []
         """The reply and the serialized object after each command, to compare with the replay."""
+
+    def _raise_level(self, name: str) -> None:
         first = self._machines[0]
-        version = b"%d" % first.supported_level
-        self._execute(
-            [b"LEVEL", version, version, first.pack_object()], "the object as it was made"
-        )
+        self._execute(first.level_command(first.supported_level), name)
+        self._upgraded = list(first.snapshot())
+
+    def deploy(self, make: Callable[[], Any]) -> None:
+        """Let all replicas go on with the class that `make` returns, and upgrade their objects.
+
+        Raises DivergenceError, and then keeps the present code, if real members could not do that.
+        """
+        made = make()
+        check_class(type(made))
+        with self._mutex:
+            if (difference := replay_difference(self)) is not None:
+                raise DivergenceError(difference)
+            try:
+                self._rehearse(ObjectMachine(make()))
+            except UNREADABLE as error:  # also `OutdatedCode` and `DecodeError`
+                raise DivergenceError(f"the new code cannot take over: {error}") from error
+            self._begin(made, make, list(self._machines[0].snapshot()))
+            self._raise_level(f"{self.kind.__qualname__}.upgrade")
+
+    def _rehearse(self, new: ObjectMachine) -> None:
+        """Let the new code repeat the present code's commands, as after a kill, and upgrade."""
+        name = new.kind.__qualname__
+        new.code.begin_replay()  # results decide here, so a harmless change is not reported
+        new.restore(self._upgraded)  # no member repeats an upgrade: a snapshot follows it
+        for (time_ms, command), before in zip(self.log[1:], self.after[1:], strict=True):
+            now = _outcome(new.apply([command], time_ms)[0], new.pack_object())
+            if command[0].startswith(b".") and _by_value(new, *now) != _by_value(new, *before):
+                raise DivergenceError(
+                    f"{name}{command[0].decode()} does something else in the new code, while "
+                    f"version {new.level} is in force.  {ADVICE}"
+                )
+        upgrades = new.shape < new.supported_level and hasattr(new.object, "upgrade")
+        if upgrades and (failure := new.upgrade(new.object, new.supported_level)):
+            raise DivergenceError(failure)
+        for message in missing_attributes(new.object, new.declared):
+            raise DivergenceError(message)
 
     @property
     def kind(self) -> type:
         """The class of the object."""
         return self._machines[0].kind
+
+    def proxies(self) -> list[Any]:
+        """Return a new proxy for each replica."""
+        return [ObjectProxy(cast(Any, self), self.kind) for _ in self._machines]
 
     def submit(
         self, kind: CallKind, command: Command, within_s: float, on_reply: OnReply | None = None
@@ -95,9 +146,10 @@ class InMemoryCluster:
     def _dispatch(self, call: PendingCall) -> PendingCall:
         kind, command = call.kind, call.command
         name = f"{self.kind.__qualname__}{command[0].decode()}"
-        if kind == "command":
-            first = self._machines[0]
-            method = command[0].startswith(b".")
+        first, method = self._machines[0], command[0].startswith(b".")
+        if method and (why := first.refusal(command[0], first.level)) is not None:
+            reply: Reply = NOT_EXECUTED + why.encode()  # a proxy from before a deploy
+        elif kind == "command":
             reply = self._execute(
                 first.to_log_command(command, 0, first.level) if method else command, name
             )
@@ -153,8 +205,16 @@ class InMemoryCluster:
         """Do nothing: no resource is open."""
 
 
-def _outcome(reply: Reply, state: bytes) -> bytes:
-    return (reply if isinstance(reply, bytes) else b"") + b"\0" + state
+def _outcome(reply: Reply, state: bytes) -> tuple[bytes, bytes]:
+    return reply if isinstance(reply, bytes) else b"", state
+
+
+def _by_value(machine: ObjectMachine, reply: bytes, state: bytes) -> bytes:
+    """Return a call's outcome in a form that is equal if only the code's layout has changed."""
+    result = machine.serializer.unpack(reply[1:])
+    if reply.startswith(b"!"):  # its notes have line numbers
+        result = type(result).__qualname__, result.args
+    return machine.serializer.pack((result, machine.unpack_object(state)), by_value=True)
 
 
 def _difference(one: ObjectMachine, other: ObjectMachine) -> str:
@@ -178,7 +238,17 @@ class Replicas:
         """Create `members` in-memory replicas by calling `make`, and return a proxy for each."""
         cluster = InMemoryCluster(make, members, self.clock)
         self._clusters.append(cluster)
-        return [cast(T, ObjectProxy(cast(Any, cluster), cluster.kind)) for _ in range(members)]
+        return cluster.proxies()
+
+    def deploy(self, replica: object, make: Callable[[], T]) -> list[T]:
+        """Deploy the class `make` to all replicas of an object, and return their new proxies.
+
+        The test fails if the new code cannot load or upgrade the object, or if it gives the calls
+        since the last deploy other results.  The earlier proxies stay usable, as old workers do.
+        """
+        cluster = cast(InMemoryCluster, access_to(replica))
+        cluster.deploy(make)
+        return cluster.proxies()
 
     def finish(self) -> None:
         """Check determinism: replay all commands in a process with another PYTHONHASHSEED.
@@ -202,6 +272,8 @@ class ReplayLog(msgspec.Struct, array_like=True):
     module: str
     kind: str
     log: list[tuple[int, list[bytes]]]
+    start: list[bytes] = []
+    """The snapshot with which the log begins, if any."""
 
 
 @cache
@@ -225,10 +297,10 @@ def replay_difference(cluster: InMemoryCluster) -> str | None:
     kind = cluster.kind
     if "<locals>" in kind.__qualname__:
         return None
-    log = ReplayLog(kind.__module__, kind.__qualname__, cluster.log)
+    log = ReplayLog(kind.__module__, kind.__qualname__, cluster.log, cluster.start)
     after = _replay_process(os.getpid()).replay(log)
     for (_, command), here, there in zip(cluster.log, cluster.after, after or (), strict=False):
-        if here != there:
+        if b"\0".join(here) != there:
             name = f"{kind.__qualname__}{command[0].decode()}"
             return f"{name} does something else where strings have other hashes: does it sort sets?"
     return None
@@ -242,10 +314,13 @@ def _replay(replay: ReplayLog) -> list[bytes] | None:
     except (ImportError, AttributeError):
         return None
     machine = ObjectMachine(kind.__new__(kind))
+    if replay.start:
+        machine.restore(replay.start)
+    machine.code.begin_replay()  # constants of a module may differ in this process
     after = []
     for time_ms, command in replay.log:
         reply = machine.apply([command], time_ms)[0]
-        after.append(_outcome(reply, machine.pack_object()))
+        after.append(b"\0".join(_outcome(reply, machine.pack_object())))
     return after
 
 

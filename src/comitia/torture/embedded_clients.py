@@ -71,8 +71,12 @@ class Warehouse:
 
     @command
     def change(self, number: int, key: int, tag: str | None) -> str:
+        return self.change_with("", number, key, tag)
+
+    def change_with(self, label: str, number: int, key: int, tag: str | None) -> str:
+        """Change an item; the stamp of a new one ends with `label`."""
         shelf = self.shelves.get(number) or Shelf()
-        price = shelf.change(key, tag, lambda: f"{now()} {random().random()}")
+        price = shelf.change(key, tag, lambda: f"{now()} {random().random()} {label}")
         self.shelves[number] = shelf
         return price
 

@@ -90,6 +90,8 @@ CATALOGUE: Final = {
     "priorities": {Tool.CLUSTER},
     "replace": {Tool.SIMULATOR},
     "upgrade": {Tool.SIMULATOR},
+    "deploy": {Tool.CLUSTER},
+    "hotfix": {Tool.CLUSTER},
     "compact": {Tool.SIMULATOR},
     "inspection": {Tool.CLUSTER},
     "backup": {Tool.CLUSTER},
