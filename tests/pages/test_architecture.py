@@ -64,7 +64,7 @@ def test_the_example_of_the_readme_runs_as_it_stands(
     verb: str, stable: str, code: int, tmp_path: Path
 ) -> None:
     readme = (DOCS.parent / "README.md").read_text()
-    (example,) = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)
+    (example,) = re.findall(r"```python\n(from comitia.kernel.*?)```", readme, re.DOTALL)
     (tmp_path / "leader.py").write_text(example.replace('("voted_for",)', stable))
     command = [sys.executable, "-m", "comitia", *verb.split(), "leader:PROTOCOL"]
     ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)

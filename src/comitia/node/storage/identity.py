@@ -250,8 +250,8 @@ class AdmissionGate:
             return (
                 f"n{id} has an empty disk, and initial_cluster_state is existing: if its disk is "
                 f"lost, and not just unmounted, replace it: comitia members replace n{id}; if it "
-                "is to be added, remove it from --members; if the cluster is new, start it with "
-                "--initial-cluster-state new"
+                "is to be added, remove it from the initial members; if the cluster is new, set "
+                "initial_cluster_state to new"
             )
         if self.admission.asks and self._may_only_rejoin:
             return (

@@ -1,0 +1,260 @@
+"""The service of docs/web-service.md runs as printed; only hosts and ports are replaced."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+from pathlib import Path
+
+import httpx
+import pytest
+from timeouts import wait
+
+from comitia.ops.local_cluster import Ports
+
+pytest.importorskip("fastapi")
+
+PAGE = (Path(__file__).parents[2] / "docs" / "web-service.md").read_text()
+FIRST_SHOP, MAIN, SECOND_SHOP = re.findall(r"```python\n(.*?)```", PAGE, re.S)
+CERTIFY, SETTINGS, START, EXISTING = re.findall(r"```sh\n(.*?)```", PAGE, re.S)
+FIRST_USE, SECOND_USE, BACKUP, REPLACE, RESCUE, RESTORE = re.findall(
+    r"```console\n(.*?)```", PAGE, re.S
+)
+PATIENCE_S = 300
+
+
+class Machine:
+    """A directory with the program, and the uvicorn that runs there."""
+
+    def __init__(self, root, number, ports, settings):
+        self.directory, self.number, self.settings = root / f"app{number}", number, settings
+        self.directory.mkdir()
+        (self.directory / "main.py").write_text(MAIN)
+        self.install(FIRST_SHOP)
+        self._ports, self._server, self.workers = ports, None, 2
+        self._client = httpx.Client(base_url=self._localized("http://127.0.0.1:8000"), timeout=60)
+
+    def install(self, shop):
+        (self.directory / "shop.py").write_text(shop)
+        shutil.rmtree(self.directory / "__pycache__", ignore_errors=True)
+
+    def _localized(self, text):
+        own = self._ports[self.number]
+        text = re.sub(r"app(\d):7101", lambda at: f"127.0.0.1:{self._ports[int(at[1])].peer}", text)
+        text = re.sub(r"app\d", "127.0.0.1", text)
+        ports = {"7201": own.http, "8000": own.redis}
+        text = re.sub(r"\b(7201|8000)\b", lambda port: str(ports[port[1]]), text)
+        return re.sub(r"(COMITIA_NODE=|certs/n)1", rf"\g<1>{self.number}", text)
+
+    def _shell(self, command, **options):
+        path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+        return subprocess.Popen(
+            ["bash", "-c", self._localized(f"{self.settings}exec {command}")],
+            cwd=self.directory, env=os.environ | {"PATH": path}, **options,
+        )  # fmt: skip
+
+    def run(self, command):
+        """Return the output of `command`, or None if it fails."""
+        process = self._shell(command, stdout=subprocess.PIPE, text=True)
+        output, _ = process.communicate(timeout=PATIENCE_S)
+        print(f"app{self.number}$ {command}\n{output}")
+        return None if process.returncode else output
+
+    def follow(self, console):
+        """Run the commands of `console`; a line of each output must begin as the page shows."""
+        for command, shown in re.findall(r"^\$ (.*)\n(.*)", console, re.M):
+            output = self.run(command) or ""
+            assert any(line.startswith(shown) for line in output.splitlines()), command
+
+    def start(self):
+        command = START.replace("--workers 2", f"--workers {self.workers}")
+        with (self.directory / "log").open("a") as log:
+            self._server = self._shell(
+                command, stdout=subprocess.DEVNULL, stderr=log, start_new_session=True
+            )
+
+    def stop(self, number=signal.SIGTERM):
+        """Send SIGTERM to uvicorn, or SIGKILL to it and all its workers."""
+        if self._server is not None:
+            with contextlib.suppress(ProcessLookupError):
+                (os.killpg if number == signal.SIGKILL else os.kill)(self._server.pid, number)
+            self._server.wait(PATIENCE_S)
+            self._server = None
+
+    def ask(self, path, method="GET"):
+        """Return the service's answer, or None for 503 and for no answer."""
+        try:
+            response = self._client.request(method, path)
+        except httpx.TransportError:
+            return None
+        return response.json() if response.status_code == 200 else None
+
+    def wait_for(self, version):
+        def about():
+            assert self._server.poll() is None, self.log
+            found = self.ask("/about")
+            return found and found["version"] >= version and found
+
+        return wait(about, f"version {version} on app{self.number}", PATIENCE_S)
+
+    @property
+    def log(self):
+        return (self.directory / "log").read_text()
+
+
+@pytest.fixture
+def machines(tmp_path):
+    ports = Ports.free(3)
+    made = [Machine(tmp_path, number, ports, SETTINGS) for number in ports]
+    yield made
+    for machine in made:
+        machine.stop(signal.SIGKILL)
+        machine._client.close()
+
+
+def start_all(machines, version):
+    for machine in machines:
+        machine.start()
+    for machine in machines:
+        machine.wait_for(version)
+
+
+def set_up(machines):
+    first = machines[0]
+    assert first._shell(CERTIFY.replace("comitia", "env -u COMITIA_TLS comitia")).wait() == 0
+    for machine in machines[1:]:
+        name = f"certs/n{machine.number}"
+        shutil.copytree(first.directory / name, machine.directory / name)
+    start_all(machines, 1)
+    wait(lambda: first.run("comitia status"), "a healthy cluster", PATIENCE_S)
+    for machine in machines:
+        machine.settings += EXISTING
+
+
+@pytest.mark.slow
+def test_the_object_of_both_readmes_counts_on(tmp_path):
+    for count, name in enumerate(("README.md", "README.zh-CN.md"), 1):
+        text = (Path(__file__).parents[2] / name).read_text()
+        (program,) = re.findall(r"```python\n(import comitia\n.*?)```", text, re.S)
+        output = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path)
+        assert int(output) == count
+
+
+@pytest.mark.slow
+def test_on_one_machine_an_invoice_outlasts_a_kill_and_a_deploy(machines):
+    machine = machines[0]
+    machine.settings, machine.workers = "", 1
+    start_all([machine], 1)
+    wait(lambda: machine.wait_for(1)["scheduler"], "the scheduler")
+    assert machine.ask("/invoices/first?net=100", "PUT") == 119
+    machine.stop(signal.SIGKILL)
+    machine.install(SECOND_SHOP)
+    start_all([machine], 2)
+    assert machine.ask("/invoices/second?net=100", "PUT") == 121
+    assert machine.ask("/invoices") == {"first": 119, "second": 121}
+    machine.stop()
+    assert "changed" not in machine.log and "Traceback" not in machine.log
+
+
+@pytest.mark.campaign
+@pytest.mark.timeout(1500)
+def test_the_page_from_the_first_start_to_the_restore(machines):
+    one, two, three = machines
+    invoices = {"first": 119, "second": 121}
+    set_up(machines)
+    one.follow(FIRST_USE)
+    assert len({wait(lambda m=m: m.wait_for(1)["scheduler"], "one") for m in machines}) == 1
+    for machine, number in zip(machines, (signal.SIGTERM, signal.SIGKILL, signal.SIGTERM)):  # noqa: B905
+        machine.install(SECOND_SHOP)
+        machine.stop(number)
+        start_all([machine], 1)
+        wait(lambda machine=machine: machine.run("comitia status"), "the status", PATIENCE_S)
+    three.wait_for(2)
+    three.follow(SECOND_USE + BACKUP)
+
+    for machine in machines:
+        machine.workers = 1  # which starts much sooner
+    two.stop(signal.SIGKILL)
+    shutil.rmtree(two.directory / "data")
+    two.start()
+    wait((two.directory / "data" / "door").exists, "the empty member", PATIENCE_S)
+    assert two.ask("/invoices") is None
+    one.follow(REPLACE)
+    assert wait(lambda: two.ask("/invoices"), "the new member") == invoices
+
+    for console in (RESCUE, RESTORE):
+        for machine in machines:
+            machine.stop(signal.SIGKILL)
+        three.follow(console)
+        for machine in machines:
+            shutil.rmtree(machine.directory / "data")
+            (three.directory / "new" / f"n{machine.number}").rename(machine.directory / "data")
+        start_all(machines, 2)
+        assert two.ask("/invoices") == invoices
+
+
+def release(version):
+    """Return the page's second `Shop` as `version`, which raises the tax by 2 % once more."""
+    tax = 17 + 2 * version
+    changes = {"= 2\n": f"= {version}\n", "since=2": f"since={version}", "{1:": f"{{{version - 1}:"}
+    changes |= {"tax=19": f"tax={tax - 2}", "tax=21": f"tax={tax}"}
+    return re.sub("|".join(map(re.escape, changes)), lambda old: changes[old[0]], SECOND_SHOP)
+
+
+@pytest.mark.campaign
+@pytest.mark.timeout(3000)
+def test_twenty_deploys_under_writes_keep_every_acknowledged_invoice(machines):
+    """Each deploy changes the tax, and drops the implementation before the previous one."""
+    for machine in machines:
+        machine.workers = 1
+    set_up(machines)
+    acknowledged, done = {machine: {} for machine in machines}, threading.Event()
+
+    def write(machine):
+        for order in (f"{machine.number}-{count}" for count in itertools.count()):
+            if done.wait(0.05):
+                return
+            if (gross := machine.ask(f"/invoices/{order}?net=100", "PUT")) is not None:
+                acknowledged[machine][order] = gross
+
+    def check(machine):
+        promised = {
+            order: gross for each in acknowledged.values() for order, gross in [*each.items()]
+        }
+        stored = wait(lambda: machine.ask("/invoices"), "the invoices", PATIENCE_S)
+        assert {order: stored.get(order) for order in promised} == promised
+        return promised
+
+    writers = [threading.Thread(target=write, args=[machine]) for machine in machines]
+    for writer in writers:
+        writer.start()
+    try:
+        ends = itertools.product(([[each] for each in machines], [machines]), (9, 15))
+        for version, (groups, number) in zip(range(2, 22), itertools.cycle(ends)):
+            machines[0].workers = 2 if len(groups) == 1 else 1  # a start with workers is slow
+            for group in groups:
+                for machine in group:
+                    machine.install(release(version))
+                    machine.stop(signal.Signals(number))
+                start_all(group, version - 1)
+            for machine in machines:
+                machine.wait_for(version)
+                mine, tax = acknowledged[machine], 17 + 2 * version
+                wait(lambda m=mine, t=tax: [*m.values()].count(100 + t) >= 5, "writes", PATIENCE_S)
+                promised = check(machine)
+            print(f"version {version}: {len(promised)} acknowledged invoices are intact")
+    finally:
+        done.set()
+        for writer in writers:
+            writer.join()
+    assert machines[0].run("comitia verify")
+    for machine in machines:
+        check(machine)
+        assert not re.search("without a new version|differs|Traceback", machine.log), machine.log
