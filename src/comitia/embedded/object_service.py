@@ -35,6 +35,8 @@ class ObjectService(ReplicatedService):
             coalescing=self._coalescing,
         )
         self.polling.enabled = False
+        assert self.leases is not None
+        self.leases.follows_levels = False  # they are the versions of the user's class
         self._object, self._take_snapshot = machine, take_snapshot
         self.applied_index: AppliedIndex | None = None
 

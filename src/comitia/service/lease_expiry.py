@@ -60,6 +60,8 @@ class LeaseExpiry:
 
     def __init__(self, log: LeaseLog, machine: LeaseOwner) -> None:
         self._log, self._machine = log, machine
+        self.follows_levels = True
+        """Whether a level below the supported one means that members may run an older Comitia."""
         self._deadlines = LeaseDeadlines(elapsed_ms())
         self._timer: asyncio.TimerHandle | None = None
         self._checked_ms = 0
@@ -109,7 +111,7 @@ class LeaseExpiry:
         self._awaits_change = True
         log = self._log
         previous_count = len(deadlines)
-        deadlines.upgrading = log.level < log.supported_level
+        deadlines.upgrading = self.follows_levels and log.level < log.supported_level
         was_writable, self._is_writable = self._is_writable, log.takes_writes
         deadlines.renew(
             self._machine.renewed(), self._checked_ms, was_writable and self._is_writable
