@@ -201,6 +201,16 @@ def test_calls_behind_a_failed_upgrade_are_not_executed():
     assert (machine.level, machine.object.invoices, machine.needs_snapshot) == (1, [119], True)
 
 
+def test_a_call_that_an_upgrade_has_overtaken_is_saved_at_once(caplog):
+    machine = begun(*second_version())
+    machine.apply([machine.level_command(2)])
+    for level in (1, 1, 2):
+        machine.needs_snapshot = False
+        machine.apply([call(machine, "invoice", 100, level=level)])
+        assert machine.needs_snapshot == (level == 1)
+    assert machine.object.invoices == [121] * 3 and not caplog.text
+
+
 def test_a_member_stops_if_its_upgrade_fails_where_that_of_the_proposer_may_succeed():
     with pytest.raises(OutdatedCode, match=r"half done.*correct it"):
         begun(*FAILING).apply([begun(*second_version()).level_command(2)])

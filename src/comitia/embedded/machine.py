@@ -318,8 +318,11 @@ class ObjectMachine:
                 f"the log has a call of {name} from version {version}, and this code has no body "
                 f"for that version: put it back as older={{{version}: ...}} for one more start"
             )
-        signed = method.body(signed_version(signature))  # an upgrade may have overtaken the call
-        if self.code.check(name, signed or body, signature, self.time_ms):
+        signed = method.body(signed_version(signature))
+        is_settled = self.code.check(name, signed or body, signature, self.time_ms)
+        if signed is not body:  # an upgrade has overtaken the call, and `signed` may soon be gone
+            self.needs_snapshot = True
+        elif is_settled:
             self._checked.add((word, signature))
 
     def _raise_level(self, level: int, shape: int, begin: bytes, signature: bytes = b"") -> None:
