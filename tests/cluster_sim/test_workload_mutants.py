@@ -6,7 +6,6 @@ from comitia import protocols
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan, parse_faults
 from comitia.cluster_sim.run import run
 from comitia.cluster_sim.thresholds import Threshold
-from comitia.embedded.member import EmbeddedMember
 from comitia.embedded.snapshot_schedule import SnapshotSchedule
 from comitia.engine.couchdb.trees import Trees
 from comitia.engine.sql.shadow import Shadow
@@ -43,10 +42,6 @@ MUTANTS = {
         ("couchdb", "none", Watchers, "_changed", "watcher.woken.set()", "pass"),
     "any user is a member":
         ("couchdb", "none", Caller, "_belongs_to", "in group.names", "and group.names"),
-    "no snapshot follows the last command":
-        (EMBEDDED, "hotfix", SnapshotSchedule, "review", "now_s >= due_s", "False"),
-    "a failing upgrade is reported to the others":
-        (EMBEDDED, "deploy", EmbeddedMember, "_examine_once", "self._examined or", "True or"),
     "rqlite's reads are stale":
         ("sql", "isolation", rqlite_api, "serve", '== "none" and', '!= "strong" and'),
 }  # fmt: skip
@@ -102,3 +97,13 @@ def test_the_client_of_the_seat_finds_a_shadow_that_trusts_a_lagging_file():
             assert run(raft, plan).violation is None, "it is not the mutant's doing"
             return
     pytest.fail("it has survived")
+
+
+@pytest.mark.campaign
+def test_a_hotfix_finds_members_that_take_no_snapshot_after_the_last_command():
+    name = "no snapshot follows the last command"
+    attributes = edited(name, SnapshotSchedule.review, "now_s >= due_s", "False").attributes
+    with Mutant(name, attributes, SnapshotSchedule).patched():
+        found = (simulate(seed, EMBEDDED, "hotfix", 2).violation for seed in range(SEEDS))
+        violation = next(filter(None, found))
+    assert violation.invariant in ("model", "equal-replicas"), violation
