@@ -129,3 +129,20 @@ def test_a_service_is_found_where_this_machine_reaches_it(
             service_addresses((http,), "sql")
     else:
         assert service_addresses((http,), "sql") == [expected]
+
+
+@pytest.mark.parametrize(
+    ("asked", "peer", "listener", "expected"),
+    [
+        ("127.0.0.1:7201", "b:7101", "0.0.0.0:7001", "b:7001"),
+        ("127.0.0.1:7201", "b:7101", "127.0.0.1:7001", None),
+        ("127.0.0.1:7201", "127.0.0.1:7102", "127.0.0.1:7002", "127.0.0.1:7002"),
+        ("a:7201", "127.0.0.1:7102", "0.0.0.0:7002", "a:7002"),
+        ("a:7201", "127.0.0.1:7102", "127.0.0.1:7002", None),
+        ("a:7201", "b:7101", "no address", None),
+    ],
+)
+def test_a_service_behind_a_relay_is_found_on_its_own_machine(asked, peer, listener, expected):
+    status = SimpleNamespace(doors={"redis": listener}, address=peer, peers=[])
+    cluster = ClusterStatus({2: status}, {}, {2: f"{asked}/relay/n2"})
+    assert cluster.service_address(2, "redis") == expected

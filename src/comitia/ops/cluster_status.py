@@ -54,16 +54,23 @@ class ClusterStatus(NamedTuple):
         status = self.found[id]
         if service not in status.doors:
             return None
-        entry, relays = split_address(self.where[id])
-        listener, machine = Address.parse(status.doors[service]), entry
-        if relays:
-            announced = Address.parse(self._announced().get(id) or status.address)
-            machine = entry if announced.here_only or announced.everywhere else announced
+        try:
+            listener, machine = Address.parse(status.doors[service]), self._machine_of(id)
+        except ValueError:  # a Byzantine replica may report any text
+            return None
         if listener.here_only and not machine.here_only:
             return None  # here, that port may be another cluster's
         # With TLS, the certificate is known to be valid for the host that has answered.
         same_host = listener.everywhere or listener.numeric.host == machine.numeric.host
         return str(Address(machine.host, listener.port) if same_host else listener)
+
+    def _machine_of(self, id: int) -> Address:
+        """Return an address on the machine of the node `id`.  Raises ValueError."""
+        asked, relays = split_address(self.where[id])
+        if not relays:
+            return asked
+        own = Address.parse(self._announced().get(id) or self.found[id].address)
+        return asked if own.here_only or own.everywhere else own
 
     def _announced(self) -> dict[int, str]:
         """Return the HTTP addresses that the nodes in `found` have told their peers."""

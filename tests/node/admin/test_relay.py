@@ -21,6 +21,7 @@ from comitia.node.transport.address_book import AddressEntry
 from comitia.ops.admin_requests import ChangeOutcomeUnknown, request_change
 from comitia.ops.cluster_status import poll_nodes
 from comitia.ops.leadership import transfer_leadership
+from comitia.protocols import pbft
 from comitia.system.addresses import Address
 
 pytestmark = pytest.mark.heavy
@@ -256,3 +257,20 @@ def test_a_change_whose_answer_is_lost_has_an_unknown_outcome_and_is_sent_once(
     monkeypatch.setattr("comitia.node.admin.http_server.set_log_level", set_log_level)
     asyncio.run(life())
     assert levels == ["info"]
+
+
+def test_byzantine_replicas_neither_pass_requests_on_nor_take_them(tmp_path):
+    async def life():
+        async with Operated(tmp_path, 2).running() as cluster:
+            await cluster.servers[2].close()
+            host, listen = cluster.hosts[2], bound()
+            host.protocol = pbft.PROTOCOL
+            api, host.protocol = AdminApi(host, {}), cluster.protocol
+            cluster.servers[2] = server = HttpServer(api, listen)
+            cluster.http[2] = str(Address(*listen.getsockname()))
+            await eventually(lambda: server._server.started)
+            assert (await cluster.ask("GET", 2, "/relay/n1/status"))[0] == 404
+            code, answer = await cluster.ask("GET", 1, "/relay/n2/status")
+            assert code == 502 and "takes no requests of operators" in answer["error"]
+
+    asyncio.run(life())

@@ -148,7 +148,7 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     member_copies: dict[str, MemberCopies] = {}
     """The rows of `copies`, by member name; empty from an earlier version."""
     cluster_id: str = ""
-    """Tells clusters of one name apart; empty while the node serves none, and from earlier ones."""
+    """Tells clusters of one name apart; empty while the node serves none, or if it is older."""
     relays: bool = False
     """Whether the node passes operators' requests to its peers."""
     checks_changes: bool = False
