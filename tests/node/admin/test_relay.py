@@ -15,6 +15,7 @@ from starlette.responses import StreamingResponse
 
 from comitia.clients.admin import call, credentials, http_connection, status_of
 from comitia.node.admin.http_server import AdminApi, HttpServer
+from comitia.node.clocks import wall_ms
 from comitia.node.tls.certificate_authority import CertificateAuthority
 from comitia.node.tls.certificates import Certificates
 from comitia.node.transport.address_book import AddressEntry
@@ -159,7 +160,7 @@ def test_no_node_is_taken_for_another_one(tmp_path):
                 (ours.addresses[3], ours.http[1], ["n3 answers there", "leads to n1"]),
                 (theirs.addresses[2], theirs.http[2], ["different clusters", "another cluster"]),
             ]:
-                book.amend([AddressEntry(2, peer, Address.parse(at))])
+                book.update([AddressEntry(2, peer, Address.parse(at))], wall_ms())
                 found, failed, where = await ours.poll(1)
                 assert sorted(found) == [1, 3] and where[1] == ours.http[1]
                 assert all(reason in failed[2] for reason in reasons), failed
