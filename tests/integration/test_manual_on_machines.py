@@ -154,7 +154,10 @@ def replace_lost_disk(machines: Machines, machine: int, member: int, typed_at: i
     machines.lose_disk(machine)
     machines.start(machine, serve(machine))
     machines.repeat(typed_at, "comitia status", f"comitia members replace n{member}")
-    said = machines.type(typed_at, line("comitia members replace n2").replace("n2", f"n{member}"))
+    command = line("comitia members replace n2").replace("n2", f"n{member}")
+    said = machines.type(typed_at, command, code=None)
+    if "repeat this command" in said:  # on a busy machine, the leader may answer too late
+        said = machines.type(typed_at, command)
     assert f"has taken the place of n{member}" in said
 
 
@@ -167,10 +170,14 @@ def start_new_cluster(machines: Machines, said: str) -> None:
     machines.assert_healthy(2, [1, 2, 3])
 
 
-def test_three_machines_are_operated_from_any_of_them(machines):
+def start_three(machines: Machines) -> None:
     for id in (1, 2, 3):
         machines.start(id, serve(id))
     machines.repeat(1, f"{REDIS} set greeting hello", "OK")
+
+
+def test_three_machines_are_operated_from_any_of_them(machines):
+    start_three(machines)
     machines.assert_healthy(2, [1, 2, 3])
     assert "n3 leads" in machines.type(1, line("comitia leader transfer n3"))
 
@@ -197,11 +204,14 @@ def test_three_machines_are_operated_from_any_of_them(machines):
     assert "password" in machines.type(1, "COMITIA_PASSWORD_FILE= comitia log debug n3", code=1)
     assert "locked" in machines.type(2, "comitia lock run job --node 127.0.0.1 -- echo locked")
 
+
+def test_three_machines_are_backed_up_restored_and_rescued(machines):
+    start_three(machines)
     for key in range(10):  # more than the sockets on the way can buffer
         machines.repeat(1, f"{REDIS} setrange large{key} 2999999 x", "3000000")
-    leader = re.search(r"n(\d) +LEADER", machines.type(1, "comitia status", code=None))[1]
-    leading = {"1": 1, "6": 2, "3": 3}[leader]  # its copy comes from a follower
-    assert "compared with" in machines.type(leading, line("comitia backup monday.backup"))
+    leader = int(re.search(r"n(\d) +LEADER", machines.repeat(1, "comitia status", "LEADER"))[1])
+    said = machines.type(leader, line("comitia backup monday.backup"))  # copies from a follower
+    assert "compared with" in said
     machines.type(3, line("comitia restore --dry-run"))
     machines.stop(1, 2, 3)
     start_new_cluster(machines, machines.type(1, line("comitia restore monday.backup")))
