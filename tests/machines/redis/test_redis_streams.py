@@ -144,3 +144,15 @@ def test_a_consumer_leaves_with_all_it_has_and_nothing_else(others: int) -> None
     kept = [item for item in copy.pending.between(0) if item[1][0] != b"gone"]
     assert [*group.pending.between(0)] == kept
     assert len(copy.pending) == 2000
+
+
+def test_a_delivery_count_never_exceeds_an_integer_of_resp() -> None:
+    machine, largest = Redis(level=LEVEL), 2**63 - 1
+    call(machine, "XADD s 1-0 f v")
+    call(machine, "XGROUP CREATE s g 0")
+    call(machine, f"XCLAIM s g one 0 1-0 FORCE RETRYCOUNT {largest}")
+    call(machine, "XCLAIM s g one 0 1-0")
+    (group,) = call(machine, "XINFO STREAM s FULL")[b"groups"]
+    (consumer,) = group[b"consumers"]
+    listings = [call(machine, "XPENDING s g - + 9"), group[b"pending"], consumer[b"pending"]]
+    assert [pending[-1] for (pending,) in listings] == [largest] * 3

@@ -245,7 +245,7 @@ def xpending(db: Keyspace, args: Args) -> Reply:
         ids = ((id, group.delivery_of(id)) for id, _ in consumer.pending.between(low, high))
     now_ms = db.now_ms
     found: Iterator[Reply] = (
-        [format_id(id), name, max(now_ms - delivered_ms, 0), times]
+        [format_id(id), name, max(now_ms - delivered_ms, 0), min(times, INT64_MAX)]
         for id, (name, delivered_ms, times) in ids
         if not idle_ms or now_ms - delivered_ms >= idle_ms
     )
@@ -481,13 +481,13 @@ def _full(
                 b"seen-time": consumer.seen_ms,
                 **({b"active-time": consumer.active_ms} if db.databases.cluster.level >= 5 else {}),
                 b"pel-count": len(consumer.pending),
-                b"pending": [[format_id(id), *group.delivery_of(id)[1:]] for id in ids],
+                b"pending": [[format_id(id), *_shown(group.delivery_of(id))[1:]] for id in ids],
             }
         )
     pending = islice(group.pending.between(0), most)
     return {b"name": name} | _progress(db, stream, group) | {
         b"pel-count": len(group.pending),
-        b"pending": [[format_id(id), *each] for id, each in pending],
+        b"pending": [[format_id(id), *_shown(each)] for id, each in pending],
         b"consumers": consumers,
     }  # fmt: skip
 
@@ -526,3 +526,9 @@ def xinfo_consumers(db: Keyspace, args: Args) -> Reply:
 
 
 commands.help("XINFO", since="5.0.0")
+
+
+def _shown(pending: Pending) -> Pending:
+    """Limit the delivery count to an integer of RESP, which RETRYCOUNT lets it exceed."""
+    consumer, delivered_ms, times = pending
+    return consumer, delivered_ms, min(times, INT64_MAX)
