@@ -41,7 +41,7 @@ class Release(NamedTuple):
 
         return type("Warehouse", (Released,), {"version": version, "__module__": __name__})
 
-    def _body(self, version: int) -> Callable[[Any, int, int, str | None], str]:
+    def _body(self, version: int) -> Callable[..., str]:
         label = f"version {version} at {self.rate} %"
 
         def change(self: Any, number: int, key: int, tag: str | None) -> str:
