@@ -17,18 +17,21 @@ import threading
 import time
 from base64 import b64decode
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
 from click.testing import CliRunner
 from lock_servers import KINDS, Relay, Servers
+from timeouts import wait
 
 import comitia
 from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.cli import main
 from comitia.coordination.session import LockSession
 from comitia.history.recorder import Recorder, appending
+from comitia.system.ports import free_ports
 
 pytestmark = pytest.mark.slow
 
@@ -115,6 +118,34 @@ def test_who_was_stopped_has_lost_the_lock_when_it_wakes(
         process.send_signal(signal.SIGCONT)
         assert process.communicate(timeout=LONG_S)[0] == "lost\n"
         assert not resource.write(token, 3)
+
+
+@pytest.mark.variants_in_ci("comitia", "redis", "etcd")
+def test_candidates_wait_for_servers_that_are_not_there_at_their_start(
+    servers: Servers, connect: Connect, caplog: pytest.LogCaptureFixture
+) -> None:
+    ports = free_ports(len(servers.ports))
+    session = connect(servers.at(ports), 2.0)
+
+    async def token_of(held):
+        return held.token
+
+    async def enter(election):
+        async with election as held:
+            return held.token
+
+    ways = [
+        lambda election: election.run(lambda held: held.token),
+        lambda election: election.acquire().token,
+        lambda election: asyncio.run(election.run.aio(token_of)),
+        lambda election: asyncio.run(enter(election)),
+    ]
+    with ThreadPoolExecutor(len(ways)) as threads, contextlib.closing(session):
+        candidates = [threads.submit(way, session.lead(f"late{n}")) for n, way in enumerate(ways)]
+        wait(lambda: caplog.text.count("still trying") >= len(ways), "a warning of each candidate")
+        with contextlib.closing(Relay(servers.ports, ports)):
+            assert all(each.result(LONG_S) for each in candidates)
+            session.close()
 
 
 def test_who_is_cut_off_knows_it_before_anybody_else_has_the_lock(

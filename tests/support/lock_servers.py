@@ -190,15 +190,16 @@ KINDS: dict[str, tuple[Callable[[Path], Servers], str]] = {
 class Relay:
     """A TCP proxy between one client and its servers, which the test can cut."""
 
-    def __init__(self, where: list[int]) -> None:
+    def __init__(self, where: list[int], at: list[int] | None = None) -> None:
+        """Listen on the ports `at`, or on any, and forward to the ports `where`."""
         self._through = threading.Event()
         self._through.set()
         self._closed = False
         self._sockets: list[socket.socket] = []
-        self.ports = [self._listen(port) for port in where]
+        self.ports = list(map(self._listen, where, at or [0] * len(where)))
 
-    def _listen(self, port: int) -> int:
-        server = socket.create_server(("127.0.0.1", 0))
+    def _listen(self, port: int, at: int) -> int:
+        server = socket.create_server(("127.0.0.1", at))
         self._sockets.append(server)
         threading.Thread(target=self._accept, args=(server, port), daemon=True).start()
         return int(server.getsockname()[1])

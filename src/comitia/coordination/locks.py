@@ -291,6 +291,16 @@ class DistributedLock:
     # -- threads --
 
     def _enter(self, wait_s: float | None) -> HeldLock:
+        retries = _Retries(self)
+        while self._campaigns(wait_s):
+            try:
+                return self._enter_once(wait_s)
+            except (Lost, Unreachable) as error:
+                retries.raise_unless_retryable(error)
+            time.sleep(RETRY_S)
+        return self._enter_once(wait_s)
+
+    def _enter_once(self, wait_s: float | None) -> HeldLock:
         held = self._begin(None)
         try:  # a signal handler may raise at any point of this block
             self._runtime.wait(self._hold(held._claim, wait_s))
@@ -311,6 +321,16 @@ class DistributedLock:
     # -- asyncio --
 
     async def _enter_aio(self, wait_s: float | None, cancels: bool) -> HeldLock:
+        retries = _Retries(self)
+        while self._campaigns(wait_s):
+            try:
+                return await self._enter_once_aio(wait_s, cancels)
+            except (Lost, Unreachable) as error:
+                retries.raise_unless_retryable(error)
+            await asyncio.sleep(RETRY_S)
+        return await self._enter_once_aio(wait_s, cancels)
+
+    async def _enter_once_aio(self, wait_s: float | None, cancels: bool) -> HeldLock:
         held = self._begin(asyncio.current_task())
         try:
             hold = self._hold(held._claim, wait_s)
@@ -338,6 +358,10 @@ class DistributedLock:
             raise lost
 
     # -- threads and asyncio --
+
+    def _campaigns(self, wait_s: float | None) -> bool:
+        """Return whether the caller is a candidate without a timeout, which outlasts outages."""
+        return self._options.kind == "leader" and wait_s is None
 
     def _claim(self) -> Claim:
         return Claim(
@@ -581,7 +605,7 @@ class LockRunner:
 
 
 class _Retries:
-    """Decides whether one call of `LockRunner` goes on after an error, and warns of outages."""
+    """Decides whether a candidate or `LockRunner` goes on after an error; warns of outages."""
 
     def __init__(self, lock: DistributedLock) -> None:
         self._lock = lock

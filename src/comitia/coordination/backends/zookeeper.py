@@ -142,7 +142,10 @@ class ZooKeeperSession:
             self.end()
             why = f": {log_filter.connection_error}" * bool(log_filter.connection_error)
             raise Unreachable(f"no member of ZooKeeper answers at {hosts}{why}") from error
-        self._session = self._client.client_id[0]
+        if (identity := self._client.client_id) is None:
+            self.end()
+            raise Unreachable(f"ZooKeeper at {hosts} has closed the new connection")
+        self._session = identity[0]
         self.ttl_s = log_filter.ms / 1000 / TIMEOUT_FACTOR
         if not log_filter.ms:
             self.end()
