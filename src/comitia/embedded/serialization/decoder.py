@@ -32,7 +32,7 @@ from comitia.embedded.serialization.layout import (
     Classes,
     SchemaUsage,
 )
-from comitia.embedded.serialization.reduction import is_row, lists_fields
+from comitia.embedded.serialization.reduction import is_atom, is_row, lists_fields
 
 Node = list[Any]
 Builder = Generator[Sequence[Any], list[Any], Any]
@@ -238,10 +238,18 @@ class _Decoder:
     ) -> Builder:
         place = len(self._refs)
         self._refs.append(_UNBUILT)
-        (arguments,) = yield [arguments]
+        if arguments[0] == LIST:  # nothing else refers to this list
+            self._refs.append(None)
+            arguments = yield arguments[1]
+        else:
+            (arguments,) = yield [arguments]
         has_names = pairs == b""
         names = self._names(items) if has_names and is_row(kind) else None
         made = self._refs[place] = self._construct(kind, way, name, arguments, names)
+        if (
+            state is None and way != CONVERTED and is_atom(kind)
+        ):  # a fast path, as for a time with a zone
+            return made
         self._repair.on_constructed(made, arguments)
         if way == CONVERTED:
             return made
