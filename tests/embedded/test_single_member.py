@@ -356,6 +356,8 @@ reveal_type(stock.of.local("chair"))
 
 async def main() -> None:
     reveal_type(await stock.take.aio("chair"))
+    async for left in stock.of.watch("chair"):
+        reveal_type(left + next(stock.of.watch("table")))
 
 stock.take(3)
 stock.take.local("chair")
@@ -375,6 +377,7 @@ def test_mypy_knows_the_types_and_refuses_wrong_calls(tmp_path):
     errors = [line.partition("error: ")[2] for line in told if "error: " in line]
     assert notes == [
         'Revealed type is "typed.Stock"',
+        'Revealed type is "int"',
         'Revealed type is "int"',
         'Revealed type is "int"',
         'Revealed type is "int"',

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Mapping
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
 from comitia.embedded.determinism import version_in_force
 
@@ -31,6 +31,27 @@ class BoundMethod(Generic[P, R_co]):
         return self._method(*args, **kwargs)
 
 
+class Watch(Generic[R_co]):
+    """The results of a query, for `for` and for `async for`; `watch.py` has the replicated kind."""
+
+    def __init__(self, *results: R_co) -> None:
+        self._results = iter(results)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __aiter__(self) -> Self:
+        return self
+
+    def __next__(self) -> R_co:
+        return next(self._results)
+
+    async def __anext__(self) -> R_co:
+        for result in self._results:
+            return result
+        raise StopAsyncIteration
+
+
 class BoundQuery(BoundMethod[P, R_co]):
     """A `@query` (read-only) method that is bound to an object."""
 
@@ -40,6 +61,14 @@ class BoundQuery(BoundMethod[P, R_co]):
         The result may be stale, but never shows a partly executed command.
         """
         return self._method(*args, **kwargs)
+
+    def watch(self, *args: P.args, **kwargs: P.kwargs) -> Watch[R_co]:
+        """Iterate over the current result and each newer one, with `for` or `async for`.
+
+        A slow reader skips results, and never gets an older one.  The iteration outlasts outages,
+        and ends when the object is closed.  On a plain instance it ends after the current result.
+        """
+        return Watch(self._method(*args, **kwargs))
 
 
 OlderVersions = Mapping[int, Callable[..., Any]]

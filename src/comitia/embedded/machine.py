@@ -32,6 +32,7 @@ from typing import Any
 
 import msgspec
 
+from comitia.embedded import change_waiters
 from comitia.embedded.code_digest import CodeCheck, signed_version
 from comitia.embedded.decorators import CommandMethod, ReplicatedMethod, replicated_methods
 from comitia.embedded.determinism import ExecutionContext
@@ -135,6 +136,8 @@ class ObjectMachine:
         """The commands since the last COMPARE entry: see `divergence.py`."""
         self.mutation_check: MutationCheck | None = None
         """Detects queries that change the object."""
+        self.on_change: Callable[[bytes], None] = lambda topic: None
+        """Gets each topic of `change_waiters.py` that may have changed."""
         self._functions = {b"." + name.encode(): method for name, method in self.methods.items()}
 
     @property
@@ -173,6 +176,10 @@ class ObjectMachine:
         for command in commands:
             self._number += 1
             replies.append(self._execute(command))
+            if command[0] != b"DO":
+                self.on_change(change_waiters.OBJECT)
+            elif not self.renews(command):
+                self.on_change(change_waiters.LOCKS)
         if told is not None:
             told(replies)
         return replies
@@ -570,3 +577,5 @@ class ObjectMachine:
         self.object = instance
         self._enter_version(head.level, head.shape)
         self.time_ms, self._number = head.time_ms, head.number
+        self.on_change(change_waiters.OBJECT)
+        self.on_change(change_waiters.LOCKS)

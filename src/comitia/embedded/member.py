@@ -25,6 +25,7 @@ from typing import Any
 from comitia.embedded import fork_snapshot
 from comitia.embedded.applied_index import AppliedIndex
 from comitia.embedded.call import PendingCall
+from comitia.embedded.change_waiters import ChangeWaiters, is_change_query
 from comitia.embedded.errors import NotExecuted, OutcomeUnknown
 from comitia.embedded.ipc import server
 from comitia.embedded.machine import NOOP, NOT_EXECUTED, ObjectMachine
@@ -103,6 +104,8 @@ class EmbeddedMember:
         self._commands: deque[PendingCall] = deque()
         self._rounds = CallerRounds(self._submit_queued, self._service.is_distant)
         self._schema = SchemaCheck(machine, self._service, self._resubmit, self._complete)
+        self._waiters = ChangeWaiters(self._complete)
+        machine.on_change = self._waiters.on_change
         self._in_flight: dict[PendingCall, None] = {}  # an ordered set
         self._next_deadline_s = math.inf  # the earliest of their deadlines
         self._ipc_server: asyncio.Server | None = None
@@ -452,6 +455,8 @@ class EmbeddedMember:
                 self._complete(call, NotExecuted(why))
             elif damaged:
                 waiting.append(call)
+            elif call.kind == "local" and is_change_query(command):
+                self._waiters.hold(call)
             elif call.kind == "local":
                 self._complete(call, caller_outcome(machine.read([command])))
             elif not self._serving:

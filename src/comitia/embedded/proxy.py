@@ -14,12 +14,14 @@ from comitia.embedded.decorators import (
     BoundQuery,
     CommandMethod,
     ReplicatedMethod,
+    Watch,
     replicated_methods,
 )
 from comitia.embedded.determinism import in_replicated_method
 from comitia.embedded.machine import MAX_BYTES
 from comitia.embedded.serialization import Serializer
 from comitia.embedded.timeouts import left_s
+from comitia.embedded.watch import ReplicatedWatch
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 
@@ -86,7 +88,11 @@ class MethodProxy(BoundQuery[Any, Any]):
         update_wrapper(self, method.function)
         shown = self._signature.replace(parameters=[*self._signature.parameters.values()][1:])
         self.__signature__ = shown
-        for name in ("aio", "local"):  # each shows its parameters, as the method itself does
+        for name in (
+            "aio",
+            "local",
+            "watch",
+        ):  # each shows its parameters, as the method itself does
             variant: Any = partial(getattr(self, name))
             variant.__signature__ = shown
             self.__dict__[name] = variant
@@ -112,6 +118,11 @@ class MethodProxy(BoundQuery[Any, Any]):
             raise AttributeError(f"{self._name} is a command: only queries have .local")
         return self._wait("local", args, kwargs)
 
+    def watch(self, *args: Any, **kwargs: Any) -> Watch[Any]:
+        if self._kind == "command":
+            raise AttributeError(f"{self._name} is a command: only queries have .watch")
+        return ReplicatedWatch(self._access, self._command(args, kwargs), self._result)
+
     def _wait(self, kind: CallKind, args: Any, kwargs: Any) -> Any:
         try:
             reply = self._submit(kind, args, kwargs, left_s()).wait()
@@ -127,6 +138,9 @@ class MethodProxy(BoundQuery[Any, Any]):
         within_s: float,
         on_reply: OnReply | None = None,
     ) -> PendingCall:
+        return self._access.submit(kind, self._command(args, kwargs), within_s, on_reply)
+
+    def _command(self, args: Any, kwargs: Any) -> Command:
         if in_replicated_method() or self._access.in_member_thread:
             raise RuntimeError(
                 f"{self._name} was called on the replicated object by one of its own methods, "
@@ -138,7 +152,7 @@ class MethodProxy(BoundQuery[Any, Any]):
         words = [self._word, pack(args), pack(kwargs or None)]
         if (size := sum(map(len, words))) > MAX_BYTES:
             raise ValueError(f"{self._name}: arguments of {size:,} bytes; at most {MAX_BYTES:,}")
-        return self._access.submit(kind, words, within_s, on_reply)
+        return words
 
     def _result(self, reply: Reply) -> Any:
         assert isinstance(reply, bytes)

@@ -59,7 +59,7 @@ class InMemoryCluster:
     Proxies send their calls to it instead of to a `MemberAccess`.
     """
 
-    in_member_thread = False
+    in_member_thread = closed = False
 
     def __init__(self, make: Callable[[], Any], members: int, clock: ManualClock) -> None:
         """Create `members` replicas of the object, each by calling `make`.

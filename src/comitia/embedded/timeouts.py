@@ -32,3 +32,8 @@ def left_s() -> float:
     """Return how long a call that begins now may wait."""
     until_s = _until_s.get()
     return TIMEOUT_S if until_s is None else max(0.0, until_s - time.monotonic())
+
+
+def deadline_passed() -> bool:
+    """Return whether the caller is in a block of `within` whose time is over."""
+    return not left_s()

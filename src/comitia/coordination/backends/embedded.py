@@ -8,12 +8,13 @@ from typing import Any
 from comitia.coordination.backends.cluster import poll_claims
 from comitia.coordination.backends.redis_client import ErrorReply, NoAnswer
 from comitia.embedded.call import CallKind, CallTimeout, await_reply
+from comitia.embedded.change_waiters import LOCKS, change_query
 from comitia.embedded.errors import NotExecuted, OutcomeUnknown
 from comitia.embedded.proxy import ObjectAccess, access_to
 from comitia.machines.reply import Failure
 
 POLL_S = 0.02
-"""How often a waiting program polls the embedded member for a grant."""
+"""The least time between two queries of a program that waits for a grant."""
 
 
 async def submit_command(
@@ -43,6 +44,8 @@ class EmbeddedClient:
         Raises TypeError if `handle` is not an object from `comitia.open`.
         """
         self._access, self._timeout_s = access_to(handle), timeout_s
+        self._unchanged: dict[tuple[str | int, int], int] = {}
+        """For the latest wait that found nothing new: the position of the lock table before it."""
 
     def __str__(self) -> str:
         return "the object"
@@ -52,7 +55,19 @@ class EmbeddedClient:
         if name != "COORDINATION.AWAIT":
             return await self._request(name.partition(".")[2], *args)
         session, since, _ = args
-        return await poll_claims(self, session, int(since), self._timeout_s, POLL_S)
+        return await self._await_claims(session, int(since))
+
+    async def _await_claims(self, session: str | int, since: int) -> Any:
+        """Return the session's claims if one is newer than `since` after the next change."""
+        query = change_query(LOCKS, self._unchanged.pop((session, since), 0))
+        words = [word.decode() for word in query]
+        try:
+            position = await submit_command(self._access, "local", words, self._timeout_s)
+        except ErrorReply:  # it announces no changes
+            return await poll_claims(self, session, since, self._timeout_s, POLL_S)
+        rows = await poll_claims(self, session, since, POLL_S, POLL_S)  # asks once
+        self._unchanged = {} if rows else {(session, since): position}
+        return rows
 
     async def _request(self, word: str, *args: str | int) -> Any:
         kind: CallKind = "command" if word == "DO" else "query"
