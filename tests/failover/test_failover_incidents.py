@@ -18,6 +18,7 @@ from comitia.failover.planning.ack_set import AckSet
 from comitia.failover.planning.planner import Planner, Refused
 from comitia.failover.planning.promotion import Promotion
 from comitia.failover.planning.protection import Protection
+from comitia.failover.planning.situation import Situation
 from comitia.failover.planning.upkeep import Upkeep
 from comitia.sim.mutants import edited
 
@@ -43,6 +44,12 @@ class Incident(Simulation):
 
     def kill(self, name):
         self.world = self.world.kill(name)
+
+    def see(self, *names):
+        """Let the controller observe several servers at the same moment."""
+        for name in names:
+            self.answers.pop(name, None)
+            self.tracker.observed(name, self.probe(name), self.now_ms)
 
     def write(self):
         name, before = self.topology.serving, self.world.acknowledged
@@ -126,6 +133,7 @@ def clients_rush_to_the_new_primary(seed):
 def the_replicas_relax_their_syncing(seed):
     run = Incident(seed)
     run.change("db2", "db3", relaxed=True)
+    run.see("db2", "db3")
     for _ in range(3):
         run.write()
     assert run.topology.members == ("db2", "db3"), "members were evicted"
@@ -170,6 +178,54 @@ def the_new_primary_has_purged_what_a_replica_has_not_applied(seed):
     run.write()
 
 
+def a_large_transaction_delays_the_test_write(seed):
+    run = Incident(seed)
+    run.write_large(parts=60)
+    run.wait(13)
+    assert "makes progress" in run.planner().plan().obstacle or run.topology.epoch > 1
+    run.wait(20)
+    assert run.world.acknowledged and run.topology.epoch == 1
+
+
+def restored_old_primary(seed, mariadb):
+    run = Incident(seed, mariadb=mariadb)
+    run.write()
+    run.write()
+    run.kill("db1")
+    run.wait(8)
+    run.write()
+    run.world = run.world.restore("db1", 1)
+    return run
+
+
+def the_controllers_connect_a_restored_primary(seed):
+    run = restored_old_primary(seed, mariadb=False)
+    run.wait(10)
+    assert run.recovered(), "db1 lacks its own writes"
+
+
+def an_administrator_connects_a_restored_primary_during_its_maintenance(seed):
+    run = restored_old_primary(seed, mariadb=seed % 2 == 0)
+    run.policy = replace(run.policy, roles={"db1": "maintenance"})
+    run.wait(4)
+    run.world = run.world.connect_by_hand("db1", run.topology.primary)
+    run.wait(4)
+    run.heal()
+    run.wait(10)
+    assert run.recovered(), "db1 lacks its own writes"
+
+
+def a_restored_primary_skips_its_writes_before_the_controllers_see_it(seed):
+    run = restored_old_primary(seed, mariadb=True)
+    primary = run.topology.primary
+    run.world = run.world.connect_by_hand("db1", primary).receive("db1").receive("db1").apply("db1")
+    run.wait(8)
+    run.follow(run.planner().resume())
+    run.kill(primary)
+    run.wait(12)
+    assert run.topology.serving not in ("", primary), "writes stop"
+
+
 LOST, STOP = "NoAcknowledgedWriteIsMissing", "writes stop"
 DEMOTES = Upkeep, "_demote", "found.waiting and found.truncates", "False"
 LEADER_FIRST = World, "execute", "killed._replace(acknowledged=self.acknowledged)", "killed"
@@ -177,7 +233,31 @@ EVICTS = AckSet, "_reason_to_leave", "not self._indispensable(name)", "True"
 LISTED_ONLY = """    from msgspec.structs import replace
     topology, admitted = self.topology, primary.admitted.intersection(self.policy.servers)
     primary = replace(primary, admitted=admitted, streams=tuple(admitted))"""
+OWN_WRITES = "lacks its own writes"
 MUTANTS = [
+    (
+        a_large_transaction_delays_the_test_write,
+        "AProgressingPrimaryStays",
+        [(Planner, "_is_stuck", "survey.stuck and", "survey.stuck or survey.stuck and")],
+    ),
+    (
+        the_controllers_connect_a_restored_primary,
+        OWN_WRITES,
+        [
+            (Upkeep, "_guard", "self.may_skip(name)", "False"),
+            (Situation, "gap", "self.skipped(name)", "Position()"),
+        ],
+    ),
+    (
+        an_administrator_connects_a_restored_primary_during_its_maintenance,
+        OWN_WRITES,
+        [(Upkeep, "_guard", 'self.role(name) == "maintenance"', "False")],
+    ),
+    (
+        a_restored_primary_skips_its_writes_before_the_controllers_see_it,
+        LOST,
+        [(Situation, "gap", "self.skipped(name)", "Position()")],
+    ),
     (a_partition_heals_while_groups_of_commits_wait, LOST, [DEMOTES, LEADER_FIRST]),
     (the_binary_log_fails, LOST, [(Planner, "_next", "self._close_unlogged()", "None")]),
     (

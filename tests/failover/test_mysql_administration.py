@@ -99,6 +99,8 @@ def test_a_removed_server_stays_removed_after_a_restart_and_can_be_added_again(d
     addresses = db.servers.addresses
     run(db, f"remove {name} --yes")
     assert all(row["User"] != f"comitia_{name}" for row in db.sql(primary, "SHOW PROCESSLIST"))
+    account = f"SELECT 1 FROM mysql.user WHERE user = 'comitia_{name}'"
+    wait(lambda: not (db.sql(primary, account) or db.sql(other, account)), "the account's end")
     run(db, f"remove {other} --yes", 1)
     db.controllers.stop()
     db.controllers.start_all()
@@ -216,6 +218,7 @@ def test_check_names_what_a_failover_does_not_protect(db):
     db.sql(primary, "CREATE TABLE shop.old (id INT) ENGINE = MyISAM")
     out = run(db, "check")
     assert "shop.old (MyISAM)" in out and "closed primary: admin@%\n" in out
+    assert "no unique key: shop.old" in out
     assert f"if {primary} failed now" in out and "lacks" not in out
     db.sql(primary, "REVOKE ALL ON comitia.* FROM ha")
     assert "run: GRANT ALL ON comitia.* TO ha;" in run(db, "check", 1)
@@ -252,6 +255,19 @@ def test_a_read_lock_that_is_shorter_than_stuck_causes_no_failover(db):
     db.controllers.start_all()
     primary = db.healthy()[0]
     db.sql(primary, "FLUSH TABLES WITH READ LOCK", "DO SLEEP(13)")
+    assert db.healthy()[0] == primary
+
+
+@pytest.mark.campaign
+def test_a_lock_on_the_table_of_the_test_writes_causes_no_failover(db):
+    db.controllers.stop()
+    db.controllers.flags.append("--stuck=6")
+    db.controllers.start_all()
+    primary = db.healthy()[0]
+    with db.servers.connect(primary) as admin:
+        admin.run("LOCK TABLES comitia.heartbeat READ")
+        db.until(lambda r: "makes progress" in r.alarms.get("BLOCKED", ""), "the alarm")
+        admin.run("DO SLEEP(7)")
     assert db.healthy()[0] == primary
 
 

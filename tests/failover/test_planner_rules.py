@@ -14,6 +14,7 @@ from comitia.failover.planning.position import Position
 from comitia.failover.planning.rehearsal import rehearse
 from comitia.failover.planning.topology import Policy, Topology
 from comitia.failover.report import alarms, describe
+from comitia.failover.servers.inspection import foresee_takeover
 
 
 class Group:
@@ -662,7 +663,9 @@ def test_the_rehearsal_names_a_purged_transaction_of_a_third_server(group):
     assert rehearse(planner).candidate == "db3"
     assert rehearse(planner).obstacles == (
         "db3 has transactions that the primary lacks (db9:1-1)",
-        "db2 could not follow db3: it needs transactions that db3 has purged",
+        "db2 could not follow db3: its replication has failed: db3 has purged what it needs",
+        "if only db2 had the last write: "
+        "no server in reach that may be promoted has every acknowledged write",
     )
 
 
@@ -757,3 +760,107 @@ def test_a_failed_action_does_not_count_against_a_server_that_has_restarted(grou
     for boot, failures in ((1, {"db2": "an error"}), (2, {})):
         tracker.observed("db2", replace(found, boot=boot), 0)
         assert tracker.survey(0, True, False).failures == failures
+
+
+@pytest.mark.parametrize("mariadb", [True, False], ids=["mariadb", "mysql"])
+def test_a_replica_with_a_gap_is_stopped_and_stays_no_candidate_until_it_has_other_data(mariadb):
+    group = Group(mariadb=mariadb, cooldown_ms=0)
+    group.write("db2", "db3")
+    group.kill("db1")
+    group.settle()
+    group.write("db3")
+    world = group.world.restore("db1", 0).connect_by_hand("db1", "db2")
+    group.world = world.receive("db1").receive("db1").apply("db1")
+    group.topology = replace(group.topology, rebuildable=())
+    assert rehearse(group.planner()).candidate == "db3"
+    assert group.settle().members == ("db3",) and not group.world.server("db1").receiving
+    group.change("db1", skipped=())  # as after a late fetch with a new server ID
+    assert "db1: it has skipped transactions" in group.alarms()["SERVER"]
+    with pytest.raises(Refused, match="skipped"):
+        group.planner().switch("db1")
+    group.world = group.world.restore("db1", 2)
+    assert "db1" in group.settle().members and not group.alarms()
+
+
+def test_a_primary_that_returns_with_older_data_does_not_testify():
+    group = Group(mariadb=False)
+    for _ in range(2):
+        group.write("db2")
+    group.world = group.world.apply("db2").restore("db1", 1)
+    group.kill("db2")
+    group.start("db2")
+    assert group.settle().epoch == 1 and "db2 has restarted" in group.alarms()["BLOCKED"]
+
+
+@pytest.mark.parametrize("advancing", ["db1", "db2"])
+def test_a_blocked_test_write_only_raises_an_alarm_while_anything_progresses(group, advancing):
+    plan = group.planner(stuck=True, advancing=frozenset({advancing})).plan()
+    assert plan.decision is None and "no failover: it makes progress" in plan.obstacle
+
+
+def test_heartbeats_are_no_progress(group):
+    tracker, found = Tracker(Policy(servers=("db2",)), 0), group.world.observe("db2")
+    for now_ms, offset, advancing in ((0, 0, False), (1000, 1, True), (10_000, 1, False)):
+        tracker.observed("db2", replace(found, offset=offset, heartbeats=now_ms), 20_000 + now_ms)
+        assert bool(tracker.survey(20_000 + now_ms, True, True).advancing) == advancing
+
+
+@pytest.mark.parametrize(("heard", "cause"), [(True, None), (False, "stuck")])
+def test_a_primary_that_denies_the_login_is_replaced_if_no_replica_hears_it(group, heard, cause):
+    tracker = Tracker(policy := replace(group.policy, silence_ms=1000), 0)
+    tracker.answered("db1", 4000, denied=True)
+    for name in ("db2", "db3"):
+        tracker.observed(name, replace(group.world.observe(name), connected=heard), 4000)
+    assert Planner(group.topology, tracker.survey(4000, True, False), policy).cause() == cause
+
+
+@pytest.mark.parametrize("mariadb", [True, False], ids=["mariadb", "mysql"])
+@pytest.mark.parametrize(
+    "trouble",
+    [{"backup": True, "relaxed": True}, {"applying": False}, {"broken": True}, {"purged": 1}],
+    ids=str,
+)
+def test_the_rehearsal_and_the_failover_agree_on_troubled_replicas(mariadb, trouble):
+    for name in ("db2", "db3"):
+        group = Group(count=4, mariadb=mariadb)
+        group.write("db2", "db3", "db4")
+        group.change(name, **trouble)
+        group.settle()
+        rehearsal = rehearse(group.planner())
+        group.kill("db1")
+        assert group.settle().serving == rehearsal.candidate != ""
+
+
+def test_the_rehearsal_promotes_no_replica_that_lacks_the_floor(group):
+    group.topology = replace(group.topology, floor=(position((("db9", 1),)),))
+    rehearsal = rehearse(group.planner())
+    assert not rehearsal.candidate and "every acknowledged write" in rehearsal.obstacles[0]
+
+
+def test_the_rehearsal_says_that_paused_controllers_would_wait(group):
+    assert not rehearse(group.planner()).condition
+    group.step(group.planner().pause())
+    assert rehearse(group.planner()).condition == "after comitia mysql resume"
+
+
+OLD = position((("db9", 1),))
+
+
+@pytest.mark.parametrize(
+    ("observed", "text"),
+    [
+        ({}, ""),
+        ({"db3": {"origin": "db2"}}, "server_id of db2"),
+        ({"db3": {"source": "other:3306", "received": OLD}}, "that the primary lacks"),
+        ({"db3": {"by_file": True, "managed": False}, "db1": {"executed": OLD}}, "gtid_slave_pos"),
+        ({"db3": {"receiving": False, "connected": False}, "db1": {"purged": OLD}}, "has purged"),
+    ],
+    ids=["sound", "equal IDs", "another primary", "no GTID position", "purged logs"],
+)
+def test_check_fails_for_a_replica_that_would_not_work_after_the_takeover(group, observed, text):
+    group.world, group.topology = World.replicating(3, True), Topology()
+    group.step()
+    findings = [each for name, each in foresee_takeover(group.planner(observed)) if name == "db3"]
+    assert [text in each.text and each.blocking for each in findings] == [True] * bool(text)
+    if "gtid_slave_pos" in text:
+        assert all(action.server != "db3" for action in group.planner(observed).plan().actions)

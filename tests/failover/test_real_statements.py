@@ -19,10 +19,16 @@ from comitia.failover.planning.actions import (
     Evict,
     Fence,
     Follow,
+    Mark,
     Open,
     Promote,
     Rebuild,
+    Renumber,
 )
+from comitia.failover.planning.observation import Survey
+from comitia.failover.planning.planner import Planner
+from comitia.failover.planning.topology import Policy, Topology
+from comitia.failover.servers.accounts import publish_accounts
 from comitia.failover.servers.audit import clone_obstacle
 from comitia.failover.servers.connection import Connection, ConnectionLost, ServerError
 from comitia.failover.servers.headroom import Headroom, leave_reserved_connection
@@ -318,6 +324,65 @@ def test_a_session_is_given_up_when_its_account_gets_a_privilege_that_it_cannot_
         session.db.run("GRANT SHOW VIEW ON *.* TO comitia_db2")
     with pytest.raises(ConnectionLost, match="privileges"):
         session.check()
+
+
+def test_every_server_gets_the_accounts_and_only_their_locks_are_local(pair):
+    def publish(**wanted):
+        with pair.servers.connect("db1") as db:
+            publish_accounts(db, wanted)
+        pair.catch_up()
+        return pair.see("db1").logged
+
+    logged = publish(db2=True, db7=True, db8=True)
+    assert publish(db2=True, db7=True) == logged and pair.see("db1").admitted == {"db2"}
+    pair.sql("db1", "ALTER USER comitia_db2 PASSWORD EXPIRE NEVER", "DROP USER comitia_db7")
+    publish(db7=False, db8=False)
+    assert not pair.sql("db2", "SELECT 1 FROM mysql.user WHERE user = 'comitia_db8'")
+    assert not pair.sessions["db2"].db.rows(pair.sessions["db2"].UNLOCKED_ACCOUNTS)
+
+
+@pytest.mark.parametrize("renumbered", [True, False])
+def test_a_replica_skips_writes_with_its_id_unless_it_is_renumbered(pair, renumbered):
+    number, session = next(numbers), pair.sessions["db2"]
+    with pytest.raises(ServerError, match="has started"):
+        pair.do(Renumber("db2"))
+    pair.do(FENCE, Arm("db1", strict=False), Evict("db1", "db2"))
+    pair.until("db1", lambda found: not found.acknowledgers)
+    pair.do(Arm("db1", strict=False), Admit("db1", "db2"))
+    own = f"INSERT INTO shop.t VALUES ({number})"
+    pair.sql("db1", "SET GLOBAL server_id = 2")
+    pair.sql("db1", own, "SET GLOBAL server_id = 1")
+    assert pair.write()
+    pair.do(*[Renumber("db2")] * renumbered, Follow("db2", "db1", acknowledge=False, repoint=True))
+    last = f"SELECT 1 FROM shop.t WHERE id = {number + 1}"
+    wait(lambda: pair.sql("db2", last), "the later write", PATIENCE_S)
+    assert bool(pair.sql("db2", f"SELECT 1 FROM shop.t WHERE id = {number}")) == renumbered
+    survey = Survey(now_ms=0, seen={name: pair.see(name) for name in pair.sessions})
+    planner = Planner(Topology(primary="db1"), survey, Policy(servers=("db1", "db2")))
+    assert bool(planner.gap("db2")) != renumbered
+    pair.sql("db2", "SET GLOBAL server_id = 2" if renumbered else "SET GLOBAL server_id = 12")
+    pair.sql("db2", "STOP REPLICA", "START REPLICA")
+    session.check()
+
+
+def test_the_record_of_a_gap_is_part_of_the_data_but_of_no_log(pair):
+    session, before = pair.sessions["db2"], pair.see("db2").logged
+    pair.do(Mark("db2", stop=True))
+    session.check()
+    assert (found := pair.see("db2")).marked and found.read_only and not found.receiving
+    assert found.logged == before
+    pair.unlogged_sql("db2", "DELETE FROM comitia.heartbeat WHERE id = 2")
+    session.check()
+    assert not pair.see("db2").marked
+
+
+def test_no_rebuild_deletes_a_database_that_only_the_replica_has(pair):
+    session, rebuild = pair.sessions["db2"], Rebuild("db2", "db1")
+    pair.unlogged_sql("db2", "CREATE DATABASE reports")
+    with pytest.raises(ServerError, match="delete the databases reports"):
+        pair.do(rebuild)
+    pair.unlogged_sql("db2", "DROP DATABASE reports")
+    session.check_rebuild(rebuild, pair.see("db2"))
 
 
 def test_a_new_source_discards_the_relay_log(pair):

@@ -6,21 +6,23 @@ Both use one connection, one after the other, so an observation always follows t
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Awaitable, Callable
 
 from comitia.failover.hook import HookFailed, run_hook
 from comitia.failover.link import Link
 from comitia.failover.planning.actions import Action, Rebuild, Restart
-from comitia.failover.planning.observation import Observation, Tracker
+from comitia.failover.planning.observation import TEST_WRITE_MS, Observation, Tracker
 from comitia.failover.planning.position import Position
-from comitia.failover.servers.connection import Connection, ConnectionLost, ServerError
+from comitia.failover.servers import accounts
+from comitia.failover.servers.connection import NO_TABLE, Connection, ConnectionLost, ServerError
 from comitia.failover.servers.dialect import Dialect
 from comitia.failover.servers.headroom import Headroom
 from comitia.failover.servers.inspection import dialect_of
 from comitia.failover.servers.mariadb import MariaDb
 from comitia.failover.servers.mysql import MySql
-from comitia.failover.servers.observer import Finding
+from comitia.failover.servers.observer import ACCESS_DENIED, HEARTBEAT_TABLE, Finding
 from comitia.failover.settings import Settings
 from comitia.system.logging import Logger
 
@@ -30,6 +32,7 @@ HURRY_S = 0.5
 CHECK_S, REJECTED_S = 10.0, 0.5
 ACTION_TIMEOUT_S = 80.0
 """STOP REPLICA may wait a minute for its applier."""
+_UNKNOWN_ACCOUNT = (ACCESS_DENIED, 1130)
 MIN_BACKOFF_S, MAX_BACKOFF_S, FORGET_S = 0.05, 5.0, 60.0
 
 log = Logger("comitia.mysql")
@@ -129,7 +132,7 @@ class Agent:
                 self._tracker.failed(self.name, error.refused)
                 trouble = str(error)
             except ServerError as error:
-                self._tracker.answered(self.name, monotonic_ms())
+                self._tracker.answered(self.name, monotonic_ms(), error.code in _UNKNOWN_ACCOUNT)
                 trouble, rejected = str(error), True
             self._next_action = None  # it was planned for the process that this session knew
             if not self.trouble:
@@ -181,6 +184,7 @@ class Agent:
             if isinstance(action, Restart):
                 await run_hook(self._settings, "restart", self.name)
             elif isinstance(action, Rebuild) and not found.clones:
+                await link.call(dialect.check_rebuild, action, found, timeout_s=ACTION_TIMEOUT_S)
                 await run_hook(self._settings, "rebuild", self.name, action.donor)
             else:
                 timeout_s = None if isinstance(action, Rebuild) else ACTION_TIMEOUT_S
@@ -201,13 +205,13 @@ class WriteProbe:
     as with a full disk, and to see the row arrive on the replicas.
     """
 
-    INTERVAL_S = 1.0
+    INTERVAL_S = TEST_WRITE_MS / 1000
     _WRITE = (
         "REPLACE INTO comitia.heartbeat (id, written) "
         "SELECT 1, NOW(6) FROM DUAL WHERE @@read_only = 0"
     )
     """The controllers' account may write on a read-only server, so the statement asks."""
-    _NO_TABLE = (1049, 1146)
+    _OTHER_WRITE = f"UPDATE {accounts.TABLE} SET written = NOW(6) WHERE @@read_only = 0"
     _NOT_ALLOWED = (1044, 1142, 1143, 1226, 1227, 1820)
     """Errors about the controller's account.  Like a refused login, they say nothing about the
     disk.
@@ -239,6 +243,20 @@ class WriteProbe:
                     self.succeeded_ms = monotonic_ms()
             await asyncio.sleep(self.INTERVAL_S if logged_in else PROBE_S)
 
+    async def second(self, name: str) -> None:
+        """Write to another table whenever the probe is blocked, until this task is cancelled.
+
+        Without clients, nothing else would show that the server `name` still makes progress.
+        """
+        while True:
+            await asyncio.sleep(self.INTERVAL_S)
+            if monotonic_ms() - self.succeeded_ms < 2 * TEST_WRITE_MS:
+                continue
+            # If it fails, there is no progress, and `failure` has the first probe's reason.
+            with contextlib.suppress(ConnectionLost, ServerError):
+                async with Link(self._settings.servers[name], self._settings.login) as link:
+                    await link.call(link.connection.run, self._OTHER_WRITE, timeout_s=None)
+
     def _others_wait(self, name: str) -> bool:
         """Return whether commits on `name` wait, and none was added since the last call."""
         found = self._tracker.survey(monotonic_ms(), confirmed=False, stuck=False).seen.get(name)
@@ -254,14 +272,9 @@ class WriteProbe:
         except ServerError as error:
             if db.value("SELECT @@read_only"):
                 return None
-            if error.code not in self._NO_TABLE:
+            if error.code not in NO_TABLE:
                 raise
-            db.run(
-                "CREATE DATABASE IF NOT EXISTS comitia",
-                "CREATE TABLE IF NOT EXISTS comitia.heartbeat "
-                "(id INT PRIMARY KEY, written DATETIME(6)) ENGINE = InnoDB",
-                self._WRITE,
-            )
+            db.run(*HEARTBEAT_TABLE, self._WRITE)
         row = db.rows("SELECT ROW_COUNT() AS written, @@version AS version")[0]
         if not row["written"]:
             return None

@@ -34,6 +34,7 @@ from comitia.failover.planning.planner import Planner, Refused
 from comitia.failover.planning.position import Position
 from comitia.failover.planning.topology import Topology
 from comitia.failover.schedule import ScheduleKeeper
+from comitia.failover.servers.accounts import publish_accounts
 from comitia.failover.servers.connection import ConnectionLost, ServerError
 from comitia.failover.servers.long_writes import longest_write
 from comitia.failover.settings import Settings
@@ -44,7 +45,7 @@ from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Logger
 
 TICK_S = 0.05
-QUERY_S = 5.0
+QUERY_S = RETRY_S = 5.0
 VERIFY_MS = 5000
 """The least time that a test write is given to show up in the ack set."""
 
@@ -156,6 +157,8 @@ class Leader:
             for agent in self.agents.values():
                 tasks.create_task(agent.run())
             tasks.create_task(self._while_serving(self.write_probe.run))
+            tasks.create_task(self._while_serving(self.write_probe.second))
+            tasks.create_task(self._while_serving(self._publish_accounts))
             tasks.create_task(self._while_serving(self._ping))
             tasks.create_task(self._while_serving(self._keep_schedule, even_paused=True))
             tasks.create_task(self._while_serving(self._clear_switch))
@@ -309,6 +312,25 @@ class Leader:
     def _link(self, name: str) -> Link:
         return Link(self._settings.servers[name], self._settings.login)
 
+    async def _publish_accounts(self, primary: str) -> None:
+        """Give every server the accounts of all, and drop those of removed servers."""
+        removed = [name for name, record in self.records.items() if record.removed]
+        wanted = dict.fromkeys(removed, False) | dict.fromkeys(self.agents, True)
+        while True:
+            await asyncio.sleep(TICK_S)
+            # While such a statement waits for a replica, no replica may be able to log in.
+            planner, topology = self.planner(), self.topology
+            steady = topology.protected and topology.change is None
+            listed = all(name in self.agents for name in topology.members)
+            if not (steady and listed and any(map(planner.acknowledging, topology.members))):
+                continue
+            try:
+                async with self._link(primary) as link:
+                    return await link.call(publish_accounts, link.connection, wanted)
+            except (ConnectionLost, ServerError) as error:
+                log.warning("cannot replicate the replicas' accounts", reason=str(error))
+                await asyncio.sleep(RETRY_S)
+
     async def _keep_schedule(self, primary: str) -> None:
         await self.schedule.run(lambda: self._link(primary), self.topology.epoch)
 
@@ -355,7 +377,7 @@ class Leader:
                 return await run_hook(self._settings, "primary", primary)
             except HookFailed as error:
                 log.warning("the hook has failed", reason=str(error))
-                await asyncio.sleep(5)
+                await asyncio.sleep(RETRY_S)
 
 
 def _begins_switch(plan: Plan) -> bool:

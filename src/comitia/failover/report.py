@@ -72,7 +72,7 @@ def describe(planner: Planner, name: str, address: str) -> ServerReport:
     if not topology.primary:
         return report
     if flaw := unintended_flaw(planner, name):
-        report.troubles.append(flaw)
+        report.troubles.append(flaw + (_remedy(planner, name) if flaw == planner.gap(name) else ""))
     if name == topology.primary:
         report.role = "primary"
     elif planner.diverged(name):
@@ -103,11 +103,16 @@ def _divergence(planner: Planner, name: str) -> str:
     text = f"it has transactions that the primary lacks ({found.logged})"
     if found.waiting and found.truncates:
         return text
-    if not (found.clones or planner.policy.hook):
-        return f"{text}; save what you need, and restore it from a backup of the primary"
+    return text + _remedy(planner, name)
+
+
+def _remedy(planner: Planner, name: str) -> str:
+    """Return how the server `name` gets new data."""
+    if not (planner.seen[name].clones or planner.policy.hook):
+        return "; save what you need, and restore it from a backup of the primary"
     if name in planner.topology.rebuildable:
-        return f"{text}; {planner.survey.failures.get(name) or 'it is being rebuilt'}"
-    return f"{text}; save what you need, then: comitia mysql rebuild {name}"
+        return f"; {planner.survey.failures.get(name) or 'it is being rebuilt'}"
+    return f"; save what you need, then: comitia mysql rebuild {name}"
 
 
 def alarms(

@@ -237,5 +237,9 @@ class ControllerService(Listener[Any]):
         yield Gauge(
             "comitia_mysql_failover_ready",
             "1 while the rehearsal of a failover finds a new primary and no obstacle",
-            bool(rehearsal and rehearsal.candidate and not rehearsal.obstacles),
+            bool(
+                rehearsal
+                and rehearsal.candidate
+                and not (rehearsal.obstacles or rehearsal.condition)
+            ),
         )

@@ -58,7 +58,7 @@ class LocalControllers:
         """
         self._unattended = unattended
         self.servers, self.ports, self.flags = servers, dict(ports), list(flags)
-        self._addresses = addresses or servers.addresses
+        self.addresses = addresses or servers.addresses
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.nodes = tuple(f"127.0.0.1:{each.http}" for each in ports.values())
         self.client = Controllers(self.nodes)
@@ -78,7 +78,7 @@ class LocalControllers:
             **{name: f"127.0.0.1:{port}" for name, port in ports._asdict().items()},
         }
         command = [sys.executable, *COMITIA, "mysql", "watch", DATABASE]
-        command += [f"--server={name}={at}" for name, at in self._addresses.items()]
+        command += [f"--server={name}={at}" for name, at in self.addresses.items()]
         command += [f"--{name}={value}" for name, value in settings.items()]
         self.processes[id] = spawn([*command, *self.flags], directory / "log")
 

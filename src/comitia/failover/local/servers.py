@@ -7,6 +7,7 @@ import os
 import secrets
 import shlex
 import shutil
+import signal
 import subprocess
 import time
 from collections.abc import Iterator, Mapping
@@ -226,6 +227,11 @@ class LocalServers:
         """Set up plain asynchronous replication; the controllers do the rest."""
         first, *others = self.addresses
         self.sql(first, "SET GLOBAL read_only = 0")
+        for name in others:
+            self.follow(name, self.addresses[first])
+
+    def follow(self, name: str, source: Address) -> None:
+        """Let `name` replicate from `source`, as an administrator would."""
         word, change, last = {
             "mariadb": ("master", "MASTER", "master_use_gtid = slave_pos"),
             "mysql": (
@@ -234,14 +240,13 @@ class LocalServers:
                 "source_auto_position = 1, get_source_public_key = 1",
             ),
         }[self.kind]
-        for name in others:
-            with self.connect(name) as db:
-                db.rows(
-                    f"CHANGE {change} TO {word}_host = '127.0.0.1', {word}_port = %s, "
-                    f"{word}_user = %s, {word}_password = %s, {last}",
-                    *(self.addresses[first].port, self.login.user, self.login.password),
-                )
-                db.run("START REPLICA")
+        with self.connect(name) as db:
+            db.rows(
+                f"CHANGE {change} TO {word}_host = %s, {word}_port = %s, "
+                f"{word}_user = %s, {word}_password = %s, {last}",
+                *(source.host, source.port, self.login.user, self.login.password),
+            )
+            db.run("START REPLICA")
 
     @contextlib.contextmanager
     def connect(self, name: str) -> Iterator[Connection]:
@@ -273,6 +278,24 @@ class LocalServers:
         """Kill the server `name`, so that its next start restores it from a backup."""
         (self.directory / name / "rebuild").touch()
         self.kill(name)
+
+    def back_up(self, name: str) -> Path:
+        """Return a snapshot of the data of the running server `name`; it replaces the last one."""
+        backup, process = self.directory / "backup", self.processes[name]
+        shutil.rmtree(backup, ignore_errors=True)
+        own = shutil.ignore_patterns("server.sock*", "auto.cnf")
+        process.send_signal(signal.SIGSTOP)
+        try:
+            os.waitpid(process.pid, os.WUNTRACED)
+            shutil.copytree(self.directory / name / "data", backup, ignore=own)
+        finally:
+            process.send_signal(signal.SIGCONT)
+        return backup
+
+    def restore(self, name: str, backup: Path) -> None:
+        """Move `backup` in place of the data of the stopped server `name`."""
+        shutil.rmtree(data := self.directory / name / "data")
+        backup.rename(data)
 
     def ended(self) -> list[str]:
         """Return the servers whose processes have ended."""

@@ -173,6 +173,10 @@ def _troubles(state: State) -> Iterator[tuple[str, State]]:
             worlds["begins a backup"] = world.changed(name, backup=True)
             if server.relay:
                 worlds["cannot apply a write"] = world.changed(name, broken=True).apply(name)
+        if server.log and name not in (state.topology.primary, *state.topology.members):
+            worlds["is restored from a backup"] = restored = world.restore(name, 0)
+            by_hand = restored.connect_by_hand(name, state.topology.primary)
+            worlds["is restored, and connected by hand"] = by_hand
         if server.up and server.log:
             worlds["purges its logs"] = world.purge(name)
         for text, after in worlds.items():

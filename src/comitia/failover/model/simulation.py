@@ -20,7 +20,7 @@ from comitia.failover.planning.actions import Plan
 from comitia.failover.planning.observation import Observation, Tracker
 from comitia.failover.planning.planner import Planner, Refused
 from comitia.failover.planning.rehearsal import rehearse
-from comitia.failover.planning.topology import Policy, Role, Topology
+from comitia.failover.planning.topology import CAUSES, Policy, Role, Topology
 from comitia.sim.rng import Rng
 
 TICK_MS = 250
@@ -30,13 +30,15 @@ FAULTS = (
     *("kill", "start", "heal") * 2,
     *("partition", "cut", "lag", "stop threads", "controller", "suspicion", "switch", "promote"),
     *("restart", "applier fails", "relax", "backup", "purge", "log fails", "remove", "role"),
-    "cancel",
+    *("cancel", "restore", "large transaction", "slow link"),
 )
 ROLES: tuple[Role, ...] = ("never-promote", "delayed", "maintenance")
 ALARM_MS = 20_000
 """The longest outage that may pass without an alarm."""
 ROOM_TICKS = 8
 """How often the controller makes room for a replica on a primary without free connections."""
+LARGE_PARTS, SLOW_PARTS = 24, 3
+"""The parts in which a large transaction arrives, and any transaction over a slow link."""
 
 
 @dataclass
@@ -79,6 +81,11 @@ class Simulation:
         self.topology, self.outcome = Topology(), Outcome()
         self.now_ms = self.committed_ms = self.explained_ms = self.writes = 0
         self.lagging: set[str] = set()
+        self.slow: set[str] = set()
+        self.parts: Counter[str] = Counter()
+        """How many parts each replica must receive before its next transaction is complete."""
+        self.received_ms: dict[str, int] = {}
+        """When each replica last received such a part."""
         self.tracker = Tracker(self.policy, 0)
         self.running: dict[str, list[Statement]] = {}
         """The remaining statements of the action on each server."""
@@ -137,6 +144,14 @@ class Simulation:
         if len(primaries := self.world.acknowledging_primaries()) > 1:
             raise Violation(f"OnePrimaryAcknowledges: {primaries}")
 
+    def check_stuck(self) -> None:
+        """Require that no member in the controller's reach has lately received anything."""
+        for name in self.topology.members:
+            ago_ms = self.now_ms - self.received_ms.get(name, -ALARM_MS)
+            watched = not self.world.cuts and self.world.server(name).up
+            if watched and ago_ms < self.policy.stuck_ms // 2:
+                raise Violation(f"AProgressingPrimaryStays: {name} receives its log")
+
     # -- the servers --
 
     def replicate(self, name: str) -> None:
@@ -148,7 +163,12 @@ class Simulation:
             self.note(f"clients write on {name}")
         if server.full and self.now_ms // TICK_MS % ROOM_TICKS == 0:
             world = world.changed(name, full=not world.reaches(CONTROLLER, name))
-        if bits & 12 and world.connected(server):
+        if bits & 12 and world.connected(server) and self.parts[name]:
+            if (world := world.receive_part(name)).server(name).offset != server.offset:
+                self.parts[name] -= 1
+                self.received_ms[name] = self.now_ms
+        elif bits & 12 and world.connected(server):
+            self.parts[name] = SLOW_PARTS * (name in self.slow)
             before, world = world.acknowledged, world.receive(name)
             if world.acknowledged != before and server.source == self.topology.serving:
                 self.tracker.committed(position((max(world.acknowledged - before),)))
@@ -180,6 +200,12 @@ class Simulation:
             self.heal()
         elif fault == "lag":
             self.lagging.add(name)
+        elif fault == "slow link":
+            self.slow.add(name)
+        elif fault == "large transaction":
+            self.write_large(LARGE_PARTS)
+        elif fault == "restore":
+            self.restore(name, by_hand=rng.below(2) == 0)
         elif fault == "stop threads" and name not in self.running:
             self.world = world.changed(name, applying=False)
             self.disconnect(name)
@@ -223,6 +249,24 @@ class Simulation:
                 else:
                     self.policy = replace(policy, roles={name: self.rng.choose(ROLES)})
 
+    def write_large(self, parts: int) -> None:
+        """Commit a transaction that reaches the replicas in so many `parts`."""
+        name = self.topology.primary
+        if self.world.server(name).writable:
+            self.world = self.world.write(name)
+            self.parts = Counter(dict.fromkeys(self.names, parts))
+
+    def restore(self, name: str, by_hand: bool) -> None:
+        """Restore a server that holds nobody's last copy from an older backup."""
+        topology, world = self.topology, self.world
+        primary = world.server(topology.primary)
+        if name in (topology.primary, *topology.members) or topology.change or not primary.up:
+            return
+        self.world = world.restore(name, self.rng.below(len(world.server(name).log) + 1))
+        if by_hand:
+            self.world = self.world.connect_by_hand(name, topology.primary)
+        self.disconnect(name)
+
     def cancel_commits(self) -> None:
         """Kill the primary's waiting commits just before a probe, which the promise requires."""
         name = self.topology.primary
@@ -235,6 +279,7 @@ class Simulation:
 
     def heal(self) -> None:
         self.lagging.clear()
+        self.slow.clear()
         self.world = self.world._replace(cuts=frozenset())
         if self.policy.roles or self.policy.servers != self.names:
             self.lead(replace(self.policy, servers=self.names, roles={}))
@@ -286,13 +331,19 @@ class Simulation:
 
     def planner(self) -> Planner:
         primary = self.topology.serving
-        if self.topology.change or not primary or primary in self.world.acknowledging_primaries():
+        behind_large = all(self.parts[each.name] for each in self.world.acknowledgers(primary))
+        returns = primary in self.world.acknowledging_primaries() and not (
+            behind_large and self.world.server(primary).waiting
+        )
+        if self.topology.change or not primary or returns:
             self.committed_ms = self.now_ms
         stuck = self.now_ms - self.committed_ms >= self.policy.stuck_ms
         return Planner(self.topology, self.tracker.survey(self.now_ms, True, stuck), self.policy)
 
     def follow(self, plan: Plan) -> None:
         if plan.decision is not None:
+            if "because" in plan.decision.text and CAUSES["stuck"] in plan.decision.text:
+                self.check_stuck()
             self.topology, self.committed_ms = plan.decision.topology, self.now_ms
             self.note(plan.decision.text, plan.decision.step and f"step {plan.decision.step}")
             self.check()
@@ -311,6 +362,7 @@ class Simulation:
             and topology.change is None
             and world.acknowledging_primaries() == [topology.primary]
             and all(world.connected(s) for s in world.servers if s.name != topology.primary)
+            and not any(each.skipped for each in world.servers)
             and not rehearse(self.planner()).obstacles
         )
 
@@ -349,7 +401,7 @@ class Simulation:
         statement: Statement
         if found.unlogged or (found.waiting and found.truncates and not self.policy.hook):
             statement = ("restart",)
-        elif not (planner.diverged(name) or "1236" in found.error):
+        elif not (planner.diverged(name) or planner.gap(name) or "1236" in found.error):
             return
         elif found.clones or self.policy.hook:
             if name not in self.topology.rebuildable:

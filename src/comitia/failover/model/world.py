@@ -1,7 +1,7 @@
 """Model servers that replicate, acknowledge, crash and obey statements, as immutable values.
 
 They have the habits of the real ones that lose data: a restart forgets the relay log, MariaDB
-discards it when a thread starts while neither runs and skips its own writes unless it acknowledges,
+discards it when a thread starts while neither runs, a replica skips the writes with its own ID,
 turning semi-synchronous replication off acknowledges every waiting commit, and killing the leader
 of a MariaDB group commit acknowledges the others.  They also have those that stop writes: appliers
 and statements that keep failing, purged logs, and clients that use up all connections.
@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from comitia.failover.planning import actions
-from comitia.failover.planning.observation import Observation, SemiSync
+from comitia.failover.planning.observation import BinaryLog, Observation, SemiSync
 from comitia.failover.planning.position import GtidRange, Position
 from comitia.failover.planning.topology import Topology
 
@@ -37,7 +37,11 @@ class Server(NamedTuple):
     written: int = 0
     relay: Log = ()
     skipped: Log = ()
-    """The transactions that its position includes although their rows are missing."""
+    """The transactions that it has passed without their rows.  MariaDB's position includes them."""
+    renumbered: bool = False
+    marked: bool = False
+    offset: int = 0
+    """How many parts of large transactions it has received."""
     source: str = ""
     receiving: bool = False
     applying: bool = False
@@ -177,11 +181,18 @@ class World(NamedTuple):
         if count < len(source.log):
             new, count = source.log[count], count + 1
             world = self.changed(name, relay=(*replica.relay, new))
-            if self.mariadb and new[0] == name and not replica.acknowledges:
+            accepted = replica.renumbered or (self.mariadb and replica.acknowledges)
+            if new[0] == name and not accepted:
                 world = world.changed(name, skipped=(*replica.skipped, new))
         if replica.acknowledges and len(source.log) - count < source.waiting:
             return world._release(source.name, len(source.log) - count)
         return world
+
+    def receive_part(self, name: str) -> World:
+        """Let the connected replica `name` receive a part of the next transaction, if any."""
+        replica = self.server(name)
+        behind = len(replica.log + replica.relay) < len(self.server(replica.source).log)
+        return self.changed(name, offset=replica.offset + behind)
 
     def _release(self, name: str, left: int) -> World:
         """Answer the clients of all but the last `left` waiting commits."""
@@ -224,6 +235,7 @@ class World(NamedTuple):
         return self.changed(
             name,
             up=False,
+            renumbered=False,
             offline=False,
             queued=0,
             bypassed=0,
@@ -243,6 +255,21 @@ class World(NamedTuple):
     def start(self, name: str) -> World:
         """Start `name` again."""
         return self.changed(name, up=True, boot=self.server(name).boot + 1)
+
+    def restore(self, name: str, count: int) -> World:
+        """Start `name` with its old settings and a backup of its first `count` transactions."""
+        server = self.server(name)
+        log = server.log[:count]
+        skipped = tuple(each for each in server.skipped if each in log)
+        world = self.shut_down(name).start(name)
+        return world.changed(
+            name, log=log, purged=len(log), skipped=skipped, marked=False, source="", detached=False
+        )
+
+    def connect_by_hand(self, name: str, source: str) -> World:
+        """Let an administrator point `name` to `source`, and start its replication."""
+        world = self.changed(source, admitted=self.server(source).admitted | {name})
+        return world.changed(name, source=source, receiving=True, applying=True)
 
     # -- the controller's side --
 
@@ -280,6 +307,8 @@ class World(NamedTuple):
                 return self.changed(name, **{field: value})
             case ("source", source):
                 return self.changed(name, source=source, relay=(), error="", detached=False)
+            case ("renumber",):
+                return None if server.receiving else self.changed(name, renumbered=True)
             case ("admit", replica):
                 return self.changed(name, admitted=server.admitted | {replica})
             case ("evict", replica):
@@ -298,7 +327,13 @@ class World(NamedTuple):
                 log = source.log[: len(source.log) - source.waiting]
                 restarted = self.kill(name).start(name)
                 return restarted.changed(
-                    name, log=log, purged=len(log), source="", skipped=(), broken=False
+                    name,
+                    log=log,
+                    purged=len(log),
+                    source="",
+                    skipped=(),
+                    marked=False,
+                    broken=False,
                 )
         raise AssertionError(statement)
 
@@ -337,6 +372,12 @@ def _observation(
     mariadb: bool,
     heartbeats: int,
 ) -> Observation:
+    applied = tuple(each for each in server.log if each not in server.skipped)
+    fetched = server.log + server.relay if server.source else ()
+    listed = BinaryLog(position(applied), fetched=position(fetched))
+    if server.skipped and not mariadb:
+        relay = tuple(each for each in server.relay if each not in server.skipped)
+        server = server._replace(log=applied, relay=relay)
     executed = server.log[: len(server.log) - server.waiting]
     return Observation(
         boot=server.boot,
@@ -356,10 +397,14 @@ def _observation(
         acknowledgers=sum(acknowledges for _, acknowledges in streams),
         crash=server.crash,
         truncates=mariadb,
-        skipped_id=server.name if mariadb else "",
+        skipped_id=server.name if mariadb and not server.renumbered else "",
+        renumbered=server.renumbered,
+        binary_log=listed if mariadb else BinaryLog(),
+        marked=server.marked,
+        offset=server.offset,
         clones=not mariadb,
         source=server.source,
-        managed=not server.detached,
+        managed=bool(server.source) and not server.detached,
         receiving=server.receiving,
         connected=connected,
         applying=server.applying,
@@ -412,6 +457,10 @@ def statements(action: actions.Action) -> list[Statement]:
             return [("evict", replica)]
         case actions.Arm(_, strict):
             return [("set", "semi_sync", "strict" if strict else "lenient")]
+        case actions.Renumber():
+            return [("renumber",)]
+        case actions.Mark(_, stop):
+            return [("set", "marked", True), *([stop_receiver, keep] if stop else [])]
         case actions.Restart():
             return [("restart",)]
         case actions.Rebuild(_, donor):

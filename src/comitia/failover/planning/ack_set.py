@@ -66,6 +66,11 @@ class AckSet(Situation):
         broken = self.seen[name].error or (self.errant(name) and not self._can_resume(name))
         return not self.flaw(name) or (strict and self.policy.alone == "wait" and not broken)
 
+    def _cannot_reconnect(self, name: str) -> bool:
+        """Return whether a new connection of `name` would fail, or apply old transactions again."""
+        source, skipped = self.topology.primary, self.skipped(name).ranges
+        return bool(self.unplaced(name) or (skipped and not self.can_fetch(name, source)))
+
     def _can_resume(self, name: str) -> bool:
         """Return whether `name` can receive again from where it stopped, despite transactions of
         its own.  An administrator's ANALYZE TABLE or FLUSH PRIVILEGES on a replica is one.
@@ -77,7 +82,7 @@ class AckSet(Situation):
     def _needs_rebuild(self, name: str) -> bool:
         found = self.seen[name]
         allowed = name in self.topology.rebuildable and (found.clones or self.policy.hook)
-        return allowed and bool(found.error or self.diverged(name))
+        return allowed and bool(found.error or self.diverged(name) or self.gap(name))
 
     def _remove(self, member: Member, reason: str, primary: Observation) -> Plan:
         return self.decide(
@@ -108,6 +113,7 @@ class AckSet(Situation):
             and self.role(name) != "maintenance"
             and (self._has_place(name, len(topology.ack_set)) or self.lacks_own_writes(name))
             and found.read_only
+            and not self._cannot_reconnect(name)
             and not (found.waiting or found.discards or self._fails_to_follow(name))
             and (not found.receiving or (self.hears(name) and not self._astray(found)))
             and (not self.diverged(name) or self._can_resume(name))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
+from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.topology import Topology
 
 
@@ -106,6 +107,23 @@ class Arm(Action, frozen=True):
         )
 
 
+class Renumber(Action, frozen=True):
+    """Take a server ID that no transaction carries, until the next restart."""
+
+    def __str__(self) -> str:
+        return f"give {self.server} an unused server_id"
+
+
+class Mark(Action, frozen=True):
+    """Record in the server's own data that they have a gap, so that only other data end that."""
+
+    stop: bool
+    """Whether it stops receiving too."""
+
+    def __str__(self) -> str:
+        return f"record on {self.server} that it has skipped transactions"
+
+
 class Restart(Action, frozen=True):
     """Kill the server's process, so that its recovery drops the unacknowledged commits."""
 
@@ -120,6 +138,15 @@ class Rebuild(Action, frozen=True):
 
     def __str__(self) -> str:
         return f"replace the data of {self.server} by a copy of {self.donor}"
+
+
+def channel_obstacle(action: Action, found: Observation) -> str:
+    """Return why `action` would add, stop or delete a channel that is not the controllers'.
+
+    A replica that acknowledges is fenced all the same, since a failover depends on that.
+    """
+    stops = isinstance(action, Fence | Apply) and not found.acknowledges
+    return found.foreign_channel if stops or isinstance(action, Follow | Promote) else ""
 
 
 class Decision(msgspec.Struct, frozen=True):

@@ -15,6 +15,19 @@ SemiSync = Literal["off", "lenient", "strict"]
 """Whether a server's commits wait for a replica: never, while one is connected, or always."""
 FAILURE_MS = 60_000
 """How long a failed action counts against its server."""
+TEST_WRITE_MS = 1000
+"""The time between the controller's test writes."""
+
+
+class BinaryLog(msgspec.Struct, frozen=True):
+    """The evidence that a MariaDB server has applied the transactions in its position."""
+
+    listed: Position = Position()
+    """The last transaction of each server that it has logged."""
+    first: Position = Position()
+    """The first one in each domain, if the log begins without a position."""
+    fetched: Position = Position()
+    """How far its receiver has come, by receiving or by skipping; empty if that has never run."""
 
 
 class Observation(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,6 +56,11 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a crash makes it drop the commits that wait for an acknowledgement."""
     skipped_id: str = ""
     """Its server ID, if it skips the transactions with that ID unless it acknowledges them."""
+    renumbered: bool = False
+    """Whether it has the unused server ID that the controllers gave it."""
+    binary_log: BinaryLog = BinaryLog()
+    marked: bool = False
+    """Whether its data hold the controllers' record that they have a gap."""
     clones: bool = False
     """Whether it can replace its data by a copy of another server's."""
     damaged: bool = False
@@ -58,6 +76,10 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     """The server that it replicates from."""
     managed: bool = False
     """Whether it logs in there with the account that the controllers gave it."""
+    foreign_channel: str = ""
+    """Why the controllers' statements would miss its channel, or hit others too."""
+    by_file: bool = False
+    """Whether an administrator has set it to replicate by file and offset, and not by GTID."""
     receiving: bool = False
     """Whether its I/O thread runs, even if that is only trying to connect."""
     connected: bool = False
@@ -132,12 +154,16 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     """The servers that have not answered for `Policy.silence_ms`."""
     failing: frozenset[str] = frozenset()
     """The servers that have long answered probes only with errors, as with a full disk."""
+    denying: frozenset[str] = frozenset()
+    """Those of them that do not know the controllers' account or password."""
     deaf: frozenset[str] = frozenset()
-    """The replicas that have not heard from their source for that long."""
+    """The replicas that have not heard from their source for `Policy.silence_ms`."""
     confirmed: bool = True
     """Whether a majority of the controllers cannot reach the primary."""
     stuck: bool = False
     """Whether the primary has not committed the controller's write for `Policy.stuck_ms`."""
+    advancing: frozenset[str] = frozenset()
+    """The servers that have committed, or as replicas received, anything since that write began."""
     probes: Mapping[str, Position] = {}
     """For each server, the controller's last write that returned before its observation began."""
     failures: Mapping[str, str] = {}
@@ -151,9 +177,11 @@ class _Contact:
     answered_ms: int
     heard_ms: int
     observed_ms: int
+    advanced_ms: int
     observation: Observation | None = None
     outdated: bool = False
     refused: bool = False
+    denied: bool = False
     deaf: bool = False
     probe: Position | None = None
     next_probe: Position | None = None
@@ -175,12 +203,22 @@ class _Contact:
         return found
 
 
+def _has_advanced(last: Observation, found: Observation) -> bool:
+    """Return whether a primary has committed, or a replica has received more than heartbeats."""
+    if not found.source:
+        return last.executed != found.executed
+    return last.source == found.source and (
+        last.offset != found.offset or last.received != found.received
+    )
+
+
 class Tracker:
     """Turns the results of probes, and the time between them, into a `Survey`."""
 
     def __init__(self, policy: Policy, now_ms: int) -> None:
         self._silence_ms = policy.silence_ms
-        self._contacts = {name: _Contact(now_ms, now_ms, now_ms) for name in policy.servers}
+        self._stall_ms = policy.stuck_ms - TEST_WRITE_MS
+        self._contacts = {name: _Contact(now_ms, now_ms, now_ms, now_ms) for name in policy.servers}
         self._probe: Position | None = None
 
     def committed(self, write: Position) -> None:
@@ -197,12 +235,14 @@ class Tracker:
             or (found.connected and last.progress != found.progress)
         ):
             contact.heard_ms = now_ms
+        if last is not None and _has_advanced(last, found):
+            contact.advanced_ms = now_ms
         if last is not None and last.boot != found.boot:
             contact.failure = ""  # it would keep the new process out of the ack set
         # Measured between two answers, so a pause of this controller makes no replica deaf.
         contact.deaf = now_ms - contact.heard_ms >= self._silence_ms
         contact.observation, contact.answered_ms, contact.observed_ms = found, now_ms, now_ms
-        contact.outdated = contact.refused = False
+        contact.outdated = contact.refused = contact.denied = False
         # This observation may have begun before the newest write returned, but the next cannot.
         contact.probe, contact.next_probe = contact.next_probe, self._probe
 
@@ -220,10 +260,10 @@ class Tracker:
         contact = self._contacts[name]
         contact.outdated, contact.refused = True, refused
 
-    def answered(self, name: str, now_ms: int) -> None:
-        """Record that `name` lives: it has ended an action, or refused a login or a probe."""
+    def answered(self, name: str, now_ms: int, denied: bool = False) -> None:
+        """Record that `name` lives: it has ended an action, failed a probe, or `denied` a login."""
         self.failed(name, refused=False)
-        self._contacts[name].answered_ms = now_ms
+        self._contacts[name].answered_ms, self._contacts[name].denied = now_ms, denied
 
     def pinged(self, name: str, now_ms: int) -> None:
         """Record that `name` has answered on another connection, even if its probe hangs."""
@@ -249,7 +289,13 @@ class Tracker:
             down=frozenset(down),
             silent=frozenset(silent),
             failing=frozenset(failing),
+            denying=frozenset(name for name in failing if self._contacts[name].denied),
             deaf=frozenset(deaf),
+            advancing=frozenset(
+                n
+                for n, each in self._contacts.items()
+                if now_ms - each.advanced_ms < self._stall_ms
+            ),
             confirmed=confirmed,
             stuck=stuck,
             probes={name: each.probe for name, each in self._contacts.items() if each.probe},

@@ -65,6 +65,8 @@ class Planner(Promotion):
             return self.switch(topology.successor)
         if cause and plan.decision is None:
             return Plan(actions=plan.actions, obstacle=self._fail_over(cause).obstacle)
+        if self.survey.stuck and plan.decision is None:
+            return Plan(actions=plan.actions, obstacle=plan.obstacle or self._doubt())
         return plan
 
     def _adopt(self) -> Plan:
@@ -119,7 +121,7 @@ class Planner(Promotion):
         if self.primary is not None and self.primary.boot != topology.boot:
             return "restarted"
         if not self.unreachable(name):
-            return "stuck" if survey.stuck and topology.change is None else None
+            return "stuck" if topology.change is None and self._is_stuck() else None
         if name not in self.policy.servers or not survey.confirmed or self._listeners():
             return None
         if name in survey.down:
@@ -130,6 +132,17 @@ class Planner(Promotion):
             return None
         return "silent"
 
+    def _is_stuck(self) -> bool:
+        """Return whether the primary answers, but nothing progresses.
+
+        The controller's write alone proves nothing.  It also waits for a lock, or behind a large
+        transaction that the replicas are still receiving.
+        """
+        topology, survey = self.topology, self.survey
+        if topology.primary in survey.denying:  # as with an empty data directory
+            return not (self._listeners() or any(map(self.busy, topology.members)))
+        return survey.stuck and survey.advancing.isdisjoint((topology.primary, *topology.members))
+
     def _listeners(self) -> list[str]:
         return list(filter(self.receives, self.replicas))
 
@@ -137,6 +150,8 @@ class Planner(Promotion):
         name = self.topology.primary
         if name not in self.policy.servers:
             return f"the primary {name} is not among this controller's servers"
+        if not self.unreachable(name) and self.survey.stuck:
+            return f"the test write on {name} does not return; no failover: it makes progress"
         if not self.unreachable(name):
             return ""
         listeners = self._listeners()
@@ -253,8 +268,8 @@ class Planner(Promotion):
         self._require_replica(target)
         if target not in self.seen:
             raise Refused(f"{target} does not answer")
-        if not (self.diverged(target) or self.seen[target].error):
-            raise Refused(f"{target} has neither diverged nor a replication error")
+        if not (self.diverged(target) or self.gap(target) or self.seen[target].error):
+            raise Refused(f"{target} has neither diverged nor a gap or a replication error")
         if not (self.seen[target].clones or self.policy.hook):
             raise Refused(f"{target} cannot clone, and the controllers have no --hook")
         rebuildable = tuple(sorted({*self.topology.rebuildable, target}))

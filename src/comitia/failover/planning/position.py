@@ -63,7 +63,7 @@ class Position(msgspec.Struct, frozen=True, cache_hash=True):
 
     def covers(self, other: Position) -> bool:
         """Return whether this set contains every transaction of `other`."""
-        return self.ranges == other.ranges or all(map(self._contains, other.tips()))
+        return self.ranges == other.ranges or all(map(self.contains, other.tips()))
 
     def lacks_any_of(self, server_id: str, other: Position) -> bool:
         """Return whether `other` has a transaction of `server_id` that this set lacks."""
@@ -71,16 +71,17 @@ class Position(msgspec.Struct, frozen=True, cache_hash=True):
 
     def lacking(self, other: Position) -> list[GtidRange]:
         """Return the ranges of `other` that a replica at this position would still fetch."""
-        return [
-            each
-            for each in other.ranges
-            if not self._contains(each) and not (each.domain and self._has_later(each))
-        ]
+        return list(filter(self.lacks, other.ranges))
+
+    def lacks(self, wanted: GtidRange) -> bool:
+        """Return whether a replica at this position would still fetch a part of `wanted`."""
+        return not self.contains(wanted) and not (wanted.domain and self._has_later(wanted))
 
     def _has_later(self, than: GtidRange) -> bool:
         return any(each.domain == than.domain and each.last > than.last for each in self.ranges)
 
-    def _contains(self, wanted: GtidRange) -> bool:
+    def contains(self, wanted: GtidRange) -> bool:
+        """Return whether this set lists all of `wanted`."""
         for origin, first, last, _ in self.ranges:
             if origin == wanted.origin and first <= wanted.first and wanted.last <= last:
                 return True

@@ -126,6 +126,7 @@ class Protection(AckSet):
             if (
                 self._hides_floor(found)
                 and self.follows(name)
+                and not self.gap(name)
                 and primary.logged.covers(found.executed)
             ):
                 text = f"{name} lists no older transactions; a failover now needs {found.executed}"

@@ -1,4 +1,4 @@
-"""The rehearsal of a failover: what would happen if the primary died now."""
+"""The rehearsal of a failover: the planner runs on stand-ins, whose primary dies."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import msgspec
 from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.planner import Planner
 from comitia.failover.planning.position import Position
+from comitia.failover.planning.stand_ins import StandIns
 from comitia.failover.planning.topology import CAUSES
 
 
@@ -16,72 +17,110 @@ class Rehearsal(msgspec.Struct, frozen=True, kw_only=True):
     candidate: str = ""
     """The server that they would promote; empty if there is none."""
     followers: tuple[str, ...] = ()
-    """The servers that could replicate from it."""
+    """The servers that would replicate from it."""
     obstacles: tuple[str, ...] = ()
     """What would keep writes from resuming.  Each one deserves an alarm."""
     remarks: tuple[str, ...] = ()
     """Limits that the operator has chosen, and why other servers are left out."""
+    condition: str = ""
+    """What must happen before the controllers would begin; empty if they would begin at once."""
 
 
 def rehearse(now: Planner) -> Rehearsal:
     """Return what would happen if the primary died now; nothing if it is not working.
 
-    Chance decides which replica receives the last write, so every member that may be promoted
-    must have a follower, and not only the one that is named.
+    Chance decides which member of the ack set receives the last write, so the failover is also
+    rehearsed with each of them as the only one that has it.
     """
-    topology, policy = now.topology, now.policy
-    if now.primary is None or topology.change is not None:
+    if now.primary is None or now.topology.change is not None:
         return Rehearsal()
-    foreign = {name: _foreign(found, now.primary) for name, found in now.replicas.items()}
-    candidates = [n for n in now.candidates() if n in now.replicas and not now.diverged(n)]
-    followers = {
-        new: tuple(n for n in now.replicas if n != new and not _cannot_follow(now, n, new))
-        for new in candidates
-    }
-
-    def rank(name: str) -> tuple[object, ...]:
-        holds = all(foreign[name].covers(foreign[n]) for n in topology.members if n in foreign)
-        return holds, now.follows(name), now.rank(name, len(followers[name]), policy.prefer)
-
-    best = max(candidates, key=rank, default="")
-    remarks = _limits(now)
-    obstacles = [
-        f"{name} has transactions that the primary lacks ({foreign[name]})"
-        for name in candidates
-        if foreign[name].ranges
-    ]
-    if obstacles and not now.primary.truncates:
+    ready = taken_over(now)
+    outcome = _fail_over(ready)
+    obstacles, remarks = [*_foreign_transactions(now), *outcome.obstacles], _limits(now)
+    if len(obstacles) > len(outcome.obstacles) and not now.primary.truncates:
         remarks.append(
             "if such transactions have changed no data, commit empty ones with their GTIDs on "
-            f"{topology.primary}; otherwise restore that replica from a backup of the primary"
+            f"{now.topology.primary}; otherwise restore that replica from a backup of the primary"
         )
-    if topology.protected and (missing := now.missing_witness()):
-        obstacles.append(missing)
-    if not best:
-        meant = [n for n in _acknowledgers(now, topology.primary) if now.role(n) == "candidate"]
-        (obstacles if meant else remarks).append("no replica may be promoted")
-    elif blocked := now.seen[best].blocked:
-        obstacles.append(f"the promotion of {best} would wait: {blocked}")
-    for new in (name for name in candidates if name == best or name in topology.members):
-        meant = _acknowledgers(now, new)
-        reasons = [
-            f"{n} could not follow {new}: {why}"
-            for n in meant
-            if (why := _cannot_follow(now, n, new))
-        ]
-        waits = policy.alone == "wait" and len(reasons) == len(meant)
-        (obstacles if waits else remarks).extend(reasons)
-        if waits and not meant:
-            remarks.append(f"commits on {new} would wait until {topology.primary} is back")
-    busy = filter(now.busy, policy.servers)
+    remarks += outcome.remarks
+    for name in filter(ready.acknowledging, ready.topology.members if outcome.candidate else ()):
+        obstacles += _fail_over(ready, name).obstacles
+    busy = filter(now.busy, now.policy.servers)
     if not all(_rebuild_failure(now, name) for name in busy):  # the next observation will tell
         obstacles, remarks = [], remarks + obstacles
-    return Rehearsal(
-        candidate=best,
-        followers=followers.get(best, ()),
-        obstacles=tuple(obstacles),
-        remarks=tuple(remarks),
+    return msgspec.structs.replace(
+        outcome,
+        obstacles=tuple(dict.fromkeys(obstacles)),
+        remarks=tuple(dict.fromkeys(remarks)),
+        condition=_condition(now) if outcome.candidate else "",
     )
+
+
+def taken_over(now: Planner) -> Planner:
+    """Return the planner for the servers as they are once the controllers may replace the primary:
+    after an operator's `resume`, and after the steps that protect it.
+    """
+    servers = StandIns(now)
+    servers.follow(now.resume())
+    if not now.topology.protected:
+        servers.run()
+    return servers.planner
+
+
+def _condition(now: Planner) -> str:
+    if now.topology.paused or now.cooldown_left_ms("down"):
+        return "after comitia mysql resume"
+    return "" if now.topology.protected else "once the controllers protect the primary"
+
+
+def _fail_over(before: Planner, last_receiver: str = "") -> Rehearsal:
+    old, servers = before.topology.primary, StandIns(before)
+    servers.kill_primary(last_receiver)
+    obstacle, after = servers.run(), servers.planner
+    replicas = [name for name in before.policy.servers if name != old]
+    if (new := after.topology.serving) in ("", old):
+        if not any(map(before.candidates().__contains__, replicas)):
+            obstacle = "no replica may be promoted"
+        elif last_receiver:
+            obstacle = f"if only {last_receiver} had the last write: {obstacle}"
+        meant = (n for n in replicas if before.may_acknowledge(n, old))
+        if any(before.role(name) == "candidate" for name in meant):
+            return Rehearsal(obstacles=(obstacle,))
+        return Rehearsal(remarks=(obstacle,))
+    followers = tuple(n for n in replicas if after.hears(n) and after.seen[n].applying)
+    reasons = tuple(
+        f"{name} could not follow {new}: {why_stopped(after, name)}"
+        for name in replicas
+        if after.may_acknowledge(name, new) and name not in followers
+    )
+    if after.policy.alone == "accept" or any(map(after.acknowledging, after.topology.members)):
+        return Rehearsal(candidate=new, followers=followers, remarks=reasons)
+    waiting = () if reasons else (f"commits on {new} would wait until {old} is back",)
+    return Rehearsal(candidate=new, followers=followers, obstacles=reasons, remarks=waiting)
+
+
+def why_stopped(planner: Planner, name: str) -> str:
+    """Return why the planner has come to rest without a working replication on `name`."""
+    if name not in planner.seen:
+        return _rebuild_failure(planner, name) or "it does not answer"
+    if planner.seen[name].waiting or planner.diverged(name):
+        return "it has transactions that the primary lacks"
+    return planner.flaw(name) or planner.hindrance(name) or "it does not reach its source"
+
+
+def _rebuild_failure(now: Planner, name: str) -> str:
+    """Return the last failure on a server that may be rebuilt: another attempt ends no alarm."""
+    return now.survey.failures.get(name, "") if name in now.topology.rebuildable else ""
+
+
+def _foreign_transactions(now: Planner) -> list[str]:
+    """Name the candidates whose promotion would bring in data that the primary never had."""
+    return [
+        f"{name} has transactions that the primary lacks ({foreign})"
+        for name in now.candidates()
+        if now.primary and name in now.replicas and not now.diverged(name)
+        if (foreign := _foreign(now.seen[name], now.primary)).ranges
+    ]
 
 
 def _foreign(replica: Observation, primary: Observation) -> Position:
@@ -90,36 +129,8 @@ def _foreign(replica: Observation, primary: Observation) -> Position:
     return Position.of(each for each in surplus if not each.written_by(primary.origin))
 
 
-def _acknowledgers(now: Planner, new: str) -> list[str]:
-    """Return the replicas that the operator means to acknowledge the writes of `new`."""
-    replicas = (name for name in now.policy.servers if name != now.topology.primary)
-    return [name for name in replicas if now.may_acknowledge(name, new)]
-
-
-def _cannot_follow(now: Planner, name: str, new: str) -> str:
-    found = now.seen.get(name)
-    if found is None:
-        return (now.busy(name) and _rebuild_failure(now, name)) or "it does not answer"
-    if now.role(name) == "maintenance":
-        return "it is in maintenance"
-    if found.waiting or now.diverged(name):
-        return "it has transactions that the primary lacks"
-    if not now.can_fetch(name, new):
-        return f"it needs transactions that {new} has purged"
-    return f"its replication has failed: {found.error}" if found.error else found.blocked
-
-
-def _rebuild_failure(now: Planner, name: str) -> str:
-    """Return the last failure on a server that may be rebuilt: another attempt ends no alarm."""
-    return now.survey.failures.get(name, "") if name in now.topology.rebuildable else ""
-
-
 def _limits(now: Planner) -> list[str]:
-    topology = now.topology
     limits = [f"{n} is not promoted: {why}" for n in now.replicas if (why := now.objection(n))]
-    if topology.paused or (topology.ack_set and not topology.protected):
-        state = "paused" if topology.paused else "unprotected"
-        limits.append(f"there is no automatic failover while the group is {state}")
     for cause, text in CAUSES.items():
         if cause != "restarted" and (left_ms := now.cooldown_left_ms(cause)):
             limits.append(

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from functools import reduce
+from operator import or_
 from typing import Any
 
 from msgspec.structs import replace
 
 from comitia.failover.planning.actions import Decision, Plan
+from comitia.failover.planning.gaps import mariadb_gap, mysql_gap
 from comitia.failover.planning.observation import Observation, Survey
-from comitia.failover.planning.topology import Change, Member, Policy, Role, Topology
+from comitia.failover.planning.position import Position
+from comitia.failover.planning.topology import UNLOGGED, Change, Member, Policy, Role, Topology
 
 ACK_SET_SIZE = 2
 """A failover needs every member, so each further one would make it less likely to be possible."""
@@ -22,6 +26,7 @@ class Situation:
         self.seen = survey.seen
         self.primary = survey.seen.get(topology.primary)
         self.replicas = {n: each for n, each in survey.seen.items() if n != topology.primary}
+        self._skipped: dict[str, Position] = {}
 
     def decide(self, text: str, step: str = "", **changes: Any) -> Plan:
         """Return the plan to commit the topology with `changes`."""
@@ -103,6 +108,71 @@ class Situation:
         found, primary = self.seen[name], self.primary
         return primary is not None and found.executed.lacks_any_of(found.skipped_id, primary.logged)
 
+    def may_skip(self, name: str) -> bool:
+        """Return whether the replica `name` may lack writes with its own server ID.
+
+        MySQL's GTIDs do not show that ID, so the writes of every earlier primary count, unless the
+        server has been replicating since the controllers connected it.
+        """
+        found, primary = self.seen[name], self.primary
+        if found.truncates or primary is None or not primary.origin:
+            return self.lacks_own_writes(name)
+        if found.renumbered or (found.managed and found.applying):
+            return False
+        return not all(r.written_by(primary.origin) for r in found.held.lacking(primary.executed))
+
+    def skipped(self, name: str) -> Position:
+        """Return the transactions that the replica `name` is seen to have passed in part."""
+        if name not in self._skipped:
+            self._skipped[name] = self._find_gap(name)
+        return self._skipped[name]
+
+    def _find_gap(self, name: str) -> Position:
+        found, primary, floor = self.seen[name], self.primary, self.topology.floor
+        # Filters and the like leave gaps on purpose, and bar the promotion by themselves.
+        if name == self.topology.primary or found.unfit or found.unlogged:
+            return Position()
+        if found.truncates and primary is None:
+            return mariadb_gap(found, reduce(or_, floor, Position()), Position())
+        if primary is None:
+            return Position()  # MySQL's position shows the gap, so it does not cover the floor
+        if found.truncates:
+            return mariadb_gap(found, primary.logged, primary.binary_log.listed)
+        # Only the floor's first part is a position that the primary has had.
+        gap = mysql_gap(found, primary.origin, (*floor[:1], primary.executed))
+        purged = found.held.lacking(primary.purged) if self.receives(name) else []
+        return gap | Position.of(each for each in purged if not each.written_by(primary.origin))
+
+    def gap(self, name: str) -> str:
+        """Return which transactions `name` lacks, although it has later ones; empty if none."""
+        if (skipped := self.skipped(name)).ranges:
+            return f"it has skipped transactions (of {skipped})"
+        return "it has skipped transactions" if self.seen[name].marked else ""
+
+    def unplaced(self, name: str) -> str:
+        """Return why `name` would fetch old transactions again if it replicated by GTID."""
+        found = self.seen[name]
+        if not found.by_file or self.primary is None:
+            return ""
+        oldest = Position.of(
+            each._replace(last=each.first) for each in self.primary.executed.ranges
+        )
+        known = {each.domain or each.origin for each in found.executed.ranges}
+        if all((each.domain or each.origin) in known for each in found.executed.lacking(oldest)):
+            return ""
+        variable = "gtid_slave_pos" if found.truncates else "gtid_purged"
+        return f"it replicates by file and offset, and its {variable} lacks older transactions"
+
+    def _twin(self, name: str) -> str:
+        """Return the primary or an earlier server whose transactions look like those of `name`."""
+        origin = self.seen[name].origin
+        for other in (self.topology.primary, *self.seen):
+            if other == name:
+                break
+            if origin and other in self.seen and self.seen[other].origin == origin:
+                return other
+        return ""
+
     def flaw(self, name: str) -> str:
         """Return what keeps `name` from becoming the primary.  It may still hold a copy."""
         found = self.seen[name]
@@ -110,6 +180,10 @@ class Situation:
             return "cloning it has failed"
         if self.errant(name):
             return f"it has transactions that the primary lacks ({found.written})"
+        if name != self.topology.primary and (gap := self.unplaced(name) or self.gap(name)):
+            return gap
+        if twin := self._twin(name):
+            return f"it has the {'server_id' if found.truncates else 'server_uuid'} of {twin}"
         if found.unfit or found.error:
             return found.unfit or f"its replication has failed: {found.error}"
         if found.unlogged:
@@ -155,7 +229,8 @@ class Situation:
             for name, found in self.seen.items()
             if self.may_acknowledge(name, primary)
             and found.read_only
-            and not (found.unfit or found.error or self.errant(name))
+            and not (found.unfit or found.error or self.errant(name) or self.gap(name))
+            and not found.by_file
             and found.version >= new.version
             and self.can_fetch(name, primary)
             and new.executed.covers(found.known)
@@ -166,4 +241,17 @@ class Situation:
 
     def intact(self, primary: Observation) -> bool:
         """Return whether the primary still has every write that it has acknowledged."""
-        return primary.boot == self.topology.boot or primary.crash <= self.topology.crash
+        if primary.boot == self.topology.boot:
+            return True
+        return primary.crash <= self.topology.crash and not self._has_older_data(primary)
+
+    def _has_older_data(self, primary: Observation) -> bool:
+        """Return whether a restarted primary lacks what it had, as after a restore."""
+        floor = [each for each in self.topology.floor if each != UNLOGGED]
+        origins = {each.origin for part in (primary.logged, *floor) for each in part.ranges}
+        return any(map(primary.logged.lacking, floor)) or any(
+            each.origin in origins and not each.written_by(found.origin)
+            for name, found in self.replicas.items()
+            if name in self.topology.members
+            for each in primary.logged.lacking(found.held)
+        )

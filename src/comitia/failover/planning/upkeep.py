@@ -10,10 +10,12 @@ from comitia.failover.planning.actions import (
     Evict,
     Fence,
     Follow,
+    Mark,
     Open,
     Plan,
     Promote,
     Rebuild,
+    Renumber,
     Restart,
 )
 from comitia.failover.planning.observation import Observation
@@ -81,7 +83,9 @@ class Upkeep(Protection):
         rebuildable = self.topology.rebuildable
         for name in rebuildable:
             others, found = tuple(each for each in rebuildable if each != name), self.seen.get(name)
-            if self.follows(name) and not (self.errant(name) or self.seen[name].error):
+            if self.follows(name) and not (
+                self.errant(name) or self._needs_rebuild(name) or self.seen[name].error
+            ):
                 return self.decide(f"{name} has rejoined as a replica", rebuildable=others)
             if found and not (found.read_only or found.offline) and found.semi_sync != "strict":
                 # It has restarted without read_only, and may have the only copy of writes.
@@ -92,6 +96,8 @@ class Upkeep(Protection):
     # -- the replicas --
 
     def _correct(self, name: str, found: Observation, primary: Observation) -> Action | None:
+        if guard := self._guard(name, found):
+            return guard
         action = self._correction(name, found, primary)
         if action is None or isinstance(action, Admit) or name in self.topology.members:
             return action
@@ -103,6 +109,25 @@ class Upkeep(Protection):
         stopped = self.role(name) == "delayed" and found.source and not found.applying
         return None if stopped and isinstance(action, Apply | Fence | Follow) else action
 
+    def _guard(self, name: str, found: Observation) -> Action | None:
+        """Keep a replica from skipping writes, or from hiding that it has.  This also applies
+        during its maintenance, which is when administrators restore it.
+        """
+        member = name in self.topology.members
+        if found.waiting or not found.read_only or self.diverged(name):
+            return None
+        if self._cannot_reconnect(name):
+            return None  # a new connection could not fill the gap, so that stays visible
+        if self.gap(name):
+            stop = found.receiving and not member
+            return Mark(name, stop) if found.source and (stop or not found.marked) else None
+        # Outside of maintenance, MariaDB fetches its own writes as a member of the ack set.
+        if self.may_skip(name) and (not found.truncates or self.role(name) == "maintenance"):
+            if found.truncates and found.acknowledges:
+                return None
+            return Fence(name, start_applier=False) if found.receiving else Renumber(name)
+        return None
+
     def _correction(self, name: str, found: Observation, primary: Observation) -> Action | None:
         topology = self.topology
         member = name in topology.members
@@ -111,6 +136,8 @@ class Upkeep(Protection):
         if self._needs_rebuild(name) and not member:
             return Rebuild(name, topology.primary)
         if self.diverged(name) and not (member and self._can_resume(name)):
+            return None
+        if not member and (self.gap(name) or self.unplaced(name)):
             return None
         if not member and self.lacks_own_writes(name):  # it must wait until it is a member
             start = not found.applying and bool(found.error or found.discards or not found.drained)

@@ -1,7 +1,7 @@
 """Looks for tables, accounts and events that a failover does not protect.
 
 These queries may open every table, so `comitia mysql check` runs them, and a controller only asks
-about tables before it clones.
+about tables and databases before it rebuilds a server.
 """
 
 from __future__ import annotations
@@ -27,6 +27,14 @@ _UNCLONED_TABLES = """
 """
 """MySQL's tables that store rows on disk outside InnoDB.  An empty one counts as well, because it
 may get rows during the clone.
+"""
+_KEYLESS_TABLES = """
+    SELECT CONCAT(table_schema, '.', table_name) AS name FROM information_schema.tables
+    WHERE table_type = 'BASE TABLE'
+    AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
+    AND (table_schema, table_name) NOT IN (
+        SELECT table_schema, table_name FROM information_schema.statistics WHERE non_unique = 0
+    )
 """
 _READ_ONLY_ADMIN, _SUPER = 1 << 33, 1 << 15
 _MARIADB_ADMINISTRATORS = f"""
@@ -55,6 +63,22 @@ def audit(db: Connection, primary: bool) -> Iterator[Finding]:
         yield from _findings(db, primary)
     except (ConnectionLost, ServerError) as error:  # a server with very many tables takes too long
         yield Finding(f"its tables, accounts and events are unchecked: {error}", "", blocking=False)
+
+
+def list_databases(db: Connection) -> set[str]:
+    """Return the databases that the account may see."""
+    names = {str(*row.values()) for row in db.rows("SHOW DATABASES")}
+    return {name for name in names if not name.startswith("#mysql50#")}  # MariaDB lists lost+found
+
+
+def rebuild_obstacle(donor: Connection, databases: set[str]) -> str:
+    """Return which of a server's `databases` a copy of `donor` would delete, or "" if none."""
+    if only_there := list(databases - list_databases(donor) - {"comitia"}):
+        return (
+            f"that would delete the databases {_listed(only_there)}, which the primary lacks; "
+            "save them, and drop them on this server"
+        )
+    return ""
 
 
 def clone_obstacle(donor: Connection) -> str:
@@ -94,6 +118,9 @@ def _findings(db: Connection, primary: bool) -> Iterator[Finding]:
         "these events come from an earlier primary, and run nowhere": dormant,
         "a crash or a failover may lose writes to tables outside InnoDB": [
             row["name"] for row in db.rows(_UNSAFE_TABLES)
+        ],
+        "a failover waits while replicas scan these tables, which have no unique key": [
+            row["name"] for row in db.rows(_KEYLESS_TABLES)
         ],
         "applications must not use these accounts, which can write on a closed primary": (
             _administrators(db, version)

@@ -23,6 +23,7 @@ CONNECT_TIMEOUT_S = 2.0
 LONGEST_S = 7 * 86_400.0
 """Stands for no timeout: a socket without one fails once an event loop has watched it."""
 TOO_MANY_CONNECTIONS = 1040
+NO_TABLE = (1049, 1146)
 _INSECURE = 3159
 _ERROR, _CLIENT_SSL = b"\xff", 1 << 11
 _CLIENT_ERRORS = range(2000, 3000)

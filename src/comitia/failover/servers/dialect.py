@@ -6,13 +6,27 @@ import time
 
 from comitia.failover.planning import actions
 from comitia.failover.planning.observation import Observation
-from comitia.failover.servers.connection import Row, ServerError, replication_user
-from comitia.failover.servers.observer import FOREVER_MS, Observer, is_stream
+from comitia.failover.servers.audit import clone_obstacle, list_databases, rebuild_obstacle
+from comitia.failover.servers.connection import (
+    Connection,
+    ConnectionLost,
+    Row,
+    ServerError,
+    replication_user,
+)
+from comitia.failover.servers.observer import (
+    FOREVER_MS,
+    GAP_ROW,
+    HEARTBEAT_TABLE,
+    Observer,
+    is_stream,
+)
 from comitia.system.addresses import Address
 
 LOCK = "comitia.controller"
 """The named lock that the leading controller's session holds on every server."""
 HEARTBEAT_S = 0.25
+AUDIT_S = 60.0
 UNKNOWN_THREAD, LOCK_WAIT_TIMEOUT = 1094, 1205
 SETTLE_S = 0.1
 """The time for the writes that a failed `SET read_only` has held back."""
@@ -29,7 +43,7 @@ class Dialect(Observer):
     def take_control(self) -> None:
         """End the session of any earlier leader of the controllers, with its running statement."""
         db = self.db
-        # Accounts are local to each server; in the binary log they would be errant transactions.
+        # In the binary log, the locks of accounts would be errant transactions.
         db.run("SET SESSION sql_log_bin = 0, lock_wait_timeout = 1")
         if holder := db.value("SELECT IS_USED_LOCK(%s)", LOCK):
             self._kill(holder)
@@ -39,6 +53,8 @@ class Dialect(Observer):
     def perform(self, action: actions.Action, found: Observation) -> None:
         """Send the statements of `action`, given the server's last observation."""
         self._readers_expiry_s = 0.0
+        if obstacle := actions.channel_obstacle(action, found):
+            raise ServerError(0, obstacle)
         match action:
             case actions.Fence():
                 if action.start_applier:
@@ -60,10 +76,30 @@ class Dialect(Observer):
                 self._evict(action.replica)
             case actions.Arm():
                 self._arm(action.strict)
+            case actions.Renumber():
+                self._renumber(action.server, found)
+            case actions.Mark():
+                self._marked = True  # until the next check, even if the record fails
+                if action.stop:
+                    self._stop_receiver()
+                self._mark()
             case actions.Rebuild():
+                self.check_rebuild(action, found)
                 self._clone(self.servers[action.donor])
             case _:
                 raise AssertionError(action)
+
+    def check_rebuild(self, action: actions.Rebuild, found: Observation) -> None:
+        """Raise ServerError unless a copy of the donor would replace all data of this server."""
+        donor, databases = self.servers[action.donor], list_databases(self.db)
+        try:
+            with Connection(donor, self.db.login, AUDIT_S) as db:
+                obstacle = clone_obstacle(db) if found.clones else ""
+                obstacle = obstacle or rebuild_obstacle(db, databases)
+        except (ConnectionLost, ServerError) as error:
+            raise ServerError(0, f"{donor}: {error}") from error
+        if obstacle := found.foreign_channel or obstacle:
+            raise ServerError(0, obstacle)
 
     def _start_applier(self) -> None:
         self.db.run(f"START {self.REPLICA} SQL_THREAD")
@@ -75,6 +111,25 @@ class Dialect(Observer):
         self.db.run(
             f"SET GLOBAL {self._replica}_enabled = {acknowledge:d}", f"START {self.REPLICA}"
         )
+
+    def _renumber(self, name: str, found: Observation) -> None:
+        old, new = self.variables["server_id"], self._unused_id(name)
+        self.db.run(f"SET GLOBAL server_id = {new}")
+        after = self.observe(name)
+        if (
+            after.receiving or after.held != found.held
+        ):  # it may have skipped; the old ID shows that
+            self.db.run(f"SET GLOBAL server_id = {old}")
+            raise ServerError(0, "somebody has started its replication meanwhile")
+        self.variables["server_id"] = new
+
+    def _mark(self) -> None:
+        self._allow_administration()
+        try:
+            self.db.run(*HEARTBEAT_TABLE)
+            self.db.rows("REPLACE INTO comitia.heartbeat VALUES (%s, NOW(6))", GAP_ROW)
+        finally:
+            self._prepare_replica()
 
     def _demote(self, action: actions.Demote) -> None:
         if action.force:
@@ -131,6 +186,9 @@ class Dialect(Observer):
 
     def _promote(self, action: actions.Promote, found: Observation) -> None:
         db = self.db
+        if found.source and found.source not in self.servers and not found.read_only:
+            # An administrator's channel, such as one that imports data.
+            raise ServerError(0, f"that would delete its channel from {found.source}")
         if found.source:
             self._stop_replication(found)
             db.run(f"RESET {self.REPLICA} ALL")
@@ -157,8 +215,6 @@ class Dialect(Observer):
 
     def _follow(self, action: actions.Follow, found: Observation) -> None:
         db, replica = self.db, self.REPLICA
-        if self._foreign_channel:  # the statements would add a further channel
-            raise ServerError(0, self._foreign_channel)
         # This would acknowledge waiting commits, but a read-only server has none.
         db.run(f"SET GLOBAL {self._source}_enabled = 0, GLOBAL {replica}_net_timeout = 5")
         self._prepare_replica()

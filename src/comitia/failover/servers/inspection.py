@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+import time
+from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from comitia.failover.planning.observation import Observation, Survey
 from comitia.failover.planning.planner import Planner
-from comitia.failover.planning.rehearsal import Rehearsal, rehearse
+from comitia.failover.planning.rehearsal import Rehearsal, rehearse, taken_over, why_stopped
 from comitia.failover.planning.topology import Policy, Role, Topology
 from comitia.failover.report import unintended_flaw
 from comitia.failover.servers.audit import audit
@@ -22,6 +25,8 @@ from comitia.failover.servers.observer import Finding
 from comitia.system.addresses import Address
 
 TIMEOUT_S = 10.0
+ARRIVAL_S = 0.5
+"""The time that a write is given to reach the replicas."""
 MIN_FREE_PERCENT = 10
 
 
@@ -56,17 +61,67 @@ def inspect_servers(
     seen, findings = _observe_all(servers, login, audited)
     if len(seen) < len(servers):
         return Inspection(findings)
-    survey = Survey(now_ms=0, seen=seen)
-    plan = Planner(Topology(), survey, policy).plan()
+    if len({each.truncates for each in seen.values()}) > 1:
+        findings[policy.servers[0]].append(Finding("MySQL and MariaDB cannot be mixed", ""))
+        return Inspection(findings)
+    plan = Planner(Topology(), Survey(now_ms=0, seen=seen), policy).plan()
     if plan.decision is None:
         findings[policy.servers[0]].append(Finding(plan.obstacle, ""))
         return Inspection(findings)
-    planner = Planner(plan.decision.topology, survey, policy)
-    for name in planner.replicas:
-        flaw = unintended_flaw(planner, name)
-        if flaw and all(each.text != flaw for each in findings[name]):
-            findings[name].append(Finding(f"it can never be promoted: {flaw}", ""))
-    return Inspection(findings, planner.topology.primary, rehearse(planner))
+    topology = plan.decision.topology
+    planner = Planner(topology, _survey_again(servers, login, seen, topology.primary), policy)
+    for name, finding in foresee_takeover(planner):
+        if not any(
+            each.blocking and each.text.partition(";")[0] in finding.text for each in findings[name]
+        ):
+            findings[name].append(finding)
+    rehearsal = rehearse(planner)
+    if seen[topology.primary].semi_sync == "strict":  # controllers have taken over already
+        rehearsal = replace(rehearsal, condition="unless `status` shows a pause or a cooldown")
+    return Inspection(findings, topology.primary, rehearsal)
+
+
+def _survey_again(
+    servers: Mapping[str, Address], login: Login, seen: Mapping[str, Observation], primary: str
+) -> Survey:
+    """Observe the replicas when they should have what the primary had, and the primary last."""
+    before, seen = seen[primary], dict(seen)
+    replicas = [name for name in servers if name != primary]
+    if any(seen[name].held.lacking(before.executed) for name in replicas):
+        time.sleep(ARRIVAL_S)
+    for name in (*replicas, primary):
+        try:
+            with Connection(servers[name], login, TIMEOUT_S) as connection:
+                seen[name] = dialect_of(connection, servers).observe(name)
+        except (ConnectionLost, ServerError):
+            continue  # its first observation is only a moment older
+    for name in replicas:
+        found = seen[name]
+        # Without test writes, an idle primary has no later transaction that would prove a gap.
+        current = found.connected and before.written.ranges and found.held.covers(before.written)
+        if current and not (found.unfit or found.truncates) and found.drained:
+            seen[name] = replace(
+                found, marked=found.marked or not found.held.covers(before.executed)
+            )
+    return Survey(now_ms=0, seen=seen, probes=dict.fromkeys(replicas, before.executed))
+
+
+def foresee_takeover(now: Planner) -> Iterator[tuple[str, Finding]]:
+    """Yield what the controllers would find or do on each replica when they take over."""
+    after = taken_over(now)
+    for name, found in now.replicas.items():
+        works = after.hears(name) and after.seen[name].applying
+        if flaw := unintended_flaw(now, name):
+            yield name, Finding(f"it can never be promoted: {flaw}", "")
+        elif not works and (found.applying or now.role(name) != "delayed"):
+            text = f"it would not replicate under the controllers: {why_stopped(after, name)}"
+            yield name, Finding(text, "")
+        elif found.foreign_channel:
+            yield name, Finding(f"the controllers cannot manage it: {found.foreign_channel}", "")
+        elif now.diverged(name):
+            yield name, Finding("it has transactions that the primary lacks", "")
+        if not found.read_only:
+            yield name, Finding("the controllers will make it read-only", "", blocking=False)
 
 
 def check_new_server(

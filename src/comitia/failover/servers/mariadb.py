@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from comitia.failover.planning import actions
-from comitia.failover.planning.observation import Observation
-from comitia.failover.planning.position import Position
+from comitia.failover.planning.observation import BinaryLog, Observation
+from comitia.failover.planning.position import GtidRange, Position
 from comitia.failover.servers.connection import Connection, Row, ServerError
 from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect
 from comitia.failover.servers.observer import Finding, Positions
@@ -18,6 +18,7 @@ from comitia.system.addresses import Address
 RECENT_LOGS = 8
 _NO_EVENT_THERE, _NO_BINARY_LOG, _OUT_OF_ORDER = 1220, 1381, 1950
 _SCAN_EVENTS, _SCAN_S = 1000, 2.0
+_FIRST_EVENTS = 100
 _OFFLINE = "KILL /* Comitia is making this server read-only */ CONNECTION_ID();"
 """At the start of `init_connect`, this refuses new applications as MySQL's `offline_mode` does."""
 _PARTS_OF_SUPER = (
@@ -35,6 +36,10 @@ def _would_discard(channel: Row) -> bool:
     """Return whether starting a thread of `channel` would discard its relay log."""
     stopped = channel.get("replica_io_running") == channel.get("replica_sql_running") == "No"
     return stopped and channel["using_gtid"] != "No"
+
+
+def _gtid_of(event: Row) -> Position:
+    return Position.from_mariadb(event["Info"].rpartition("GTID ")[2].split()[0])
 
 
 class MariaDb(Dialect):
@@ -64,6 +69,8 @@ class MariaDb(Dialect):
     READABLE = ("mysql.global_priv",)
 
     _crash: int | None = None
+    _first: tuple[set[str], Position] | None = None
+    """The first transactions of the binary log, and the origins that it listed at the time."""
 
     def _required_privileges(self) -> tuple[str, ...]:
         implied = _PARTS_OF_SUPER if self.version < (11,) else ()
@@ -105,6 +112,9 @@ class MariaDb(Dialect):
             logged=executed,
             received=Position.from_mariadb(channel.get("gtid_io_pos", ""), row["applied"]),
             written=Position.of(r for r in logged.tips() if r.origin.endswith(f"-{row['id']}")),
+            binary_log=BinaryLog(
+                logged, fetched=Position.from_mariadb(channel.get("gtid_io_pos", ""))
+            ),
         )
 
     def _completed(self, found: Observation, channel: Row) -> Observation:
@@ -112,8 +122,12 @@ class MariaDb(Dialect):
         locked = "backup lock" in (channel.get("replica_sql_running_state") or "")
         if self._crash is None and found.read_only and purged is not None:
             self._crash = self._last_crash()  # on a writable server it would wait for commits
+        log = found.binary_log
+        if purged == Position() and (found.read_only or channel) and not found.waiting:
+            log = replace(log, first=self._first_transactions(log.listed))
         return replace(
             found,
+            binary_log=log,
             crash=self._crash or 0,
             truncates=True,
             offline=not channel and _OFFLINE in self._init_connect(),
@@ -139,6 +153,22 @@ class MariaDb(Dialect):
             if error.code != _NO_BINARY_LOG:
                 raise
             return None
+
+    def _first_transactions(self, listed: Position) -> Position:
+        """Return the first transaction of each domain at the start of the binary log."""
+        origins = {each.origin for each in listed.ranges}
+        if self._first is None or self._first[0] != origins:  # as after RESET MASTER
+            first: dict[str, GtidRange] = {}
+            for log in self.db.rows("SHOW BINARY LOGS") if origins else ():
+                query = "SHOW BINLOG EVENTS IN %s LIMIT %s"
+                for event in self.db.rows(query, log["Log_name"], _FIRST_EVENTS):
+                    if event["Event_type"] == "Gtid":
+                        (gtid,) = _gtid_of(event).ranges
+                        first.setdefault(gtid.domain, gtid)
+                if first:
+                    break
+            self._first = origins, Position.of(first.values())
+        return self._first[1]
 
     def _last_crash(self) -> int:
         """Return the number of the newest binary log that the server has not closed itself."""
@@ -257,8 +287,7 @@ class MariaDb(Dialect):
         for event in self._relay_events(channel["relay_log_file"], channel["relay_log_pos"]):
             if event["Event_type"] != "Gtid":
                 continue
-            gtid = Position.from_mariadb(event["Info"].rpartition("GTID ")[2].split()[0])
-            if applied.lacking(gtid) or time.monotonic() > deadline_s:
+            if applied.lacking(_gtid_of(event)) or time.monotonic() > deadline_s:
                 self.db.rows(
                     "CHANGE MASTER TO relay_log_file = %s, relay_log_pos = %s",
                     *(event["Log_name"], event["Pos"]),
@@ -280,10 +309,20 @@ class MariaDb(Dialect):
         # A stopping I/O thread tries this long to tell its source, which may hang.
         self.db.run("SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1")
 
+    def _renumber(self, name: str, found: Observation) -> None:
+        super()._renumber(name, found)
+        if not found.source:  # gtid_current_pos no longer counts the writes with the old ID
+            self._continue_after_own_log()
+
+    def _continue_after_own_log(self) -> None:
+        """Keep a former primary, or a copy of one, from asking for what it has logged already."""
+        positions = self._positions({})
+        if not positions.received.covers(positions.executed):
+            self.db.rows("SET GLOBAL gtid_slave_pos = %s", str(positions.executed))
+
     def _change_source(self, name: str, source: Address, found: Observation) -> None:
         if not found.source:
-            # It was a primary: without this it would ask for everything since it last replicated.
-            self.db.run("SET GLOBAL gtid_slave_pos = @@gtid_current_pos")
+            self._continue_after_own_log()
         options = self._source_options(name, source)
         self.db.rows(
             f"CHANGE MASTER TO {', '.join(f'master_{option} = %s' for option in options)}, "

@@ -10,8 +10,7 @@ from msgspec.structs import replace
 
 from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.position import Position
-from comitia.failover.servers.audit import clone_obstacle
-from comitia.failover.servers.connection import Connection, ConnectionLost, Row, ServerError
+from comitia.failover.servers.connection import Connection, Row, ServerError
 from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect
 from comitia.failover.servers.headroom import make_room
 from comitia.failover.servers.observer import Finding, Positions
@@ -41,9 +40,35 @@ _BACKUP_LOCKS = """
         AND lock_type = 'SHARED' AND lock_status = 'GRANTED'
 """
 """The locks of LOCK INSTANCE FOR BACKUP and of FLUSH TABLES WITH READ LOCK."""
+_AT_START = {
+    "read_only": "ON",
+    "super_read_only": "ON",
+    "skip_replica_start": "ON",
+    "skip_slave_start": "ON",
+    "relay_log_recovery": "ON",
+    "gtid_mode": "ON",
+    "log_replica_updates": "ON",
+    "replica_preserve_commit_order": "ON",
+    "sync_binlog": "1",
+    "innodb_flush_log_at_trx_commit": "1",
+    "binlog_error_action": "ABORT_SERVER",
+    "offline_mode": "OFF",
+    "rpl_semi_sync_source_enabled": "OFF",
+    "rpl_semi_sync_replica_enabled": "OFF",
+}
+"""The values with which a server must start.  SET PERSIST overrides the configuration files."""
 _CLONE_CONNECTIONS = 2
-_AUDIT_S = 60.0
 _APPLY_S, _POLL_S = 5, 0.01
+
+
+def _check_persisted(rows: list[Row]) -> Iterator[Finding]:
+    synonyms = {"1": "ON", "0": "OFF"}
+    for row in rows:
+        name, value = row["VARIABLE_NAME"], row["VARIABLE_VALUE"]
+        wanted = _AT_START.get(name, value)
+        if synonyms.get(value, value) != synonyms.get(wanted, wanted):
+            text = f"it will start with the persisted {name} = {value}, whatever its files say"
+            yield Finding(text, f"RESET PERSIST {name};", blocking=False)
 
 
 class MySql(Dialect):
@@ -105,6 +130,7 @@ class MySql(Dialect):
             self._damaged = any(row["state"] != "Completed" for row in states)
         rows = self.db.rows("SELECT * FROM performance_schema.persisted_variables")
         persisted = {row["VARIABLE_NAME"] for row in rows if row["VARIABLE_VALUE"] in ("ON", "1")}
+        yield from _check_persisted(rows)
         prepared = self.variables["skip_replica_start"] == "ON"
         if not prepared and "skip_replica_start" not in persisted:
             text = "after a restart it would acknowledge by itself"
@@ -233,19 +259,8 @@ class MySql(Dialect):
             *options.values(),
         )
 
-    def _check_donor(self, donor: Address) -> None:
-        """Raise ServerError unless a clone of `donor` would have all its rows."""
-        try:
-            with Connection(donor, self.db.login, _AUDIT_S) as db:
-                obstacle = clone_obstacle(db)
-        except (ConnectionLost, ServerError) as error:
-            raise ServerError(0, f"{donor}: {error}") from error
-        if obstacle:
-            raise ServerError(0, obstacle)
-
     def _clone(self, donor: Address) -> None:
         db, login = self.db, self.db.login
-        self._check_donor(donor)
         db.run("STOP REPLICA", "SET GLOBAL super_read_only = 0")  # read_only still holds
         db.rows("SET GLOBAL clone_valid_donor_list = %s", f"{donor.host}:{donor.port}")
         make_room(donor, login, _CLONE_CONNECTIONS)

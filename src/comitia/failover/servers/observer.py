@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import time
+import zlib
 from collections.abc import Iterator, Mapping
 from typing import Any, ClassVar, NamedTuple
 
 import msgspec
 
-from comitia.failover.planning.observation import Observation, SemiSync
+from comitia.failover.planning.observation import BinaryLog, Observation, SemiSync
 from comitia.failover.planning.position import Position
 from comitia.failover.servers.connection import (
     ACCOUNT_PREFIX,
+    NO_TABLE,
     Connection,
     ConnectionLost,
     Row,
+    ServerError,
     replication_user,
 )
 from comitia.system.addresses import Address
@@ -22,6 +25,14 @@ from comitia.system.addresses import Address
 FOREVER_MS = (1 << 32) - 1
 """The longest timeout of semi-synchronous replication: 49 days."""
 ACCESS_DENIED = 1045
+HEARTBEAT_TABLE = (
+    "CREATE DATABASE IF NOT EXISTS comitia",
+    "CREATE TABLE IF NOT EXISTS comitia.heartbeat "
+    "(id INT PRIMARY KEY, written DATETIME(6)) ENGINE = InnoDB",
+)
+GAP_ROW = 2
+"""The row of `comitia.heartbeat` that exists only on a server that has skipped transactions."""
+_UNREADABLE = (*NO_TABLE, 1044, 1142)
 SESSIONS_S = 2.0
 """How long a list of the sessions is reused while no counter suggests that it has changed."""
 _SERVER_THREADS = ("system user", "event_scheduler")
@@ -44,6 +55,7 @@ class Positions(NamedTuple):
     logged: Position
     received: Position
     written: Position
+    binary_log: BinaryLog = BinaryLog()
 
 
 class Readers(NamedTuple):
@@ -78,7 +90,7 @@ class Observer:
         self._wait_no_replica = f"{self._source}_wait_no_{self.REPLICA}"
         self.variables: dict[str, str] = {}
         self.findings: list[Finding] = []
-        self._foreign_channel = ""
+        self._marked = False
         self._log_status: Row = {}
         self._privileges: set[str] = set()
         self._readers, self._readers_expiry_s = Readers(), 0.0
@@ -100,6 +112,21 @@ class Observer:
         self.findings = [*self._check_privileges(), *self._check_settings()]
         if before and before != self._privileges:
             raise ConnectionLost("the account's new privileges need a new session")
+        self._marked = self._has_gap_row()
+
+    def _has_gap_row(self) -> bool:
+        if not (self.db.value("SELECT @@read_only") or self.db.rows(self.REPLICA_STATUS)):
+            return False  # on the primary, a client's lock on the table would hold the probes up
+        try:
+            return bool(self.db.rows("SELECT 1 FROM comitia.heartbeat WHERE id = %s", GAP_ROW))
+        except ServerError as error:
+            if error.code not in _UNREADABLE:  # `audit` names a missing privilege
+                raise
+            return False
+
+    def _unused_id(self, name: str) -> str:
+        """Return the server ID for `Renumber`.  It differs for each server and each start."""
+        return str(zlib.crc32(f"{name} {self.boot}".encode()) | 1 << 30)
 
     @property
     def can_reserve(self) -> bool:
@@ -132,6 +159,10 @@ class Observer:
             yield Finding("it has no binary log", "log_bin = binlog")
         elif self._log_has_filters():
             yield Finding("its binary log has filters", "# remove binlog_do_db, binlog_ignore_db")
+        if self.variables.get("wsrep_on") == "ON" or self.variables.get(
+            "group_replication_group_name"
+        ):
+            yield Finding("it belongs to a cluster of Galera or Group Replication", "")
         if self.db.login.tls is not None and not self.variables.get("ssl_ca"):
             yield Finding("it could not verify its source's certificate", "ssl_ca = ...")
         yield from self._require("sync_binlog", "1", "a crash may lose the end of its binary log")
@@ -178,7 +209,7 @@ class Observer:
         if channel and channel["replica_io_running"] == "No":
             # One row is no snapshot: its position may predate the stop of the thread.
             channel = self._channel()
-        self._foreign_channel = _foreign_channel(channel, len(channels))
+        foreign_channel = _foreign_channel(channel, len(channels))
         positions = self._positions(channel)
         acknowledging = status.get(f"{self._replica}_status") == "ON"
         found = Observation(
@@ -187,7 +218,10 @@ class Observer:
             **positions._asdict(),
             **readers._asdict(),
             version=self.version,
-            unfit=self._unfit(channel),
+            unfit=foreign_channel or self._unfit(channel),
+            foreign_channel=foreign_channel,
+            marked=self._marked,
+            renumbered=self.variables["server_id"] == self._unused_id(name),
             acknowledges=bool(settings["acknowledges"]),
             semi_sync=self._semi_sync(settings, status),
             waiting=self._waiting(status),
@@ -268,10 +302,12 @@ class Observer:
             error = f"error {channel['last_sql_errno']}, see SHOW REPLICA STATUS"
         elif not receiving and self._fatal(channel):
             error = channel["last_io_error"]
+        ours = channel["source_user"] == replication_user(name)
+        by_file = channel.get("using_gtid") == "No" or channel.get("auto_position") == 0
         return {
             "source": next((n for n, at in self.servers.items() if at == address), str(address)),
-            "managed": channel["source_user"] == replication_user(name)
-            and channel["last_io_errno"] != ACCESS_DENIED,
+            "managed": ours and channel["last_io_errno"] != ACCESS_DENIED,
+            "by_file": by_file and not ours,
             "receiving": receiving,
             "connected": channel["replica_io_running"] == "Yes",
             "applying": applying,
@@ -288,8 +324,6 @@ class Observer:
         return channel["last_io_errno"] in (*cannot_read_log, *cannot_write_relay_log)
 
     def _unfit(self, channel: Row) -> str:
-        if self._foreign_channel:
-            return self._foreign_channel
         if channel.get("sql_delay"):
             return "its replication is delayed"
         for name, value in channel.items():

@@ -31,6 +31,8 @@ def _controllers(nodes: tuple[str, ...]) -> Controllers:
 @server_options
 @click.option("--never-promote", multiple=True, metavar="SERVER", help="It has or gets that role.")
 @click.option("--delayed", multiple=True, metavar="SERVER", help="It has or gets that role.")
+@click.option("--prefer", metavar="SERVER", default="", help="As for `watch`.")
+@click.option("--site", metavar="SERVER,...", default="", help="As for `watch`.")
 def check(
     servers: tuple[str, ...],
     user: str,
@@ -38,6 +40,8 @@ def check(
     server_ca: Path | None,
     never_promote: tuple[str, ...],
     delayed: tuple[str, ...],
+    prefer: str,
+    site: str,
 ) -> None:
     """Name what the servers lack, and rehearse a failover.
 
@@ -49,10 +53,11 @@ def check(
 
     roles: dict[str, Role] = dict.fromkeys(never_promote, "never-promote")
     roles.update(dict.fromkeys(delayed, "delayed"))
-    if unknown := [each for each in roles if each not in addresses]:
+    local = tuple(filter(None, site.split(",")))
+    if unknown := [each for each in (*roles, prefer, *local) if each and each not in addresses]:
         raise click.UsageError(f"there is no server {unknown[0]!r}, only {', '.join(addresses)}")
     login = parse_login(user, server_password_file, server_ca)
-    policy = Policy(servers=tuple(addresses), roles=roles)
+    policy = Policy(servers=tuple(addresses), roles=roles, prefer=prefer, site=local)
     found, primary, rehearsal = inspect_servers(addresses, login, policy)
     for name, findings in found.items():
         if not findings:
@@ -75,7 +80,8 @@ def _print_rehearsal(primary: str, rehearsal: Rehearsal | None) -> None:
     outcome = "no server would be promoted"
     if rehearsal.candidate:
         followers = ", ".join(rehearsal.followers) or "no replica"
-        outcome = f"{rehearsal.candidate} would be promoted, and {followers} could follow it"
+        promoted = f"{rehearsal.candidate} would be promoted {rehearsal.condition}".rstrip()
+        outcome = f"{promoted}, and {followers} could follow it"
     click.echo(f"if {primary} failed now, {outcome}")
     for mark, texts in (("✘", rehearsal.obstacles), ("!", rehearsal.remarks)):
         for text in texts:
