@@ -39,7 +39,7 @@ CATALOGUE: Final = {
     "duplicate": {Tool.SIMULATOR},
     "reorder": {Tool.SIMULATOR},
     "delay": {Tool.SIMULATOR, Tool.CLUSTER},
-    "slow": {Tool.SIMULATOR},
+    "slow": {Tool.SIMULATOR, Tool.SERVERS},
     "clog": {Tool.SIMULATOR},
     "partition": {Tool.SIMULATOR, Tool.CLUSTER, Tool.TORTURE, Tool.SERVERS},
     "oneway": {Tool.SIMULATOR},
@@ -69,7 +69,7 @@ CATALOGUE: Final = {
     "damaged-sector": {Tool.CLUSTER},
     "changed-data": {Tool.CLUSTER},
     "lost-disk": {Tool.SIMULATOR, Tool.CLUSTER, Tool.TORTURE},
-    "old-disk": {Tool.SIMULATOR, Tool.TORTURE},
+    "old-disk": {Tool.SIMULATOR, Tool.TORTURE, Tool.SERVERS},
     "amnesia": {Tool.SIMULATOR},
     # Clocks.
     "clock": {Tool.SIMULATOR},
@@ -83,6 +83,7 @@ CATALOGUE: Final = {
     "rush": {Tool.CLUSTER},
     "slow-reader": {Tool.CLUSTER},
     "flood": {Tool.CLUSTER},
+    "large-transaction": {Tool.SERVERS},
     # Operators.
     "transfer": {Tool.SIMULATOR, Tool.CLUSTER, Tool.SERVERS},
     "membership": {Tool.SIMULATOR, Tool.CLUSTER},

@@ -8,6 +8,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 from comitia.clients.admin import status_of
 from comitia.failover.local.controllers import LocalControllers
@@ -18,13 +19,17 @@ from comitia.torture.mysql.administrator import Administrator
 from comitia.torture.mysql.clients import TABLE, Writers
 from comitia.torture.mysql.relay import CONTROLLERS, Relays
 
-PARTITIONS = ("isolation", "lost-acks", "partition", "bridge")
+RELAYED = ("isolation", "lost-acks", "partition", "bridge", "slow", "large-transaction")
+"""The faults that need relays in front of the servers."""
 FAULTS = (
-    *("crash", "restart", "pause", *PARTITIONS, "crash-with-lag", "full-disk"),
-    *("replica-crash", "controller-crash", "crash-in-backup", "transfer"),
+    *("crash", "restart", "pause", *RELAYED, "crash-with-lag", "full-disk"),
+    *("replica-crash", "controller-crash", "crash-in-backup", "old-disk", "transfer"),
 )
 HOLD_S = 2.0
 """How long a fault lasts from which no failover may follow; silence is noticed sooner."""
+SLOW_BYTES_PER_S, LARGE_BYTES_PER_S = 10_000, 100_000
+LARGE_ROWS, ROW_BYTES = 320, 4000
+"""At that speed, these rows need 13 s; the controllers give a stuck primary 10 s."""
 
 
 class Faults:
@@ -43,6 +48,7 @@ class Faults:
         self._controllers, self._servers = controllers, controllers.servers
         self._relays, self._writers, self._administrator = relays, writers, administrator
         self._before, self._victim = Topology(), ""
+        self._restores = 0
 
     def inflict(self, fault: str, victim: str, topology: Topology) -> None:
         """Inflict `fault` on healthy servers that have `topology`."""
@@ -136,6 +142,59 @@ class Faults:
     def _bridge(self, victim: str) -> None:
         with self._cut([victim], [CONTROLLERS]):
             time.sleep(HOLD_S)
+
+    @contextlib.contextmanager
+    def _throttled(self, bytes_per_s: int) -> Iterator[None]:
+        assert self._relays is not None
+        self._relays.throttle(bytes_per_s)
+        try:
+            yield
+        finally:
+            self._relays.heal()
+
+    def _slow(self, victim: str) -> None:
+        """The replicas fall behind, each by its own distance, and the victim dies."""
+        with self._throttled(SLOW_BYTES_PER_S):
+            time.sleep(HOLD_S)
+            self._crash(victim)
+
+    def _large_transaction(self, victim: str) -> None:
+        """All commits wait behind one that the replicas are still receiving."""
+        primary, table = self._before.primary, f"{DATABASE}.large"
+        self._servers.sql(primary, f"CREATE TABLE IF NOT EXISTS {table} (id SERIAL, data BLOB)")
+        rows = ", ".join([f"(REPEAT('x', {ROW_BYTES}))"] * LARGE_ROWS)
+        with ThreadPoolExecutor(1) as thread, self._throttled(LARGE_BYTES_PER_S):
+            insert = f"INSERT INTO {table} (data) VALUES {rows}"
+            commit = thread.submit(self._servers.sql, primary, insert)
+            self.wait(commit.done, "the large transaction")
+        if self._controllers.client.report().topology.epoch != self._before.epoch:
+            raise OperationError(f"{primary} was replaced while it sent a large transaction")
+        commit.result()
+
+    def _old_disk(self, victim: str) -> None:
+        """The victim dies, and returns with a backup that lacks its last writes.
+
+        The controllers and an administrator connect it in turn.  It must end up with all writes.
+        """
+        servers, client = self._servers, self._controllers.client
+        backup = servers.back_up(self._others(self._before.primary)[0])
+        self._administrator.await_health()
+        self.await_writes()
+        self._crash(victim)
+        self._restores += 1
+        if by_hand := self._restores % 2 == 0:
+            client.request("maintenance", server=victim, on=True)
+        servers.restore(victim, backup)
+        servers.start(victim)
+        if by_hand:
+            servers.await_server(victim)
+            servers.follow(victim, self._controllers.addresses[client.report().topology.primary])
+            time.sleep(HOLD_S)
+            client.request("maintenance", server=victim, on=False)
+        self._victim = ""
+        self._administrator.await_health()
+        written = set(self._writers.acknowledged)
+        self.wait(lambda: written.isdisjoint(self._writers.missing(victim)), f"{victim}'s writes")
 
     def _crash_with_lag(self, victim: str) -> None:
         """The replicas have received writes that they cannot apply yet, and the primary dies."""

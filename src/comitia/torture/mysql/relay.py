@@ -1,4 +1,4 @@
-"""Relays in front of the servers, which cut single links of the network.
+"""Relays in front of the servers, which cut or slow single links of the network.
 
 A replica's user name, in its first packet, reveals where a connection comes from.  All others count
 as coming from the controllers.  A cut link holds its bytes back, as TCP does on a broken path.
@@ -31,6 +31,7 @@ class Relays:
             name: socket.create_server((at.host, at.port)) for name, at in self.addresses.items()
         }
         self._cuts: set[tuple[str, str]] = set()
+        self._bytes_per_s = 0
         self._closed = False
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()), daemon=True)
         self._thread.start()
@@ -44,9 +45,13 @@ class Relays:
         """Cut the links between two groups in one direction."""
         self._cuts = self._cuts.union(product(senders, receivers))
 
+    def throttle(self, bytes_per_s: int) -> None:
+        """Limit what each replica gets from its source."""
+        self._bytes_per_s = bytes_per_s
+
     def heal(self) -> None:
         """Restore every link."""
-        self._cuts = set()
+        self._cuts, self._bytes_per_s = set(), 0
 
     def close(self) -> None:
         """Stop listening, and break every connection."""
@@ -70,7 +75,11 @@ class Relays:
 
         async def pump(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
             while True:
-                data = await source.read(1 << 16)
+                replicates = source is not reader and origin not in ([], [CONTROLLERS])
+                bytes_per_s = self._bytes_per_s * replicates
+                data = await source.read(bytes_per_s // 10 or 1 << 16)
+                if bytes_per_s:
+                    await asyncio.sleep(len(data) / bytes_per_s)
                 if source is reader and not origin:
                     origin.append(self._origin(data))
                 link = (*origin, server) if source is reader else (server, *origin)

@@ -18,7 +18,7 @@ from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 from comitia.torture.mysql.administrator import TIMEOUT_S, Administrator
 from comitia.torture.mysql.clients import SLOW_S, Writers, crowd
-from comitia.torture.mysql.faults import PARTITIONS, Faults
+from comitia.torture.mysql.faults import RELAYED, Faults
 from comitia.torture.mysql.relay import Relays
 
 NAMES = ("db1", "db2", "db3")
@@ -59,7 +59,7 @@ def torture(plan: ServerTorturePlan, say: Callable[[str], None]) -> ServerTortur
         stack.callback(servers.stop)
         servers.start_all()
         relays = None
-        if set(plan.faults) & set(PARTITIONS):
+        if set(plan.faults) & set(RELAYED):
             relays = Relays(servers.addresses)
             stack.callback(relays.close)
         ports = ControllerPorts.free(3)
