@@ -53,6 +53,16 @@ _OPTIONS = (
     ),
 )
 
+prefer_option = click.option(
+    "--prefer", metavar="SERVER", default="", help="The primary after a failover."
+)
+site_option = click.option(
+    "--site",
+    metavar="SERVER,...",
+    default="",
+    help="The servers of one data centre; no automatic failover leaves the primary's.",
+)
+
 
 def server_options(command: F) -> F:
     """Add `--server` and the options for logging in to servers to a subcommand."""

@@ -52,6 +52,10 @@ class Upkeep(Protection):
 
     def _maintain_replicas(self, primary: Observation) -> Plan:
         topology = self.topology
+        # First, because a higher floor may take the evidence of a gap away.
+        unmarked = (self._guard(n, each) for n, each in self.replicas.items() if not each.marked)
+        if marks := tuple(each for each in unmarked if isinstance(each, Mark)):
+            return Plan(actions=marks)
         actions: dict[str, Action] = {}
         leaving = set()
         for member in topology.ack_set:

@@ -10,7 +10,13 @@ from typing import TYPE_CHECKING
 import click
 
 from comitia.cli.support.confirm import confirm, yes_option
-from comitia.cli.support.mysql_options import parse_login, parse_servers, server_options
+from comitia.cli.support.mysql_options import (
+    parse_login,
+    parse_servers,
+    prefer_option,
+    server_options,
+    site_option,
+)
 from comitia.cli.support.node_options import controller_option, output_option
 
 if TYPE_CHECKING:
@@ -31,8 +37,8 @@ def _controllers(nodes: tuple[str, ...]) -> Controllers:
 @server_options
 @click.option("--never-promote", multiple=True, metavar="SERVER", help="It has or gets that role.")
 @click.option("--delayed", multiple=True, metavar="SERVER", help="It has or gets that role.")
-@click.option("--prefer", metavar="SERVER", default="", help="As for `watch`.")
-@click.option("--site", metavar="SERVER,...", default="", help="As for `watch`.")
+@prefer_option
+@site_option
 def check(
     servers: tuple[str, ...],
     user: str,

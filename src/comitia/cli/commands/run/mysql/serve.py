@@ -14,8 +14,10 @@ from comitia.cli.support.logs import logs_to_stderr
 from comitia.cli.support.mysql_options import (
     parse_login,
     parse_servers,
+    prefer_option,
     require_driver,
     server_options,
+    site_option,
 )
 from comitia.cli.support.node_options import address, parse_nodes, tls_option
 from comitia.cli.support.renamed_option import RenamedOption
@@ -42,13 +44,8 @@ def _group_name(text: str) -> str:
 @click.argument("name", type=_group_name)
 @server_options
 @click.option("--proxy", type=address, metavar="HOST:PORT", help="Where applications connect.")
-@click.option("--prefer", metavar="SERVER", default="", help="The primary after a failover.")
-@click.option(
-    "--site",
-    metavar="SERVER,...",
-    default="",
-    help="The servers of one data centre; no automatic failover leaves the primary's.",
-)
+@prefer_option
+@site_option
 @click.option(
     "--alone",
     type=click.Choice(["wait", "accept"]),
