@@ -64,7 +64,7 @@ _APPLY_S, _POLL_S = 5, 0.01
 def _check_persisted(rows: list[Row]) -> Iterator[Finding]:
     synonyms = {"1": "ON", "0": "OFF"}
     for row in rows:
-        name, value = row["VARIABLE_NAME"], row["VARIABLE_VALUE"]
+        name, value = str(row["VARIABLE_NAME"]), str(row["VARIABLE_VALUE"])
         wanted = _AT_START.get(name, value)
         if synonyms.get(value, value) != synonyms.get(wanted, wanted):
             text = f"it will start with the persisted {name} = {value}, whatever its files say"
